@@ -166,7 +166,7 @@ measure: ## Run the benchmark NAME, and replace its table in test/results. Witho
 .PHONY: sim
 sim: ## Run the simulator's scenarios, and 1,000 random ones.
 	go run ./hack/sim $(ARGS)
-	go test ./internal/sim -count 1 -timeout 1h -run TestProperties -rapid.checks 1000
+	go test ./internal/sim/heartbeats -count 1 -timeout 1h -run TestProperties -rapid.checks 1000
 
 .PHONY: image
 image: ## Build the container image with docker (or ENGINE), or with ko, or else into bin/rollcall-image.tar.

@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/probelists"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -32,7 +32,7 @@ type controlLoop struct {
 	logger          *slog.Logger
 	recording       *recording.Recording // nil if recording is disabled
 
-	latestJudgement atomic.Pointer[judge.Result]
+	latestJudgement atomic.Pointer[assess.Result]
 	// wake signals that inputs are pending.
 	wake chan struct{}
 
@@ -63,7 +63,7 @@ func (l *controlLoop) Enqueue(in core.Input) {
 }
 
 // loadLatestJudgement returns the core's latest verdicts and plans, or nil before its first decision.
-func (l *controlLoop) loadLatestJudgement() *judge.Result { return l.latestJudgement.Load() }
+func (l *controlLoop) loadLatestJudgement() *assess.Result { return l.latestJudgement.Load() }
 
 // While a zone is down, each decision judges thousands of members, and the brake lets it move none. The loop then
 // rests restRatio times as long as a decision took.

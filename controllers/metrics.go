@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -59,7 +59,7 @@ func onlyObserves(p *v1alpha1.Presence) bool {
 	return p != nil && p.IsDerived() && p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic
 }
 
-func (m *metrics) observeJudgement(r *judge.Result, took time.Duration) {
+func (m *metrics) observeJudgement(r *assess.Result, took time.Duration) {
 	m.judgementDuration.Observe(took.Seconds())
 	frozen, unbalanced := map[string]int{}, map[string]int{}
 	for _, p := range r.Groups {

@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -19,8 +19,8 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newGroup := func(subject, reason string) *judge.MemberGroup {
-		return &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{FailoverStopped: reason != "", Reason: reason}}}
+	newGroup := func(subject, reason string) *assess.MemberGroup {
+		return &assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{FailoverStopped: reason != "", Reason: reason}}}
 	}
 	expectGauges := func(want map[string]float64) {
 		t.Helper()
@@ -30,17 +30,17 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 			}
 		}
 	}
-	derived := func(mode v1alpha1.FailoverMode) *judge.MemberGroup {
+	derived := func(mode v1alpha1.FailoverMode) *assess.MemberGroup {
 		g := newGroup(v1alpha1.SubjectServers, verdict.BrakeTooManyLost)
 		g.Presence = &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: mode}}}}
 		g.Presence.Labels = map[string]string{v1alpha1.DerivedLabel: "true"}
 		return g
 	}
-	m.observeJudgement(&judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
+	m.observeJudgement(&assess.Result{Groups: map[types.NamespacedName]*assess.MemberGroup{
 		{Name: "advises"}: derived(v1alpha1.ModeAdvise), {Name: "acts"}: derived(v1alpha1.ModeAutomatic),
 	}}, time.Millisecond)
 	expectGauges(map[string]float64{verdict.BrakeTooManyLost: 1})
-	r := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
+	r := &assess.Result{Groups: map[types.NamespacedName]*assess.MemberGroup{
 		{Name: "a"}: newGroup(v1alpha1.SubjectServers, verdict.BrakeTooFewHealthy),
 		{Name: "b"}: newGroup(v1alpha1.SubjectServers, ""),
 		{Name: "c"}: newGroup(v1alpha1.SubjectClients, verdict.BrakeTooFewHealthy),

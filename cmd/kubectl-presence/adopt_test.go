@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/adopter"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
+	"github.com/rollcall-dev/rollcall/internal/adoption"
 )
 
 // adoptEnv is a testEnv with the Service web, the Deployment web and its two pods.

@@ -18,7 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
-	"github.com/rollcall-dev/rollcall/internal/plugin/networkpolicy"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/networkpolicy"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 

@@ -12,13 +12,13 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
-	"github.com/rollcall-dev/rollcall/internal/sim"
+	"github.com/rollcall-dev/rollcall/internal/sim/heartbeats"
 )
 
 // recordScenario simulates a scenario, and returns the name of a file with its recording.
 func recordScenario(t *testing.T, scenario string) string {
 	t.Helper()
-	sc, err := sim.ParseScenario(strings.NewReader(scenario))
+	sc, err := heartbeats.ParseScenario(strings.NewReader(scenario))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func recordScenario(t *testing.T, scenario string) string {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	if err := sim.RecordScenario(sc, 7, file); err != nil {
+	if err := heartbeats.RecordScenario(sc, 7, file); err != nil {
 		t.Fatal(err)
 	}
 	return name

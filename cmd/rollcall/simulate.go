@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/internal/plaintext"
-	"github.com/rollcall-dev/rollcall/internal/sim"
+	"github.com/rollcall-dev/rollcall/internal/sim/heartbeats"
 )
 
 // exitInterrupted is the exit status after a signal, as in shells: 128 + SIGINT.
@@ -39,7 +39,7 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 			// Exit on a signal: the simulation takes no context, and has nothing to clean up.
 			defer context.AfterFunc(cmd.Context(), func() { os.Exit(exitInterrupted) })()
 			out := cmd.OutOrStdout()
-			trace := sim.PlotScenario(sc, o.seed)
+			trace := heartbeats.PlotScenario(sc, o.seed)
 			for _, n := range trace.EventLogLines() {
 				fmt.Fprintln(out, n)
 			}
@@ -48,7 +48,7 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 					return commandError{err}
 				}
 			}
-			result := sim.Run(sc, o.seed)
+			result := heartbeats.Run(sc, o.seed)
 			fmt.Fprintln(out)
 			result.WriteMetrics(out)
 			for _, m := range result.ViolatedLimits() {
@@ -65,10 +65,10 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 }
 
 // readScenario reads a file, or a built-in scenario if there is no such file.
-func readScenario(name string) (*sim.Scenario, error) {
+func readScenario(name string) (*heartbeats.Scenario, error) {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		sc, lerr := sim.BuiltinScenario(name)
+		sc, lerr := heartbeats.BuiltinScenario(name)
 		if lerr != nil {
 			return nil, fmt.Errorf("there is no file %s, and %w", name, lerr)
 		}
@@ -78,14 +78,14 @@ func readScenario(name string) (*sim.Scenario, error) {
 		return nil, err
 	}
 	defer f.Close()
-	sc, err := sim.ParseScenario(plaintext.NewReader(f))
+	sc, err := heartbeats.ParseScenario(plaintext.NewReader(f))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return sc, nil
 }
 
-func writeSimulationPlot(name string, p *sim.Plot) error {
+func writeSimulationPlot(name string, p *heartbeats.Plot) error {
 	f, err := os.Create(name)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -81,7 +81,7 @@ type Receiver struct {
 }
 
 // OverviewOf converts the controller's latest decision into the response of /overview.
-func OverviewOf(r *judge.Result) Overview {
+func OverviewOf(r *assess.Result) Overview {
 	o := Overview{At: r.Controller.Now, Zones: summarizeZones(r), Servers: []Server{}, Moves: []Move{}}
 	for key, group := range r.Groups {
 		for _, s := range group.PlanServerStates {
@@ -98,7 +98,7 @@ func OverviewOf(r *judge.Result) Overview {
 	return o
 }
 
-func summarizeZones(r *judge.Result) []Zone {
+func summarizeZones(r *assess.Result) []Zone {
 	all := map[string]*Zone{}
 	for name, n := range r.Inventory.Nodes {
 		z := all[n.Zone]

@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/yaml"
 
-	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
+	"github.com/rollcall-dev/rollcall/internal/adoption"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 

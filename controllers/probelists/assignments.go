@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/probelist"
 )
@@ -31,7 +31,7 @@ type assignments struct {
 
 // assignedGroup holds the pods of one Presence.
 type assignedGroup struct {
-	judged *judge.MemberGroup      // what pods was computed from
+	judged *assess.MemberGroup     // what pods was computed from
 	pods   map[string]*assignedPod // by server
 }
 
@@ -62,7 +62,7 @@ func newAssignments(namespace string, findPod func(string) *corev1.Pod, onChange
 }
 
 // update applies a judgement.
-func (a *assignments) update(r *judge.Result) {
+func (a *assignments) update(r *assess.Result) {
 	for key, g := range a.groups {
 		if !a.needsLists(r.Groups[key]) {
 			for _, pod := range g.pods {
@@ -87,14 +87,14 @@ func (a *assignments) update(r *judge.Result) {
 }
 
 // needsLists reports whether agents probe the pods of a group, and can't find them without a list.
-func (a *assignments) needsLists(g *judge.MemberGroup) bool {
+func (a *assignments) needsLists(g *assess.MemberGroup) bool {
 	if g == nil || g.MemberKind != v1alpha1.SubjectServers || g.RejectReason != "" || g.Presence.Namespace == a.namespace {
 		return false
 	}
 	return g.Presence.Spec.Servers.Probe.Kernel == nil
 }
 
-func (a *assignments) updateGroup(g *assignedGroup, judged *judge.MemberGroup) {
+func (a *assignments) updateGroup(g *assignedGroup, judged *assess.MemberGroup) {
 	g.judged = judged
 	for i := range judged.Pods {
 		pod := &judged.Pods[i]

@@ -18,8 +18,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/probelist"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -32,7 +32,7 @@ type fixture struct {
 	namespace string
 	publisher *Publisher
 
-	judgement  atomic.Pointer[judge.Result]
+	judgement  atomic.Pointer[assess.Result]
 	pods       sync.Map // by server
 	podLookups atomic.Int64
 }
@@ -63,8 +63,8 @@ type testPod struct {
 }
 
 // group returns the judgement on the Presence "web" of a namespace, and puts its pods into the cache.
-func (f *fixture) group(namespace string, pods ...testPod) *judge.MemberGroup {
-	g := &judge.MemberGroup{Evidence: map[string]verdict.ServerEvidence{}}
+func (f *fixture) group(namespace string, pods ...testPod) *assess.MemberGroup {
+	g := &assess.MemberGroup{Evidence: map[string]verdict.ServerEvidence{}}
 	g.MemberKind, g.Presence = v1alpha1.SubjectServers, &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "web"},
 		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
@@ -86,12 +86,12 @@ func (f *fixture) group(namespace string, pods ...testPod) *judge.MemberGroup {
 }
 
 // decide publishes a judgement of a controller that is warmed up.
-func (f *fixture) decide(groups ...*judge.MemberGroup) {
+func (f *fixture) decide(groups ...*assess.MemberGroup) {
 	f.decideIn(verdict.ControllerState{Now: metav1.Now().Time, WarmedUp: true}, groups...)
 }
 
-func (f *fixture) decideIn(state verdict.ControllerState, groups ...*judge.MemberGroup) {
-	r := &judge.Result{Controller: state, Groups: map[types.NamespacedName]*judge.MemberGroup{}}
+func (f *fixture) decideIn(state verdict.ControllerState, groups ...*assess.MemberGroup) {
+	r := &assess.Result{Controller: state, Groups: map[types.NamespacedName]*assess.MemberGroup{}}
 	for _, g := range groups {
 		r.Groups[g.Key()] = g
 	}

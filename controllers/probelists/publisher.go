@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/rollcall-dev/rollcall/controllers/retry"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/probelist"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -48,7 +48,7 @@ type Config struct {
 	// Namespace is the namespace of the installation.
 	Namespace string
 	// Judgement returns the core's latest judgement, or nil before the first one.
-	Judgement func() *judge.Result
+	Judgement func() *assess.Result
 	// FindPod returns the pod "namespace/name" from a cache that is at least as new as the judgement, or nil.
 	FindPod func(ctx context.Context, server string) *corev1.Pod
 	Retrier *retry.Retrier
@@ -145,7 +145,7 @@ func (t *term) enqueue(name string, isUrgent bool) {
 }
 
 // runRound applies a judgement, and writes the first lists of the queue. It returns how long to pause.
-func (t *term) runRound(ctx context.Context, r *judge.Result) time.Duration {
+func (t *term) runRound(ctx context.Context, r *assess.Result) time.Duration {
 	if !t.stored.hasSynced() {
 		return roundPause
 	}

@@ -16,7 +16,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -53,7 +53,7 @@ func TestListsFollowTheJudgement(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		pods       []testPod
-		change     func(*judge.MemberGroup)
+		change     func(*assess.MemberGroup)
 		want       map[string]string
 		wantWrites int
 	}{
@@ -66,16 +66,16 @@ func TestListsFollowTheJudgement(t *testing.T) {
 			map[string]string{"n1": "a a1 10.0.0.1 0/2, b b1 10.0.0.9 1/2", "n2": before["n2"], "n3": "b b1 10.0.0.9 0/2"}, 2},
 		{"another node replaces one that is gone", []testPod{a, {"b", "b1", b.ip, []string{"n4", "n1"}}}, nil,
 			map[string]string{"n1": before["n1"], "n2": before["n2"], "n4": before["n3"]}, 2},
-		{"a fallback observer gets no list and no turn", []testPod{a, b}, func(g *judge.MemberGroup) {
+		{"a fallback observer gets no list and no turn", []testPod{a, b}, func(g *assess.MemberGroup) {
 			e := g.Evidence["shop/b"]
 			e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: "controller:c-0", Node: "n9"})
 			g.Evidence["shop/b"] = e
 		}, before, 0},
-		{"a rejected Presence has no pods", []testPod{a, b}, func(g *judge.MemberGroup) { g.RejectReason = v1alpha1.ReasonConflict }, nil, 3},
-		{"agents don't probe for probe.kernel", []testPod{a, b}, func(g *judge.MemberGroup) {
+		{"a rejected Presence has no pods", []testPod{a, b}, func(g *assess.MemberGroup) { g.RejectReason = v1alpha1.ReasonConflict }, nil, 3},
+		{"agents don't probe for probe.kernel", []testPod{a, b}, func(g *assess.MemberGroup) {
 			g.Presence.Spec.Servers.Probe = v1alpha1.ProbeSpec{Kernel: &v1alpha1.KernelProbe{}}
 		}, nil, 3},
-		{"agents find the pods of their own namespace themselves", []testPod{a, b}, func(g *judge.MemberGroup) { g.Presence.Namespace = "rc" }, nil, 3},
+		{"agents find the pods of their own namespace themselves", []testPod{a, b}, func(g *assess.MemberGroup) { g.Presence.Namespace = "rc" }, nil, 3},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/sim"
+	"github.com/rollcall-dev/rollcall/internal/sim/heartbeats"
 )
 
 // plotPath is the picture of the scenario "stop" in the docs.
@@ -18,7 +18,7 @@ const plotPath = "docs/assets/sim-stop.svg"
 // runHeartbeats runs the scenarios with heartbeat servers. It fails if a metric violates its limit, unless the
 // scenario lists that as a known issue.
 func runHeartbeats(o options) error {
-	names := sim.ScenarioNames()
+	names := heartbeats.ScenarioNames()
 	if o.only != "" {
 		names = strings.Split(o.only, ",")
 	}
@@ -27,10 +27,10 @@ func runHeartbeats(o options) error {
 		return err
 	}
 	var b strings.Builder
-	b.WriteString("Simulated heartbeat servers, with the scenarios of `internal/sim/scenarios`. Times are in seconds. A dash means that the scenario has no such event.\n\n")
-	sim.WriteResultsTable(&b, names, results)
+	b.WriteString("Simulated heartbeat servers, with the scenarios of `internal/sim/heartbeats/scenarios`. Times are in seconds. A dash means that the scenario has no such event.\n\n")
+	heartbeats.WriteResultsTable(&b, names, results)
 	b.WriteString("\n")
-	sim.WriteDemoComparisonTable(&b, names, results)
+	heartbeats.WriteDemoComparisonTable(&b, names, results)
 	wrongDecisions, unexpectedMisses := 0.0, 0
 	for i, r := range results {
 		wrongDecisions += r.Metrics["false.verdicts"] + r.Metrics["false.nodes"] + r.Metrics["false.failovers"] + r.Metrics["false.offline"]
@@ -53,11 +53,11 @@ func runHeartbeats(o options) error {
 }
 
 // runScenarios runs one scenario per processor at a time. It starts with those that probably take longest.
-func runScenarios(names []string, seed uint64) ([]*sim.Result, error) {
-	scenarios, order := make([]*sim.Scenario, len(names)), make([]int, len(names))
+func runScenarios(names []string, seed uint64) ([]*heartbeats.Result, error) {
+	scenarios, order := make([]*heartbeats.Scenario, len(names)), make([]int, len(names))
 	for i, name := range names {
 		var err error
-		if scenarios[i], err = sim.BuiltinScenario(name); err != nil {
+		if scenarios[i], err = heartbeats.BuiltinScenario(name); err != nil {
 			return nil, err
 		}
 		order[i] = i
@@ -67,17 +67,17 @@ func runScenarios(names []string, seed uint64) ([]*sim.Result, error) {
 		return scenarios[i].Duration.Seconds() * float64(scenarios[i].RunCount) * float64(20*s.Servers+12*s.Nodes+s.Clients/10)
 	}
 	slices.SortFunc(order, func(a, b int) int { return cmp.Compare(estimatedCost(b), estimatedCost(a)) })
-	results := make([]*sim.Result, len(names))
+	results := make([]*heartbeats.Result, len(names))
 	inParallel(len(order), func(n int) {
 		i, began := order[n], time.Now()
-		results[i] = sim.Run(scenarios[i], seed)
+		results[i] = heartbeats.Run(scenarios[i], seed)
 		fmt.Fprintf(os.Stderr, "%-18s %5.1fs %5.0f million events\n", names[i], time.Since(began).Seconds(), float64(results[i].EventCount)/1e6)
 	})
 	return results, nil
 }
 
 func writePlot(seed uint64) error {
-	sc, err := sim.BuiltinScenario("stop")
+	sc, err := heartbeats.BuiltinScenario("stop")
 	if err != nil {
 		return err
 	}
@@ -85,5 +85,5 @@ func writePlot(seed uint64) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(sim.PlotScenario(sc, seed).WriteSVG(f), f.Close())
+	return errors.Join(heartbeats.PlotScenario(sc, seed).WriteSVG(f), f.Close())
 }

@@ -14,7 +14,7 @@ const modulePrefix = "github.com/rollcall-dev/rollcall/"
 // longestPackages start first. Otherwise the last of them would run alone at the end.
 var longestPackages = []string{
 	"./controllers", "./test/failstatic", "./test/chart", "./server", "./client", "./test/fewnodes",
-	"./cmd/internal/etcdpods", "./cmd/rollcall", "./internal/sim", "./test/sim/services",
+	"./cmd/internal/etcdpods", "./cmd/rollcall", "./internal/sim/heartbeats", "./internal/sim/services",
 }
 
 // sequentialTrees hold simulations and decisions that start no goroutine, which a test checks. The race
@@ -26,7 +26,6 @@ var sequentialTrees = []string{
 	"internal/controller/verdict",
 	"internal/policy",
 	"internal/sim",
-	"test/sim",
 }
 
 // A group holds packages that one `go test` runs.

@@ -1,5 +1,5 @@
 // Package probe derives from the answers to probe requests whether a server works. It does no I/O.
-// internal/probe/prober sends the requests, and internal/sim simulates them.
+// internal/probe/prober sends the requests, and internal/sim/heartbeats simulates them.
 //
 // Each request gets two replies. The kernel of the server's machine acknowledges the packet, and the server
 // process answers. Evidence records both. Judge turns them into a probe result, such as ok, slow or hung.

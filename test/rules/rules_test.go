@@ -146,8 +146,8 @@ var layerRules = []layerRule{
 		forbiddenImports: ioPackages, allowedImports: []string{"net/netip", "net/url"},
 	},
 	{
-		name: "the core and replays need neither etcd nor the plugin", packages: []string{modulePath + "/internal/controller"},
-		forbiddenImports: []string{"go.etcd.io", modulePath + "/internal/store", modulePath + "/internal/plugin"},
+		name: "the core and replays need no etcd", packages: []string{modulePath + "/internal/controller"},
+		forbiddenImports: []string{"go.etcd.io", modulePath + "/internal/store"},
 	},
 	{
 		name: "internal packages import neither the SDK nor the server", packages: []string{modulePath + "/internal"},
@@ -156,7 +156,7 @@ var layerRules = []layerRule{
 	},
 	{
 		name: "under internal, only the severer's shells know the Kubernetes client", packages: []string{modulePath + "/internal"},
-		exemptPackages:   severerShells,
+		exemptPackages:   append([]string{modulePath + "/internal/sim/services"}, severerShells...), // the simulator runs these shells
 		forbiddenImports: []string{"k8s.io/client-go", "sigs.k8s.io/controller-runtime"},
 	},
 	{

@@ -18,8 +18,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -42,7 +42,7 @@ type Config struct {
 	// Namespace is the namespace of the installation, and Self the name of this controller's pod.
 	Namespace, Self string
 	// Judgement returns the controller's last judgement, or nil.
-	Judgement func() *judge.Result
+	Judgement func() *assess.Result
 	// API evicts pods. Live reads whole objects from the API server, because the cache has only some fields.
 	API    client.Client
 	Live   client.Reader
@@ -108,7 +108,7 @@ func (s *spreader) step(ctx context.Context, now time.Time) error {
 }
 
 // isCalm reports whether Rollcall can spare a pod: it isn't paused, and no failure has just begun.
-func isCalm(r *judge.Result, now time.Time) bool {
+func isCalm(r *assess.Result, now time.Time) bool {
 	isNew := func(fo *v1alpha1.Failover) bool { return now.Sub(fo.CreationTimestamp.Time) < settleTime }
 	return !r.NodeJudgement.Brake.FailoverStopped && len(r.Inventory.Nodes) >= cluster.MinNodesForFailover &&
 		!slices.ContainsFunc(r.Failovers, isNew) && !slices.ContainsFunc(r.NodeFailovers, isNew)
@@ -116,13 +116,13 @@ func isCalm(r *judge.Result, now time.Time) bool {
 
 // isInDoubt reports whether Rollcall has evidence against a replica or its node. Kubernetes may still call such a
 // pod ready, and etcd would lose its quorum without a second one.
-func isInDoubt(r *judge.Result, p *corev1.Pod) bool {
+func isInDoubt(r *assess.Result, p *corev1.Pod) bool {
 	server := r.ServerState(pods.NamespacedName(p))
 	return r.NodeJudgement.Verdicts[p.Spec.NodeName].State != verdict.Alive || server != verdict.Alive && server != verdict.Unknown
 }
 
 // findTarget returns a node without a replica that could take the pod, or "".
-func (s *spreader) findTarget(ctx context.Context, r *judge.Result, pod *corev1.Pod, replicas []corev1.Pod, now time.Time) (string, error) {
+func (s *spreader) findTarget(ctx context.Context, r *assess.Result, pod *corev1.Pod, replicas []corev1.Pod, now time.Time) (string, error) {
 	tried := 0
 	for _, c := range r.Inventory.ObserverCandidates {
 		v := r.NodeJudgement.Verdicts[c.Name]

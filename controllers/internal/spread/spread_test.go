@@ -16,8 +16,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client/interceptor"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
@@ -28,7 +28,7 @@ var start = time.Unix(1_700_000_000, 0)
 type world struct {
 	nodes     []*corev1.Node
 	pods      []*corev1.Pod
-	judgement *judge.Result
+	judgement *assess.Result
 	evicted   []string
 }
 
@@ -46,7 +46,7 @@ func newPod(name, node, cpuRequest string) *corev1.Pod {
 }
 
 func newWorld() *world {
-	w := &world{judgement: &judge.Result{Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{}}}}
+	w := &world{judgement: &assess.Result{Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{}}}}
 	w.judgement.NodeJudgement.Verdicts = map[string]verdict.Verdict{}
 	for i, home := range []string{"node-0", "node-0", "node-1"} {
 		name, inv := fmt.Sprint("node-", i), w.judgement.Inventory
@@ -75,7 +75,7 @@ func (w *world) newSpreader() *spreader {
 		return nil
 	}}).Build()
 	return &spreader{Config: Config{
-		Namespace: "rollcall-system", Self: "server-1", Judgement: func() *judge.Result { return w.judgement }, API: api, Live: api, Logger: slog.New(slog.DiscardHandler),
+		Namespace: "rollcall-system", Self: "server-1", Judgement: func() *assess.Result { return w.judgement }, API: api, Live: api, Logger: slog.New(slog.DiscardHandler),
 	}}
 }
 

@@ -20,12 +20,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/checkpoint"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/nodes"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/orphans"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/outage"
@@ -83,7 +83,7 @@ type Core struct {
 	endpoints         *cluster.EndpointSlices
 	inventory         *cluster.Inventory // that of the last decision
 	failovers         *failover.Tracker
-	judge             *judge.Judge
+	judge             *assess.Judge
 	servingReconciler serving.Reconciler
 	evictions         serving.Evictions
 	nodes             nodes.Reconciler
@@ -94,7 +94,7 @@ type Core struct {
 
 	leaderTerm        int64     // the leadership term; zero while this controller isn't the leader
 	storeDataLostAt   time.Time // when the controller last noticed that etcd had lost data
-	lastJudgeResult   *judge.Result
+	lastJudgeResult   *assess.Result
 	permissions       permissionCache
 	admission         admissionTester
 	workloadSelectors selectorCache
@@ -104,7 +104,7 @@ type Core struct {
 	objectsChanged    bool            // an object has changed since the last decision, watched or not
 
 	builder      *cluster.InventoryBuilder `snapshot:"-"` // see inventoryBuilder
-	skipsNothing bool                      `snapshot:"-"` // see judge.Input.SkipsNothing
+	skipsNothing bool                      `snapshot:"-"` // see assess.Input.SkipsNothing
 }
 
 // New returns the Core of a controller that starts now.
@@ -113,7 +113,7 @@ func New(cfg Config, now time.Time) *Core {
 	failovers := failover.New(cfg.Installation, objects)
 	return &Core{
 		cfg: cfg, startedAt: now, nextDecisionAt: now, evidence: cache, objects: objects, endpoints: endpoints, failovers: failovers,
-		judge: judge.New(judge.Config{
+		judge: assess.New(assess.Config{
 			Evidence: cache, Endpoints: endpoints, Failovers: failovers, Installation: cfg.Installation, GossipOnHostNetwork: cfg.GossipOnHostNetwork, FallbackObserver: cfg.FallbackObserver,
 		}, now),
 		nodes:       nodes.Reconciler{InstallationNamespace: cfg.Installation.Namespace},
@@ -127,7 +127,7 @@ func (c *Core) HasSynced() bool { return !c.evidence.SyncedAt().IsZero() }
 // Decision lists the effects to start and to stop now.
 type Decision struct {
 	// JudgeResult holds the states of all nodes and servers on which this decision is based.
-	JudgeResult *judge.Result
+	JudgeResult *assess.Result
 	// EffectsToStart are the effects to begin. Effects that are already in progress aren't listed.
 	EffectsToStart []effect.Effect
 	// EffectKeysToStop are the keys of effects in progress that aren't wanted any more.
@@ -149,7 +149,7 @@ func (c *Core) minDecisionInterval() time.Duration {
 func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision {
 	objectsChanged := c.objectsChanged || c.inventory == nil
 	c.inventory, c.objectsChanged = c.inventoryBuilder().Inventory(), false
-	r := c.judge.Evaluate(judge.Input{
+	r := c.judge.Evaluate(assess.Input{
 		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory, ObjectsChanged: objectsChanged, SkipsNothing: c.skipsNothing,
 		PodStatusWriteForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.failureMessage(), WorkloadsRequiringLabel: c.workloadSelectors.workloadsRequiringLabel(),
 		RecentRestarts: c.evictions.RecentRestarts(now, c.objects), FindPeer: c.objects.FindPeer, IsNodeRetiring: c.objects.IsNodeRetiring,
@@ -159,7 +159,7 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 	start, stop, nextRepeatAt := c.inflightEffects.diff(now, wanted)
 	next = timing.Earliest(next, r.RequeueAt(), nextRepeatAt, now.Add(maxDecisionInterval))
 	if syncedAt := c.evidence.SyncedAt(); !r.Controller.WarmedUp && !syncedAt.IsZero() {
-		next = timing.Earliest(next, syncedAt.Add(judge.WarmupPeriod))
+		next = timing.Earliest(next, syncedAt.Add(assess.WarmupPeriod))
 	}
 	c.lastDecisionAt, c.nextDecisionAt = now, timing.Latest(next, now.Add(c.minDecisionInterval()))
 	return Decision{JudgeResult: r, EffectsToStart: start, EffectKeysToStop: stop}
@@ -176,7 +176,7 @@ func (c *Core) inventoryBuilder() *cluster.InventoryBuilder {
 
 // desiredEffects collects everything that should be done now. If two effects have the same key, only the
 // first is used.
-func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next time.Time) {
+func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
 	statuses := presence.Input{Result: r, LeaderTerm: c.leaderTerm, Objects: c.objects, Nodes: &c.nodes, Evictions: &c.evictions, EvictionPermissionDenied: c.permissions.isDenied(evictPodsPermission)}
 	failedNodes := outage.Input{
@@ -232,7 +232,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 
 // effectsAfterWarmup returns the effects that are only safe once the leader has received all reports about
 // servers and nodes, such as tainting nodes and taking pods out of service.
-func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wanted []effect.Effect, next time.Time) {
+func (c *Core) effectsAfterWarmup(r *assess.Result, outages outage.Decision) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
 	if wantsEvictions(r) && c.permissions.checkAllowed(now, evictPodsPermission, &wanted) {
 		wanted = append(wanted, c.evictions.DueTests(r)...)
@@ -273,7 +273,7 @@ func (c *Core) keepsPodsOut(fo *v1alpha1.Failover) bool {
 }
 
 // wantsEvictions reports whether any Presence wants pods to be evicted.
-func wantsEvictions(r *judge.Result) bool {
+func wantsEvictions(r *assess.Result) bool {
 	for _, group := range r.Groups {
 		if group.MemberKind == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil {
 			return true
@@ -285,7 +285,7 @@ func wantsEvictions(r *judge.Result) bool {
 // clientCountsAtMoveStart returns the client counts against which the progress of a move is measured. If the
 // server has failed and all its clients move, it returns the counts from when the server was last healthy.
 // Otherwise it returns the current counts.
-func clientCountsAtMoveStart(r *judge.Result, m plan.ClientMove) evidence.ClientBaseline {
+func clientCountsAtMoveStart(r *assess.Result, m plan.ClientMove) evidence.ClientBaseline {
 	s := r.Servers[m.Server]
 	if m.ClientsToMove == 0 {
 		return s.ClientsWhenLastHealthy
@@ -308,7 +308,7 @@ func (c *Core) lookupPod(server string) *cluster.Pod {
 // another controller can take over at once. Every controller watches the health of nodes, so a standby
 // detects the death as early as the leader would. While failover is stopped, the detection may be wrong, so
 // the standby waits for the leader's lease to expire instead.
-func (c *Core) preemptDeadLeader(r *judge.Result) (wanted []effect.Effect) {
+func (c *Core) preemptDeadLeader(r *assess.Result) (wanted []effect.Effect) {
 	if !r.Controller.WarmedUp || r.NodeJudgement.Brake.FailoverStopped {
 		return nil
 	}

@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
@@ -36,7 +36,7 @@ type duplicateClientKey struct {
 
 // dueEvents returns Kubernetes Events about client IDs that several devices share. It rate-limits the Events
 // per client ID and per Presence.
-func (d duplicateIDEventTimes) dueEvents(r *judge.Result) (events []effect.Effect) {
+func (d duplicateIDEventTimes) dueEvents(r *assess.Result) (events []effect.Effect) {
 	now := r.Controller.Now
 	maps.DeleteFunc(d, func(_ duplicateClientKey, at time.Time) bool { return now.Sub(at) >= duplicateIDEventInterval })
 	if len(r.DuplicateClients) == 0 {

@@ -16,8 +16,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/fake"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -283,14 +283,14 @@ func (f *fleet) syncSlice(namespace, app string, outOfService []types.UID) {
 func (f *fleet) podNames() []string { return slices.Sorted(maps.Keys(f.pods)) }
 
 // decide makes a decision, and carries it out.
-func (f *fleet) decide() *judge.Result {
+func (f *fleet) decide() *assess.Result {
 	d := f.core.Decide(f.now, 0)
 	f.execute(d)
 	return d.JudgeResult
 }
 
 // settle lets so much time pass that the Presences have calibrated, and written their statuses.
-func (f *fleet) settle() (r *judge.Result) {
+func (f *fleet) settle() (r *assess.Result) {
 	for range 8 {
 		f.now = f.now.Add(verdict.AnswerTimeSettlePeriod)
 		r = f.decide()

@@ -11,10 +11,10 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/snapshot"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -27,7 +27,7 @@ var snapshotCodec = snapshot.Codec{
 		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
 		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
 		reflect.TypeFor[record.Server](), reflect.TypeFor[record.Observation](), reflect.TypeFor[record.Suspicion](),
-		reflect.TypeFor[cluster.Inventory](), reflect.TypeFor[judge.Result](), reflect.TypeFor[verdict.ObserverPool](), reflect.TypeFor[verdict.Judgement](),
+		reflect.TypeFor[cluster.Inventory](), reflect.TypeFor[assess.Result](), reflect.TypeFor[verdict.ObserverPool](), reflect.TypeFor[verdict.Judgement](),
 		reflect.TypeFor[effect.Effect](), reflect.TypeFor[[]verdict.Observer](),
 	),
 	MapCloners: map[reflect.Type]func(any) any{

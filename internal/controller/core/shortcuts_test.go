@@ -16,7 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -39,7 +39,7 @@ func compareWithFullJudgement(t *testing.T, seed uint64) {
 		f.putSomePresence(fleetApp(i))
 	}
 	var undos []func()
-	var last *judge.Result
+	var last *assess.Result
 	reused := 0
 	for step := range steps {
 		f.now = f.now.Add(pick(f, 0, 20*time.Millisecond, 300*time.Millisecond, time.Second, time.Second, 4*time.Second))
@@ -75,18 +75,18 @@ func compareWithFullJudgement(t *testing.T, seed uint64) {
 	}
 }
 
-func compareResults(got, want *judge.Result, wantSame func(what string, got, want any)) {
+func compareResults(got, want *assess.Result, wantSame func(what string, got, want any)) {
 	wantSame("nodes", got.NodeJudgement, want.NodeJudgement)
 	wantSame("outages", []any{got.OutagesByNode, got.NodeFailoverBrake}, []any{want.OutagesByNode, want.NodeFailoverBrake})
 	wantSame("Failovers", []any{len(got.Failovers), len(got.NodeFailovers)}, []any{len(want.Failovers), len(want.NodeFailovers)})
 	wantSame("fallback observers", got.FallbackAssignments, want.FallbackAssignments)
-	inventory := func(r *judge.Result) []any {
+	inventory := func(r *assess.Result) []any {
 		inv := r.Inventory
 		return []any{inv.Nodes, inv.ObserverCandidates, inv.SelectedPods, inv.PresenceByPod, inv.Workloads, inv.AgentProblemByNode, len(r.Groups)}
 	}
 	wantSame("inventory", inventory(got), inventory(want))
 	for key := range want.Groups {
-		group := func(r *judge.Result) []any {
+		group := func(r *assess.Result) []any {
 			g := r.Groups[key]
 			return []any{g.RejectMessage, g.Pods, g.Members, g.Diversion, g.Judgement, g.Evidence, g.PlanDecision, g.PlanServerStates, g.ActiveFailovers,
 				g.AnswerTimeBaseline, g.StuckServers, g.Hangs, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
@@ -97,7 +97,7 @@ func compareResults(got, want *judge.Result, wantSame func(what string, got, wan
 		}
 	}
 	for name := range want.Inventory.PresenceByPod {
-		server := func(r *judge.Result) []any {
+		server := func(r *assess.Result) []any {
 			pod, _ := r.Pod(name)
 			return []any{pod, r.Server(name), r.ServerVerdict(name)}
 		}
@@ -105,7 +105,7 @@ func compareResults(got, want *judge.Result, wantSame func(what string, got, wan
 	}
 }
 
-func reusedGroups(before, after *judge.Result) (count int) {
+func reusedGroups(before, after *assess.Result) (count int) {
 	for key, group := range after.Groups {
 		if before != nil && before.Groups[key] == group {
 			count++

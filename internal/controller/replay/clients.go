@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
@@ -151,7 +151,7 @@ func (c *clientModel) clientCount(server, incarnation string) int {
 
 // applyDirective starts to simulate an order to move a server's clients, or updates the rate and targets of
 // an order in progress.
-func (c *clientModel) applyDirective(now time.Time, e effect.PutDirective, last *judge.Result) {
+func (c *clientModel) applyDirective(now time.Time, e effect.PutDirective, last *assess.Result) {
 	d := e.Directive
 	if d.RefuseNewClients || len(d.Targets) == 0 {
 		return
@@ -178,7 +178,7 @@ func (c *clientModel) stopDirective(server string) { delete(c.moves, server) }
 
 // moveClients moves the clients that are due to move by now, and returns updates of the affected server
 // records.
-func (c *clientModel) moveClients(now time.Time, last *judge.Result) []core.Input {
+func (c *clientModel) moveClients(now time.Time, last *assess.Result) []core.Input {
 	put := map[string]record.Server{}
 	c.nextMoveAt = time.Time{}
 	for server, m := range c.moves {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
 // endpointSliceModel simulates the EndpointSlices in a replay. The slices come from the recording, but the
@@ -88,7 +88,7 @@ func withPodsReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready boo
 
 // addEndpointActions adds an action for each pod that leaves its Services or returns. To add each action
 // once, it tracks only one EndpointSlice per pod.
-func (t *timelineBuilder) addEndpointActions(r *judge.Result, e effect.SetOutOfService) {
+func (t *timelineBuilder) addEndpointActions(r *assess.Result, e effect.SetOutOfService) {
 	for i := range r.Inventory.Presences {
 		for _, pod := range r.Inventory.Presences[i].Pods {
 			slice, wasOut := t.outOfServiceSliceByPod[pod.UID]

@@ -15,18 +15,18 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/sim"
+	"github.com/rollcall-dev/rollcall/internal/sim/heartbeats"
 )
 
 // recordScenario records a simulated cluster.
 func recordScenario(t testing.TB, scenario string) []byte {
 	t.Helper()
-	sc, err := sim.ParseScenario(strings.NewReader(scenario))
+	sc, err := heartbeats.ParseScenario(strings.NewReader(scenario))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var b bytes.Buffer
-	if err := sim.RecordScenario(sc, 7, &b); err != nil {
+	if err := heartbeats.RecordScenario(sc, 7, &b); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()

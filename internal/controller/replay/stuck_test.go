@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/fake"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -27,7 +27,7 @@ func stuckFailover() *v1alpha1.Failover {
 func TestHungProcessIsAFault(t *testing.T) {
 	now, fo := time.Unix(10_000, 0), stuckFailover()
 	b := newTimelineBuilder(now)
-	r := &judge.Result{Controller: verdict.ControllerState{Now: now}, Failovers: []*v1alpha1.Failover{fo}}
+	r := &assess.Result{Controller: verdict.ControllerState{Now: now}, Failovers: []*v1alpha1.Failover{fo}}
 	b.addFailoverChanges(r)
 	fo.Status.Moved = 7
 	fo.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonMoved}}

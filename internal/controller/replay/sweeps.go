@@ -5,7 +5,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -40,7 +40,7 @@ func withoutSweepReports(in core.SuspicionUpdate) core.SuspicionUpdate {
 
 // reportsFor returns the reports that all severers would send after closing the connections to the node of a
 // Failover. Reports from severers that are offline don't count.
-func (s recordedSweepReports) reportsFor(fo *v1alpha1.Failover, r *judge.Result) []core.Input {
+func (s recordedSweepReports) reportsFor(fo *v1alpha1.Failover, r *assess.Result) []core.Input {
 	if fo.Status.Node == nil || fo.Status.Node.Sweep == nil {
 		return nil
 	}

@@ -10,9 +10,9 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -121,7 +121,7 @@ func (t *timelineBuilder) finish(at time.Time, truncationNote string) *Timeline 
 	return &t.timeline
 }
 
-func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.NamespacedName, pop *judge.MemberGroup) {
+func (t *timelineBuilder) addPresenceChange(r *assess.Result, key types.NamespacedName, pop *assess.MemberGroup) {
 	p := PresenceState{Name: key.String(), BlockedMessage: pop.PlanDecision.BlockedMessage}
 	if pop.MemberKind == v1alpha1.SubjectNodes {
 		p.FailoverMode = string(pop.Presence.Spec.Nodes.OnDead.Mode)
@@ -137,7 +137,7 @@ func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.Namespace
 	}
 }
 
-func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
+func (t *timelineBuilder) addNodeChanges(r *assess.Result) {
 	for name, v := range r.NodeJudgement.Verdicts {
 		n := NodeState{Name: name, Zone: r.Inventory.Nodes[name].Zone, State: string(v.State), Reason: v.Reason, Message: v.Message}
 		if t.nodes[name] != n {
@@ -152,7 +152,7 @@ func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
 	})
 }
 
-func (t *timelineBuilder) addServerChanges(r *judge.Result, key types.NamespacedName, pop *judge.MemberGroup) {
+func (t *timelineBuilder) addServerChanges(r *assess.Result, key types.NamespacedName, pop *assess.MemberGroup) {
 	presence := key.String()
 	for _, name := range pop.Members {
 		v, e := pop.Judgement.Verdicts[name], pop.Evidence[name]
@@ -210,7 +210,7 @@ func (t *timelineBuilder) addReportChanges(server string, e *verdict.ServerEvide
 	t.reports[server] = old[:i]
 }
 
-func (t *timelineBuilder) addFailoverChanges(r *judge.Result) {
+func (t *timelineBuilder) addFailoverChanges(r *assess.Result) {
 	present := make(map[string]bool, len(r.Failovers))
 	for _, fo := range slices.Concat(r.Failovers, r.NodeFailovers) {
 		f := FailoverProgress{

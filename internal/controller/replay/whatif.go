@@ -7,8 +7,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/fake"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -50,7 +50,7 @@ type whatIfRun struct {
 	pendingObservations       []timedObservation          // reports that observers would have sent with the changed probe limits, not yet delivered
 	probeLimitChanges         map[string]probeLimitChange // by server; only servers whose probe limits have changed
 	recordedQueryResults      map[string]effect.Result    // by the key of the effect
-	lastResult                *judge.Result
+	lastResult                *assess.Result
 	pastFirstRecordedDecision bool
 	storeOutage               storeOutage
 	pendingEffects            []*pendingEffect // effects in progress, in the order in which they end

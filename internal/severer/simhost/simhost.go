@@ -1,6 +1,6 @@
 // Package simhost defines how a simulator runs the real sampler and severer: see sampler.Simulate and
 // sever.Simulate. They then start no goroutine and do no I/O, so the same inputs lead to the same decisions.
-// The package has no model of its own: that is in test/sim/services.
+// The package has no model of its own: that is in internal/sim/services.
 package simhost
 
 import (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
-	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
+	"github.com/rollcall-dev/rollcall/internal/adoption"
 )
 
 // printManifestPatches prints the patches for the user's manifests. It changes nothing.

@@ -20,7 +20,7 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/owners"
-	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
+	"github.com/rollcall-dev/rollcall/internal/adoption"
 )
 
 // readState reads a Service, its pods and their workloads. It lists only the kinds of workloads

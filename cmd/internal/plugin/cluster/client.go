@@ -28,7 +28,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
-	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
+	"github.com/rollcall-dev/rollcall/internal/adoption"
 )
 
 // defaultRequestTimeout applies if --request-timeout isn't set.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/settings"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
-	"github.com/rollcall-dev/rollcall/internal/plugin/settings"
 )
 
 // Overrides holds the flags with which a user replays a recording under different Presence settings.

@@ -128,7 +128,7 @@ var facts = strings.Fields("Agents All An At But Clients Connections Enough Ever
 func TestInstructionsInMessagesAreRecognized(t *testing.T) {
 	sentence := regexp.MustCompile(`(?:^|\. )([A-Z][a-z]+) `)
 	files := []string{"../../../../internal/controller/verdict/brake.go"}
-	for _, dir := range []string{"core/cluster", "core/judge", "core/presence", "plan"} {
+	for _, dir := range []string{"core/cluster", "core/assess", "core/presence", "plan"} {
 		all, err := filepath.Glob("../../../../internal/controller/" + dir + "/*.go")
 		if err != nil || len(all) == 0 {
 			t.Fatalf("%s: %v", dir, err)

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
@@ -25,7 +25,7 @@ type Reconciler struct {
 }
 
 // Decide returns the effects that write or delete checkpoint records in etcd.
-func (rec *Reconciler) Decide(r *judge.Result, term int64, cache *evidence.Cache) []effect.Effect {
+func (rec *Reconciler) Decide(r *assess.Result, term int64, cache *evidence.Cache) []effect.Effect {
 	if rec.tooFewObserversSince == nil || rec.leaderTerm != term {
 		rec.tooFewObserversSince, rec.leaderTerm = map[string]time.Time{}, term
 	}
@@ -33,7 +33,7 @@ func (rec *Reconciler) Decide(r *judge.Result, term int64, cache *evidence.Cache
 }
 
 // syncFallbackAssignments assigns fallback observers to the servers that too few agents can observe.
-func (rec *Reconciler) syncFallbackAssignments(r *judge.Result, stored map[string]record.FallbackProbeAssignment) (effects []effect.Effect) {
+func (rec *Reconciler) syncFallbackAssignments(r *assess.Result, stored map[string]record.FallbackProbeAssignment) (effects []effect.Effect) {
 	maps.DeleteFunc(rec.tooFewObserversSince, func(server string, _ time.Time) bool {
 		_, underobserved := r.FallbackAssignments[server]
 		return !underobserved
@@ -64,7 +64,7 @@ func equalAssignments(a, b record.FallbackProbeAssignment) bool {
 
 // deleteFinishedFailbacks deletes the PendingFailback record of each recovered server that has received
 // clients again, or no longer needs any.
-func deleteFinishedFailbacks(r *judge.Result, stored map[string]record.PendingFailback) (effects []effect.Effect) {
+func deleteFinishedFailbacks(r *assess.Result, stored map[string]record.PendingFailback) (effects []effect.Effect) {
 	cleared := map[string]bool{}
 	for _, p := range r.Groups {
 		for _, server := range p.ServersDoneWithFailback {
@@ -81,7 +81,7 @@ func deleteFinishedFailbacks(r *judge.Result, stored map[string]record.PendingFa
 
 // syncFlapPenalties writes each server's penalty for repeated failures to etcd. It deletes a penalty when it
 // has expired, or when no Presence selects the server.
-func syncFlapPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (effects []effect.Effect) {
+func syncFlapPenalties(r *assess.Result, stored map[string]record.FlapPenalty) (effects []effect.Effect) {
 	expired := maps.Clone(stored)
 	for _, p := range r.Groups {
 		if p.MemberKind != v1alpha1.SubjectServers || !p.MayHavePenalties() {

@@ -94,7 +94,7 @@ func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, serve
 		}
 		name, isServer := record.ParseServerObserverName(s.Name)
 		if !isServer {
-			return true // the observer is a controller; package judge checks that it is the leader
+			return true // the observer is a controller; package assess checks that it is the leader
 		}
 		observing := c.servers[name]
 		return observing != nil && observing.hasLiveRecord && observing.record.ObserverBootTime == bootTime

@@ -211,7 +211,7 @@ type ServerInfo struct {
 	ClientsLeftOnTimeout    int
 	ClientsLeftOnDisconnect int
 	// IsServiceBackend is true for an ordinary pod behind a Service, as opposed to one of Rollcall's
-	// heartbeat servers. Such a pod has no record in etcd, so package judge builds a record from the pod and
+	// heartbeat servers. Such a pod has no record in etcd, so package assess builds a record from the pod and
 	// its connections.
 	IsServiceBackend bool
 }

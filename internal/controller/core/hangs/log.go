@@ -15,8 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -45,8 +45,8 @@ type podRun struct {
 
 // Input holds the arguments of Log.Update.
 type Input struct {
-	Result *judge.Result
-	Group  *judge.MemberGroup
+	Result *assess.Result
+	Group  *assess.MemberGroup
 	// Presence is the newest version of the object. A new leader continues the list in its status.
 	Presence   *v1alpha1.Presence
 	LeaderTerm int64

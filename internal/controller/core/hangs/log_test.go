@@ -7,8 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
@@ -65,7 +65,7 @@ func heartbeatServer(v verdict.Verdict, listed ...v1alpha1.Hang) Input {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "im", UID: "servers"},
 		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}, Status: v1alpha1.PresenceStatus{Hangs: listed},
 	}
-	return Input{Presence: p, LeaderTerm: 1, Result: &judge.Result{Inventory: &cluster.Inventory{}, Controller: verdict.ControllerState{Now: now.Time, WarmedUp: true}}, Group: &judge.MemberGroup{
+	return Input{Presence: p, LeaderTerm: 1, Result: &assess.Result{Inventory: &cluster.Inventory{}, Controller: verdict.ControllerState{Now: now.Time, WarmedUp: true}}, Group: &assess.MemberGroup{
 		PresenceSelection: cluster.PresenceSelection{Presence: p, Pods: []cluster.Pod{{Name: "im/server-0", UID: "pod"}}},
 		PlanServerStates:  []plan.ServerState{{Name: "im/server-0", Verdict: v, Sessions: 300}},
 		Judgement:         verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/server-0": v}},

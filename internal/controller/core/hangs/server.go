@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -26,14 +26,14 @@ type server struct {
 	state   *plan.ServerState
 	verdict *verdict.Verdict
 	// stuck is nil unless one process hangs while the others work.
-	stuck *judge.StuckServer
+	stuck *assess.StuckServer
 }
 
 // serverAt returns the server of Group.Pods[i]. Group.PlanServerStates has the same order.
 func serverAt(in Input, i int) server {
 	g := in.Group
 	s := server{Input: in, pod: &g.Pods[i], state: &g.PlanServerStates[i], verdict: &g.PlanServerStates[i].Verdict}
-	if j := slices.IndexFunc(g.StuckServers, func(stuck judge.StuckServer) bool { return stuck.Name == s.pod.Name }); j >= 0 {
+	if j := slices.IndexFunc(g.StuckServers, func(stuck assess.StuckServer) bool { return stuck.Name == s.pod.Name }); j >= 0 {
 		s.stuck = &g.StuckServers[j]
 	}
 	return s

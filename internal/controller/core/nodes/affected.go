@@ -2,8 +2,8 @@ package nodes
 
 import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -15,7 +15,7 @@ type affectedNodes struct {
 }
 
 // of returns the affected nodes of a result.
-func (a *affectedNodes) of(r *judge.Result) map[string]cluster.Node {
+func (a *affectedNodes) of(r *assess.Result) map[string]cluster.Node {
 	if a.nodeGeneration == r.NodeGeneration && r.NodeGeneration != 0 {
 		return a.nodes
 	}
@@ -29,13 +29,13 @@ func (a *affectedNodes) of(r *judge.Result) map[string]cluster.Node {
 }
 
 // hasMode reports whether a group is an accepted Presence of nodes, and acceptMode accepts its onDead.mode.
-func hasMode(group *judge.MemberGroup, acceptMode func(v1alpha1.OnDeadMode) bool) bool {
+func hasMode(group *assess.MemberGroup, acceptMode func(v1alpha1.OnDeadMode) bool) bool {
 	return group.MemberKind == v1alpha1.SubjectNodes && group.RejectReason == "" && acceptMode(group.Presence.Spec.Nodes.OnDead.Mode)
 }
 
 // presenceByNode returns the Presence that selects each of the given nodes. It only considers the modes that
 // acceptMode accepts. If several Presences select a node, the first by name wins.
-func presenceByNode(r *judge.Result, nodes map[string]cluster.Node, acceptMode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
+func presenceByNode(r *assess.Result, nodes map[string]cluster.Node, acceptMode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
 	if len(nodes) == 0 {
 		return nil
 	}

@@ -12,9 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -30,7 +30,7 @@ const (
 
 // Input holds the arguments of Reconciler.Decide.
 type Input struct {
-	Result     *judge.Result
+	Result     *assess.Result
 	LeaderTerm int64
 	Pods       iter.Seq[*corev1.Pod]
 	// CanTaint is true if the controller may patch nodes, and CanSetCondition is true if it may patch their
@@ -62,7 +62,7 @@ type trackedEvacuation struct {
 }
 
 // WantsTaints reports whether a Presence wants dead nodes tainted.
-func WantsTaints(r *judge.Result) bool {
+func WantsTaints(r *assess.Result) bool {
 	for _, group := range r.Groups {
 		if hasMode(group, isTaintMode) && len(group.Members) > 0 {
 			return true
@@ -136,7 +136,7 @@ func isPaused(p *v1alpha1.Presence) bool {
 }
 
 // NeedsConditionUpdates reports whether the condition v1alpha1.NodeDead of any node has to change.
-func (rec *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
+func (rec *Reconciler) NeedsConditionUpdates(r *assess.Result) bool {
 	return len(rec.syncDeadConditions(r)) > 0
 }
 
@@ -144,7 +144,7 @@ func (rec *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
 // condition to power a node off. It follows the same rules as the taint, but is set without a delay, because
 // those tools have their own. The condition is added when a node first dies, and becomes False when the node
 // recovers.
-func (rec *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effect) {
+func (rec *Reconciler) syncDeadConditions(r *assess.Result) (effects []effect.Effect) {
 	affected := rec.affected.of(r)
 	watched := presenceByNode(r, affected, isEnabledMode)
 	nodes := make([]TaintInput, 0, len(affected))

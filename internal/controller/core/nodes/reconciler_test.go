@@ -11,9 +11,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -23,12 +23,12 @@ var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
 // resultWithNodes returns a judgement in which all nodes have the same state. It has a Presence for each
 // mode, with the mode as its name.
-func resultWithNodes(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
-	r := &judge.Result{
+func resultWithNodes(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *assess.Result {
+	r := &assess.Result{
 		Controller: verdict.ControllerState{Now: now, WarmedUp: true}, NodeJudgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
-		Inventory: &cluster.Inventory{Nodes: nodes}, Groups: map[types.NamespacedName]*judge.MemberGroup{},
+		Inventory: &cluster.Inventory{Nodes: nodes}, Groups: map[types.NamespacedName]*assess.MemberGroup{},
 	}
-	group := judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectNodes}}
+	group := assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectNodes}}
 	for name := range nodes {
 		group.Members = append(group.Members, name)
 		r.NodeJudgement.Verdicts[name] = verdict.Verdict{State: state, FailureProven: true}

@@ -15,11 +15,11 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -44,7 +44,7 @@ const (
 
 // Input holds the arguments of Reconciler.Decide.
 type Input struct {
-	Result     *judge.Result
+	Result     *assess.Result
 	LeaderTerm int64
 	// StoreDataLostAt is when the controller last noticed that etcd had lost data, or zero if that never
 	// happened.
@@ -175,7 +175,7 @@ func setClientGrace(request *effect.ExpireOrphans, goneAt, delayedAt time.Time) 
 }
 
 // areServersFull reports whether heartbeat servers are running, but none of them has room for more clients.
-func areServersFull(r *judge.Result) (full bool) {
+func areServersFull(r *assess.Result) (full bool) {
 	for name, s := range r.Servers {
 		if s.IsServiceBackend || !s.HasLiveRecord || r.ServerVerdict(name).State.IsFailed() {
 			continue
@@ -256,7 +256,7 @@ func isInstanceGone(l record.ServerInstance, s evidence.ServerInfo, pod *cluster
 }
 
 // clientPolicies returns the policies of the Presences for clients.
-func clientPolicies(r *judge.Result) map[string]effect.ClientPolicy {
+func clientPolicies(r *assess.Result) map[string]effect.ClientPolicy {
 	all := map[string]effect.ClientPolicy{}
 	for key, p := range r.Groups {
 		spec := p.Presence.Spec.Clients
@@ -291,7 +291,7 @@ func failoverActivity(failovers []*v1alpha1.Failover, server string) (moving boo
 
 // failoverBrakeOf returns whether failover is stopped for a server, and why. For a server that no Presence
 // selects, failover counts as stopped if it is stopped for any Presence.
-func failoverBrakeOf(r *judge.Result, server string) verdict.Brake {
+func failoverBrakeOf(r *assess.Result, server string) verdict.Brake {
 	brake := r.NodeJudgement.Brake
 	for _, p := range r.Groups {
 		if p.MemberKind != v1alpha1.SubjectServers || p.RejectReason != "" {

@@ -7,10 +7,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
@@ -64,7 +64,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 }
 
 func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
-	r := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{Name: "servers"}: {
+	r := &assess.Result{Groups: map[types.NamespacedName]*assess.MemberGroup{{Name: "servers"}: {
 		PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers}, Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/a": {}}},
 	}}}
 	r.NodeJudgement.Brake.FailoverStopped = true
@@ -78,7 +78,7 @@ func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
 func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	const server, incarnation = "im/a", "uid-1.1"
 	start := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	r := &judge.Result{Servers: map[string]evidence.ServerInfo{server: {RecordEverSeen: true, LivenessChangedAt: start, Record: record.Server{Incarnation: incarnation}}}}
+	r := &assess.Result{Servers: map[string]evidence.ServerInfo{server: {RecordEverSeen: true, LivenessChangedAt: start, Record: record.Server{Incarnation: incarnation}}}}
 	r.NodeJudgement.Brake.FailoverStopped = true
 	s := Input{Result: r, LeaderTerm: 1, LookupPod: func(string) *cluster.Pod { return nil }, LastTakeoverAt: func(string) time.Time { return time.Time{} }}
 	var k Reconciler

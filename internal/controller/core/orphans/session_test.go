@@ -7,10 +7,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
@@ -63,7 +63,7 @@ func (c orphanCase) offlineAt() int {
 		if now <= c.fullUntil {
 			other.Sessions = map[string]int{"im/phones": 100}
 		}
-		r := &judge.Result{Servers: map[string]evidence.ServerInfo{
+		r := &assess.Result{Servers: map[string]evidence.ServerInfo{
 			"im/a": {RecordEverSeen: true, LivenessChangedAt: at(0), Record: record.Server{Incarnation: "uid-1.1"}},
 			"im/b": {RecordEverSeen: true, HasLiveRecord: true, Record: other},
 		}}

@@ -14,18 +14,18 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 // Input holds the arguments of Reconciler.Decide.
 type Input struct {
-	Result     *judge.Result
-	Judge      *judge.Judge
+	Result     *assess.Result
+	Judge      *assess.Judge
 	LeaderTerm int64
 	Objects    *cluster.ObjectCache
 	Endpoints  *cluster.EndpointSlices

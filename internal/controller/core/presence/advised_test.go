@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
 func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
-	p := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, MemberKind: v1alpha1.SubjectClients}, AdvisedHeartbeatIntervals: map[string]time.Duration{
+	p := &assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, MemberKind: v1alpha1.SubjectClients}, AdvisedHeartbeatIntervals: map[string]time.Duration{
 		"wifi": 10 * time.Minute, "cell": 270 * time.Second,
 	}}
 	s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)

@@ -5,12 +5,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 )
 
 // setBalancedCondition sets the Balanced condition, or removes it if the Presence doesn't set
 // servers.rebalance.
-func setBalancedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+func setBalancedCondition(s *v1alpha1.PresenceStatus, group *assess.MemberGroup, set conditionSetter) {
 	switch b := group.PlanDecision.Balance; b.Reason {
 	case "":
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionBalanced)

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 )
 
 // clientCountDebounce is how long the client counts must differ from the counts in the status before the
@@ -33,7 +33,7 @@ type clientCountState struct {
 
 // observeCounts records the current client counts of a Presence. differ is true if the current status differs
 // from the written status.
-func (c *clientCountState) observeCounts(now time.Time, group *judge.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
+func (c *clientCountState) observeCounts(now time.Time, group *assess.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
 	if group.MemberKind != v1alpha1.SubjectClients {
 		return
 	}

@@ -7,15 +7,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
 // mergeEvacuations sets status.evacuations from the current and the previous entries. It keeps the newest
 // previous entries for nodes that are no longer tainted. It also keeps the recorded duration of a finished
 // evacuation, because a new leader can't measure it. blocked, if not empty, explains why dead nodes aren't
 // being tainted.
-func mergeEvacuations(s *v1alpha1.PresenceStatus, last, current []v1alpha1.Evacuation, blocked string, r *judge.Result) {
+func mergeEvacuations(s *v1alpha1.PresenceStatus, last, current []v1alpha1.Evacuation, blocked string, r *assess.Result) {
 	all := slices.Clone(current)
 	for _, previous := range last {
 		i := slices.IndexFunc(all, func(e v1alpha1.Evacuation) bool { return e.Node == previous.Node })

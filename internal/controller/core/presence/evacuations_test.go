@@ -7,15 +7,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
 func TestStatusListsEvacuationsOfTaintedNodes(t *testing.T) {
 	at := func(s int) metav1.MicroTime { return metav1.NewMicroTime(now.Add(time.Duration(s) * time.Second)) }
 	took := &metav1.Duration{Duration: 4 * time.Second}
-	tainted := &judge.Result{Controller: warmWorld(), Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasDeadNodeTaint: true, TaintedAt: at(0).Time}}}}}
-	untainted := &judge.Result{Controller: warmWorld(), Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"a": {}}}}
+	tainted := &assess.Result{Controller: warmWorld(), Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasDeadNodeTaint: true, TaintedAt: at(0).Time}}}}}
+	untainted := &assess.Result{Controller: warmWorld(), Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"a": {}}}}
 	measured := v1alpha1.Evacuation{Node: "a", TaintedAt: at(0), Pods: 2, Elsewhere: 2, Took: took}
 	var s v1alpha1.PresenceStatus
 

@@ -7,8 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -16,7 +16,7 @@ import (
 const maxEvidenceBytes = 900
 
 // stateChanges returns an effect for each server of a Presence whose state has changed since the last result.
-func stateChanges(last, current *judge.Result, group *judge.MemberGroup) (effects []effect.Effect) {
+func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effects []effect.Effect) {
 	if group.MemberKind != v1alpha1.SubjectServers {
 		return nil
 	}

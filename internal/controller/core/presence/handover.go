@@ -6,13 +6,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // withHandoverProblem returns a setter for the condition KernelAsked that adds why no request is handed over. A
 // problem of the severers keeps its reason.
-func withHandoverProblem(group *judge.MemberGroup, set conditionSetter) conditionSetter {
+func withHandoverProblem(group *assess.MemberGroup, set conditionSetter) conditionSetter {
 	why, explanation := handoverProblem(group)
 	if why == "" {
 		return set
@@ -26,7 +26,7 @@ func withHandoverProblem(group *judge.MemberGroup, set conditionSetter) conditio
 	}
 }
 
-func handoverProblem(group *judge.MemberGroup) (reason, message string) {
+func handoverProblem(group *assess.MemberGroup) (reason, message string) {
 	switch {
 	case !group.HandsOver():
 	case group.Handovers.Obstacle == policy.ReceiverFailed:

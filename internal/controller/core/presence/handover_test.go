@@ -6,8 +6,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
@@ -23,7 +23,7 @@ func TestTheStatusSaysWhyNothingIsHandedOver(t *testing.T) {
 		{3, policy.NoSparePod, v1alpha1.ReasonKernelAsked, v1alpha1.ReasonCannotHandOver},
 		{3, policy.ReceiverFailed, v1alpha1.ReasonKernelAsked, v1alpha1.ReasonHandoverStopped},
 	} {
-		g := &judge.MemberGroup{Handovers: policy.Handovers{Obstacle: c.obstacle}}
+		g := &assess.MemberGroup{Handovers: policy.Handovers{Obstacle: c.obstacle}}
 		g.Pods = make([]cluster.Pod, c.pods)
 		g.Presence = &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Probe:    v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},

@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -79,7 +79,7 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 
 // setDivertedCondition sets the Diverted and ProbeAccepted conditions. It removes both from a Presence of
 // heartbeat servers, to which they don't apply.
-func setDivertedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+func setDivertedCondition(s *v1alpha1.PresenceStatus, group *assess.MemberGroup, set conditionSetter) {
 	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
 		setHeartbeatProbeCondition(s, group, set)

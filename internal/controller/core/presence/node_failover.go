@@ -8,8 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
 // hasAutomaticNodeFailover reports whether a Presence of nodes makes Rollcall move the clients of failed nodes.
@@ -28,7 +28,7 @@ func nodesModeColumn(p *v1alpha1.Presence) string {
 
 // setNodeFailoverConditions sets the conditions Diverted and KernelAsked of a Presence of nodes. They show
 // before an incident whether the clients of a failed node could be moved.
-func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, group *assess.MemberGroup, set conditionSetter) {
 	switch {
 	case !hasAutomaticNodeFailover(group.Presence):
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)

@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 )
 
@@ -37,7 +37,7 @@ func frozenMessageWithPrefix(conditions []metav1.Condition, prefix string) strin
 
 // addOutlook makes the status of an application's servers say what Rollcall would do about a hang. It sets
 // the reason, and the message of the condition Frozen.
-func addOutlook(s *v1alpha1.PresenceStatus, in Input, group *judge.MemberGroup) {
+func addOutlook(s *v1alpha1.PresenceStatus, in Input, group *assess.MemberGroup) {
 	frozen := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen)
 	if frozen == nil || group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() || !isModeEnabled(group.Presence) {
 		return
@@ -67,7 +67,7 @@ func addOutlook(s *v1alpha1.PresenceStatus, in Input, group *judge.MemberGroup) 
 }
 
 // stopsRestarts reports whether a stop of failover with the given reason also stops restarts.
-func stopsRestarts(reason string, r *judge.Result, group *judge.MemberGroup) bool {
+func stopsRestarts(reason string, r *assess.Result, group *assess.MemberGroup) bool {
 	if d := &group.PlanDecision; d.ServerToRestart != "" || d.InServiceRestart.Server != "" {
 		return false
 	}
@@ -75,7 +75,7 @@ func stopsRestarts(reason string, r *judge.Result, group *judge.MemberGroup) boo
 }
 
 // evictionObstacle returns why the API server wouldn't evict a pod that needs a restart.
-func evictionObstacle(in Input, group *judge.MemberGroup, o plan.Outlook) plan.Obstacle {
+func evictionObstacle(in Input, group *assess.MemberGroup, o plan.Outlook) plan.Obstacle {
 	refusal := in.Evictions.Refusal(group.Presence.UID)
 	switch {
 	case group.Presence.Spec.Servers.Failover.Restart == nil || o.Obstacle.Reason == plan.ObstacleNotRestartable:

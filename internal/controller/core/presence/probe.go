@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 )
 
 // maxListedReasons is the maximum number of distinct probe errors that a condition message lists.
@@ -30,7 +30,7 @@ type probeProblems struct {
 	areMetricsRefused bool
 }
 
-func probeProblemsOf(group *judge.MemberGroup) probeProblems {
+func probeProblemsOf(group *assess.MemberGroup) probeProblems {
 	return probeProblems{
 		presence: group.Key(), members: len(group.Members), blocked: group.BlockedServers(),
 		refusals: group.ProbeRefusals(), unmeasured: group.ProgressMetricErrors(), areMetricsRefused: group.AreMetricsRefused(),
@@ -63,7 +63,7 @@ func setProbeCondition(s *v1alpha1.PresenceStatus, p probeProblems, set conditio
 
 // setHeartbeatProbeCondition sets the ProbeAccepted condition if a Presence has the probe for heartbeat
 // servers, but selects other pods. Otherwise it removes the condition.
-func setHeartbeatProbeCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+func setHeartbeatProbeCondition(s *v1alpha1.PresenceStatus, group *assess.MemberGroup, set conditionSetter) {
 	switch {
 	case !meta.IsStatusConditionTrue(s.Conditions, v1alpha1.ConditionReady): // the records in etcd aren't known
 	case group.LacksProbe():

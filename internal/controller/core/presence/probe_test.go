@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -70,7 +70,7 @@ func TestStatusNamesWhyServersCannotBeProbed(t *testing.T) {
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
 				Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: tt.probe, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
 			}
-			group := &judge.MemberGroup{
+			group := &assess.MemberGroup{
 				PresenceSelection: cluster.PresenceSelection{Presence: p, MemberKind: v1alpha1.SubjectServers},
 				Members:           []string{"shop/a", "shop/b"}, ControllerState: verdict.ControllerState{Now: now},
 				Evidence:  map[string]verdict.ServerEvidence{"shop/a": tt.evidence},

@@ -8,8 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 )
 
@@ -136,7 +136,7 @@ func isAutomaticMode(p *v1alpha1.Presence) bool {
 const checkAgentsHint = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
 
 // setObserversCondition sets the condition FewObservers.
-func setObserversCondition(group *judge.MemberGroup, coverage judge.ObserverCoverage, set conditionSetter) {
+func setObserversCondition(group *assess.MemberGroup, coverage assess.ObserverCoverage, set conditionSetter) {
 	if group.MemberKind != v1alpha1.SubjectServers {
 		return
 	}
@@ -179,7 +179,7 @@ func setObserversCondition(group *judge.MemberGroup, coverage judge.ObserverCove
 }
 
 // noMembersMessage explains why a Presence has no members.
-func noMembersMessage(group *judge.MemberGroup) string {
+func noMembersMessage(group *assess.MemberGroup) string {
 	if group.MemberKind == v1alpha1.SubjectNodes {
 		return "No node has the labels of nodes.selector, so Rollcall watches none. List the labels: kubectl get nodes --show-labels"
 	}

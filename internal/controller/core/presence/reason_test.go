@@ -6,7 +6,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 )
 
 func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
@@ -68,17 +68,17 @@ func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
 func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
 	for _, c := range []struct {
 		name       string
-		coverage   judge.ObserverCoverage
+		coverage   assess.ObserverCoverage
 		wantStatus metav1.ConditionStatus
 	}{
-		{"every server has all observers", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 9}, metav1.ConditionFalse},
-		{"three nodes, with two observers per server", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 3, LimitedByClusterSize: true}, metav1.ConditionFalse},
-		{"an agent is missing", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 5, ServersWithTooFewAgents: []string{"im/server-1"}, AgentsOnExampleServer: 2}, metav1.ConditionTrue},
-		{"more observers are set than there are nodes", judge.ObserverCoverage{WantedObservers: 9, NodeCount: 4, ServersWithTooFewAgents: []string{"im/server-1"}, AgentsOnExampleServer: 3}, metav1.ConditionTrue},
-		{"two nodes, with a stand-in", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 2, LimitedByClusterSize: true, FallbacksReplaceAllMissing: true}, metav1.ConditionFalse},
-		{"one node, with a second source", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, LimitedByClusterSize: true}, metav1.ConditionFalse},
-		{"one node, with one source", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}, AgentsOnExampleServer: 1}, metav1.ConditionTrue},
-		{"one node without an agent", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}}, metav1.ConditionTrue},
+		{"every server has all observers", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 9}, metav1.ConditionFalse},
+		{"three nodes, with two observers per server", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 3, LimitedByClusterSize: true}, metav1.ConditionFalse},
+		{"an agent is missing", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 5, ServersWithTooFewAgents: []string{"im/server-1"}, AgentsOnExampleServer: 2}, metav1.ConditionTrue},
+		{"more observers are set than there are nodes", assess.ObserverCoverage{WantedObservers: 9, NodeCount: 4, ServersWithTooFewAgents: []string{"im/server-1"}, AgentsOnExampleServer: 3}, metav1.ConditionTrue},
+		{"two nodes, with a stand-in", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 2, LimitedByClusterSize: true, FallbacksReplaceAllMissing: true}, metav1.ConditionFalse},
+		{"one node, with a second source", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, LimitedByClusterSize: true}, metav1.ConditionFalse},
+		{"one node, with one source", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}, AgentsOnExampleServer: 1}, metav1.ConditionTrue},
+		{"one node without an agent", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}}, metav1.ConditionTrue},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			setObserversCondition(serverGroup(), c.coverage, func(kind string, status metav1.ConditionStatus, _, message string) {

@@ -10,10 +10,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/hangs"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/nodes"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/serving"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -25,7 +25,7 @@ import (
 
 // Input holds the arguments of Reconciler.Decide.
 type Input struct {
-	Result     *judge.Result
+	Result     *assess.Result
 	LeaderTerm int64 // the leadership term; zero while this controller isn't the leader
 	Objects    *cluster.ObjectCache
 	Nodes      *nodes.Reconciler
@@ -38,7 +38,7 @@ type Input struct {
 // written.
 type Reconciler struct {
 	writers             map[types.NamespacedName]*statusWriter
-	lastResultForEvents *judge.Result // the previous result, which is compared with the current one to find state changes
+	lastResultForEvents *assess.Result // the previous result, which is compared with the current one to find state changes
 	// hasReportedOutage is true from the moment this controller reports that etcd is down, until etcd is back.
 	hasReportedOutage bool
 }
@@ -62,7 +62,7 @@ type statusWriter struct {
 
 // statusInputs identifies everything that the status of a quiet group depends on.
 type statusInputs struct {
-	group                    *judge.MemberGroup
+	group                    *assess.MemberGroup
 	object                   *v1alpha1.Presence
 	leaderTerm               int64
 	evictionRefusal          string
@@ -134,7 +134,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 }
 
 // decideWriteIfChanged is decideWrite, but doesn't compute the status again from the same inputs.
-func (sw *statusWriter) decideWriteIfChanged(in Input, key types.NamespacedName, object *v1alpha1.Presence, group *judge.MemberGroup) (write bool, next time.Time) {
+func (sw *statusWriter) decideWriteIfChanged(in Input, key types.NamespacedName, object *v1alpha1.Presence, group *assess.MemberGroup) (write bool, next time.Time) {
 	inputs := statusInputs{group, object, in.LeaderTerm, in.Evictions.Refusal(object.UID), in.EvictionPermissionDenied}
 	if sw.idleWith == inputs && (sw.idleUntil.IsZero() || in.Result.Controller.Now.Before(sw.idleUntil)) {
 		return false, sw.idleUntil
@@ -147,7 +147,7 @@ func (sw *statusWriter) decideWriteIfChanged(in Input, key types.NamespacedName,
 }
 
 // decideWrite reports whether to write inflightStatus now. Otherwise it returns when to decide again.
-func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *v1alpha1.Presence, group *judge.MemberGroup) (write bool, next time.Time) {
+func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *v1alpha1.Presence, group *assess.MemberGroup) (write bool, next time.Time) {
 	now, known := in.Result.Controller.Now, sw.uid == object.UID && sw.leaderTerm == in.LeaderTerm
 	if !known {
 		sw.lastStatusWrite = lastStatusWrite{}
@@ -196,7 +196,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 }
 
 // desiredStatus computes the status that a Presence should have now. last is its previous status.
-func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *judge.MemberGroup) v1alpha1.PresenceStatus {
+func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *assess.MemberGroup) v1alpha1.PresenceStatus {
 	status := BuildStatus(last, in.Result, group)
 	status.Restarts = group.RecentRestarts
 	addOutlook(&status, in, group)

@@ -7,11 +7,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 )
 
 // withRequestNotes returns a setter that adds what the counts of requests show, unless KernelAsked has a problem to report.
-func withRequestNotes(group *judge.MemberGroup, set conditionSetter) conditionSetter {
+func withRequestNotes(group *assess.MemberGroup, set conditionSetter) conditionSetter {
 	return func(kind string, status metav1.ConditionStatus, reason, message string) {
 		if kind == v1alpha1.ConditionKernelAsked && reason == v1alpha1.ReasonKernelAsked {
 			if noteReason, note := requestNote(group); noteReason != "" {
@@ -22,7 +22,7 @@ func withRequestNotes(group *judge.MemberGroup, set conditionSetter) conditionSe
 	}
 }
 
-func requestNote(group *judge.MemberGroup) (reason, message string) {
+func requestNote(group *assess.MemberGroup) (reason, message string) {
 	var uncounted []string
 	for _, name := range slices.Sorted(slices.Values(group.Members)) {
 		if errors := group.Judgement.Verdicts[name].IgnoredErrors; errors != "" {

@@ -7,14 +7,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
 // setSpreadCondition sets the condition Spread of a Presence of nodes. It says whether Rollcall would outlive any
 // one node, and could prove its failure. A cluster of one node has no such condition, because nothing outlives
 // that node.
-func setSpreadCondition(s *v1alpha1.PresenceStatus, inventory *cluster.Inventory, group *judge.MemberGroup, set conditionSetter) {
+func setSpreadCondition(s *v1alpha1.PresenceStatus, inventory *cluster.Inventory, group *assess.MemberGroup, set conditionSetter) {
 	switch crowded, nodes := inventory.CrowdedNode, len(inventory.Nodes); {
 	case nodes <= 1, nodes < cluster.MinNodesForFailover && !asksForAction(group.Presence):
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionSpread)

@@ -13,8 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -22,7 +22,7 @@ import (
 const maxMessageLength = 1024
 
 // BuildStatus computes the current status of a Presence. last is its previous status.
-func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.MemberGroup) v1alpha1.PresenceStatus {
+func BuildStatus(last v1alpha1.PresenceStatus, r *assess.Result, group *assess.MemberGroup) v1alpha1.PresenceStatus {
 	w := r.Controller
 	s := v1alpha1.PresenceStatus{
 		ObservedGeneration: group.Presence.Generation,
@@ -91,7 +91,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 
 // severStatus returns status.sever, which shows how long a server may stall before Rollcall closes its
 // connections. It returns nil if no such delay applies to the Presence.
-func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
+func severStatus(group *assess.MemberGroup) *v1alpha1.SeverStatus {
 	if spec := group.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
 		return nil
 	}
@@ -102,7 +102,7 @@ type conditionSetter = func(kind string, status metav1.ConditionStatus, reason, 
 
 // notFrozenMessage returns the message for a Frozen condition that is False. The message points out if the
 // mode of the Presence prevents failover anyway.
-func notFrozenMessage(group *judge.MemberGroup) string {
+func notFrozenMessage(group *assess.MemberGroup) string {
 	switch {
 	case !isModeEnabled(group.Presence):
 		return "Failover isn't stopped, but the mode is Off: Rollcall takes no action."
@@ -122,7 +122,7 @@ func notFrozenMessage(group *judge.MemberGroup) string {
 }
 
 // setFrozenCondition sets the condition Frozen.
-func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set conditionSetter) {
+func setFrozenCondition(group *assess.MemberGroup, brake verdict.Brake, set conditionSetter) {
 	switch {
 	case group.MemberKind == v1alpha1.SubjectClients:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
@@ -142,7 +142,7 @@ func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set condi
 }
 
 // setCalibratingCondition sets the condition Calibrating. Servers without a health check don't have it.
-func setCalibratingCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+func setCalibratingCondition(s *v1alpha1.PresenceStatus, group *assess.MemberGroup, set conditionSetter) {
 	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.OnlyProgress() || isKernelOnly(group.Presence) {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionCalibrating)
 		return
@@ -170,7 +170,7 @@ var statesBySeverity = []verdict.State{
 }
 
 // setHealthStatus sets the counts, the list NotAlive and the condition Healthy.
-func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
+func setHealthStatus(s *v1alpha1.PresenceStatus, group *assess.MemberGroup, set conditionSetter) {
 	if group.MemberKind == v1alpha1.SubjectClients {
 		c := group.ClientCounts
 		s.AdvisedIntervals = heartbeatIntervalsForStatus(group.AdvisedHeartbeatIntervals)

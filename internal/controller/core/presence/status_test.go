@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
@@ -19,13 +19,13 @@ var now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
 func warmWorld() verdict.ControllerState { return verdict.ControllerState{Now: now, WarmedUp: true} }
 
-func resultIn(controller verdict.ControllerState) *judge.Result {
-	return &judge.Result{Controller: controller, Inventory: &cluster.Inventory{}}
+func resultIn(controller verdict.ControllerState) *assess.Result {
+	return &assess.Result{Controller: controller, Inventory: &cluster.Inventory{}}
 }
 
 // serverGroup returns a member group of servers in the given states.
-func serverGroup(states ...verdict.State) *judge.MemberGroup {
-	p := &judge.MemberGroup{
+func serverGroup(states ...verdict.State) *assess.MemberGroup {
+	p := &assess.MemberGroup{
 		PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers", Generation: 3},
 			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
@@ -43,8 +43,8 @@ func serverGroup(states ...verdict.State) *judge.MemberGroup {
 func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 	for _, c := range []struct {
 		name                         string
-		group                        *judge.MemberGroup
-		change                       func(*judge.MemberGroup, *verdict.ControllerState)
+		group                        *assess.MemberGroup
+		change                       func(*assess.MemberGroup, *verdict.ControllerState)
 		healthy, reason              string
 		ready, frozen, summaryReason string // reasons of Ready and Frozen; status.reason
 		dead, overloaded             int32
@@ -64,13 +64,13 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 			healthy: "Unknown", reason: v1alpha1.ReasonNoMembers, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
 			summaryReason: v1alpha1.ReasonNoMembers},
 		{name: "failover is stopped without free capacity", group: serverGroup(verdict.Overloaded),
-			change: func(p *judge.MemberGroup, _ *verdict.ControllerState) {
+			change: func(p *assess.MemberGroup, _ *verdict.ControllerState) {
 				p.PlanDecision = plan.Decision{BlockedByCapacity: true, BlockedMessage: "full"}
 			},
 			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
 			summaryReason: v1alpha1.ReasonOverloaded, overloaded: 1},
 		{name: "etcd is away", group: serverGroup(verdict.Alive),
-			change: func(p *judge.MemberGroup, w *verdict.ControllerState) {
+			change: func(p *assess.MemberGroup, w *verdict.ControllerState) {
 				w.StoreUnavailableFor = verdict.StoreOutageLimit
 				p.Judgement.Brake = verdict.Brake{FailoverStopped: true, Reason: v1alpha1.ReasonStoreAway}
 			},

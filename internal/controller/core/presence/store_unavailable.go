@@ -8,9 +8,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -29,7 +29,7 @@ func (rec *Reconciler) takeOutageReport(unavailableFor time.Duration) bool {
 // writeStoreUnavailable returns an effect that marks the status of a Presence as out of date because etcd is
 // down. No leader writes this status, because none can be elected without etcd. If only this controller has
 // lost its connection to etcd, the leader corrects the status.
-func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *v1alpha1.Presence, controller verdict.ControllerState, group *judge.MemberGroup) []effect.Effect {
+func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *v1alpha1.Presence, controller verdict.ControllerState, group *assess.MemberGroup) []effect.Effect {
 	if controller.StoreUnavailableFor < verdict.StoreOutageLimit {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *
 
 // storeUnavailableStatus returns the last known status, changed to show that etcd is down. changed is false
 // if the status shows that already, or if Rollcall doesn't apply the Presence.
-func storeUnavailableStatus(last v1alpha1.PresenceStatus, controller verdict.ControllerState, group *judge.MemberGroup) (s v1alpha1.PresenceStatus, changed bool) {
+func storeUnavailableStatus(last v1alpha1.PresenceStatus, controller verdict.ControllerState, group *assess.MemberGroup) (s v1alpha1.PresenceStatus, changed bool) {
 	ready := meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionReady)
 	if controller.StoreUnavailableFor < verdict.StoreOutageLimit || group.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
 		return v1alpha1.PresenceStatus{}, false

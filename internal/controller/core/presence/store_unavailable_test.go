@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -34,9 +34,9 @@ func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 	if _, changed := storeUnavailableStatus(s, w, p); changed {
 		t.Error("an unchanged status is written again")
 	}
-	for name, change := range map[string]func(*judge.MemberGroup, *v1alpha1.PresenceStatus){
-		"a refused Presence":          func(p *judge.MemberGroup, _ *v1alpha1.PresenceStatus) { p.RejectReason = v1alpha1.ReasonForeign },
-		"a Presence without a status": func(_ *judge.MemberGroup, s *v1alpha1.PresenceStatus) { s.Conditions = nil },
+	for name, change := range map[string]func(*assess.MemberGroup, *v1alpha1.PresenceStatus){
+		"a refused Presence":          func(p *assess.MemberGroup, _ *v1alpha1.PresenceStatus) { p.RejectReason = v1alpha1.ReasonForeign },
+		"a Presence without a status": func(_ *assess.MemberGroup, s *v1alpha1.PresenceStatus) { s.Conditions = nil },
 	} {
 		p, last := serverGroup(verdict.Alive), *known.DeepCopy()
 		change(p, &last)

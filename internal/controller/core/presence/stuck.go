@@ -2,12 +2,12 @@ package presence
 
 import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
 // stuckMessage says which connections wait for a hung process, and what Rollcall does about them.
-func stuckMessage(group *judge.MemberGroup) string {
+func stuckMessage(group *assess.MemberGroup) string {
 	server, policy := group.StuckServers[0], group.Presence.Spec.Servers.Failover
 	action := "Rollcall closes only these connections. The pod stays in service."
 	switch {

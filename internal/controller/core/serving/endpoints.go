@@ -7,9 +7,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
 // sliceAnnotation holds an EndpointSlice and the pods that its out-of-service annotation should list.
@@ -75,7 +75,7 @@ func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[ty
 // hangsAfterEviction reports whether Rollcall has evicted a pod that was still in service, and the pod hasn't
 // recovered since. kube-proxy would send new connections to it until its address is gone. Conntrack then keeps
 // these connections on that address, and a client without a connect timeout waits for two minutes.
-func hangsAfterEviction(group *judge.MemberGroup, pod cluster.Pod) bool {
+func hangsAfterEviction(group *assess.MemberGroup, pod cluster.Pod) bool {
 	if !pod.Terminating {
 		return false
 	}

@@ -12,9 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
@@ -68,12 +68,12 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: sliceList{custom}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			group := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}, Diversion: cluster.Diversion{
+			group := &assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}, Diversion: cluster.Diversion{
 				Namespace: "shop", DivertMode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
 			}}}
 			group.PlanDecision.FailedServersToKeepServing = c.relief
 			s := Input{
-				Result:    &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{}: group}},
+				Result:    &assess.Result{Groups: map[types.NamespacedName]*assess.MemberGroup{{}: group}},
 				Endpoints: cluster.NewEndpointSlices(), InstallationNamespace: "rc", PendingDrains: map[string]record.Directive{},
 			}
 			for _, name := range []string{"a", "b", "c"} {

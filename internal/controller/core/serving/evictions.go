@@ -11,9 +11,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
@@ -87,7 +87,7 @@ func mergeRestarts(now time.Time, a, b []v1alpha1.Restart) []v1alpha1.Restart {
 
 // DueTests returns the dry runs that show whether the API server would allow an eviction. Only Presences
 // that depend on restarts need them.
-func (ev *Evictions) DueTests(r *judge.Result) (effects []effect.Effect) {
+func (ev *Evictions) DueTests(r *assess.Result) (effects []effect.Effect) {
 	now := r.Controller.Now
 	for _, group := range r.Groups {
 		if !group.PlanDecision.DependsOnRestart {

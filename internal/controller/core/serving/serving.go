@@ -12,10 +12,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
@@ -28,7 +28,7 @@ type WorkloadSelectors interface {
 
 // Input holds the arguments of Reconciler.Decide.
 type Input struct {
-	Result *judge.Result
+	Result *assess.Result
 	// Directives are the instructions to servers that are stored in etcd, by server. PendingDrains are the
 	// directives that take a server out of service and are still being written to etcd.
 	Directives, PendingDrains map[string]record.Directive
@@ -55,7 +55,7 @@ type Reconciler struct {
 
 // NeedsReadinessGates reports whether any Presence uses readiness gates. Pods can have the gate before failover.divert
 // is set to ReadinessGate, and keep it afterwards.
-func NeedsReadinessGates(r *judge.Result) bool {
+func NeedsReadinessGates(r *assess.Result) bool {
 	for _, group := range r.Groups {
 		if group.Diversion.DivertMode == v1alpha1.DivertReadinessGate || group.HasReadinessGates() {
 			return true
@@ -144,7 +144,7 @@ func (in Input) serversAboutToDrain() map[string]bool {
 
 // syncAcceptingLabels sets AcceptingLabel to "false" on pods that are out of service, and back to "true" on
 // the other pods. It never adds the label to a pod that lacks it.
-func syncAcceptingLabels(group *judge.MemberGroup, drained, aboutToDrain map[string]bool, workloads WorkloadSelectors) (effects []effect.Effect) {
+func syncAcceptingLabels(group *assess.MemberGroup, drained, aboutToDrain map[string]bool, workloads WorkloadSelectors) (effects []effect.Effect) {
 	byLabel := group.Diversion.UsesAcceptingLabel()
 	for _, pod := range group.Pods {
 		switch {

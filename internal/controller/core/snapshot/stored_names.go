@@ -87,29 +87,29 @@ var storedNames = map[string]map[string]string{
 	},
 	"failover.trackedFailover": {"createdAt": "made", "firstSeenAt": "seen", "runState": "life"},
 	"hangs.podRun":             {"uid": "podUID"},
-	"judge.ClientCounts":       {"RecentlyMoved": "Moved"},
-	"judge.Config":             {"GossipOnHostNetwork": "Apart", "FallbackObserver": "StandIn"},
-	"judge.Hang":               {"Cause": "HangCause", "IsPeerShared": "PeerShared", "IsUndecided": "Undecided"},
-	"judge.Judge": {
+	"assess.ClientCounts":      {"RecentlyMoved": "Moved"},
+	"assess.Config":            {"GossipOnHostNetwork": "Apart", "FallbackObserver": "StandIn"},
+	"assess.Hang":              {"Cause": "HangCause", "IsPeerShared": "PeerShared", "IsUndecided": "Undecided"},
+	"assess.Judge": {
 		"startedAt": "started", "inventory": "roster", "nodeJudgement": "nodes", "serverJudgements": "servers", "answerTimeBaselines": "usual",
 		"planHistories": "memory", "lastResult": "last", "startedPods": "begun", "lastAliveAt": "alive",
 		"restartCountWhenLastAlive": "runs", "storeUnavailable": "away", "storeRecoveredAt": "back", "podsWithHiddenSockets": "hiddenSockets",
 	},
-	"judge.MemberGroup": {
+	"assess.MemberGroup": {
 		"PresenceSelection": "Selection", "ControllerState": "World", "AnswerTimeBaseline": "Calibration", "PlanDecision": "Decision",
 		"ServersDoneWithFailback": "Paid", "planPolicy": "plans", "PlanServerStates": "Fleet",
 		"ActiveFailovers": "Active", "RecentRestarts": "Restarts", "StuckBlockedReason": "StuckBlocked", "Hangs": "HangCauses",
 		"ImpairedSeverers": "UnableSeverers", "ClientCounts": "Counts", "AdvisedHeartbeatIntervals": "Advised", "isQuiet": "quiet",
 		"hasReadinessGates": "gated", "hasPenalties": "penalized",
 	},
-	"judge.Result": {
+	"assess.Result": {
 		"Controller": "World", "Inventory": "Roster", "NodeJudgement": "Nodes", "Groups": "Populations", "OutagesByNode": "Outages",
 		"NodeFailoverBrake": "OutageBrake", "FallbackAssignments": "Assignments", "FailoverPause": "Pause", "DuplicateClients": "Duplicates",
 	},
-	"judge.StuckServer":       {"Name": "StuckServer", "StuckConnections": "Stuck"},
-	"judge.answeredObservers": {"observers": "by", "lastUsedGeneration": "round"},
-	"judge.assignmentKey":     {"observedName": "name", "observerCount": "observers", "isServiceBackend": "service"},
-	"judge.observerAssigner": {
+	"assess.StuckServer":       {"Name": "StuckServer", "StuckConnections": "Stuck"},
+	"assess.answeredObservers": {"observers": "by", "lastUsedGeneration": "round"},
+	"assess.assignmentKey":     {"observedName": "name", "observerCount": "observers", "isServiceBackend": "service"},
+	"assess.observerAssigner": {
 		"pool": "voters", "inventory": "from", "agentSetGeneration": "crew", "assignments": "assigned", "answeredObserversByServer": "answered",
 		"poolGeneration": "round",
 	},
@@ -198,9 +198,9 @@ var storedNames = map[string]map[string]string{
 // RemovedFields has the stored names of the fields that only older recordings contain, by their type. Read skips
 // them, so they must not hold a reference that another field shares.
 var RemovedFields = map[string][]string{
-	"judge.Judge":          {"pauses"},
-	"judge.MemberGroup":    {"ExpectedPause"},
-	"judge.Result":         {"stalls"},
+	"assess.Judge":         {"pauses"},
+	"assess.MemberGroup":   {"ExpectedPause"},
+	"assess.Result":        {"stalls"},
 	"plan.DecisionHistory": {"Busy"},
 	"verdict.Observation":  {"Load"},
 }

@@ -1,0 +1,138 @@
+package assess
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	// causeWait is how long a Failover has no cause while the severer looks for one. It then gets the cause
+	// Unknown, which a known cause replaces until failover.LateCauseWindow has passed.
+	causeWait = 5 * time.Second
+	// maxCauseReasonLength is the API's limit for the reason of a cause.
+	maxCauseReasonLength = 64
+)
+
+// Hang is what the controller knows about the cause of a server's present hang.
+type Hang struct {
+	// Cause is nil while the severer is still looking.
+	Cause *v1alpha1.HangCause
+	// PeerAddress is the "ip:port" that the pod waits for, or may wait for. Peer is what is behind it.
+	PeerAddress string
+	Peer        cluster.Peer
+	// IsPeerShared is true if the pod waits for the peer, and the other pods use it too.
+	IsPeerShared bool
+	// IsUndecided is true while clients stay for a moment, because the severers may yet report a shared peer.
+	IsUndecided bool
+}
+
+// HangCause returns why a server ("namespace/pod"), or one of its processes, hangs now. It returns nil if that
+// isn't known yet, and once the signs of the cause have gone. So keep the last result that wasn't nil.
+func (r *Result) HangCause(server string) *v1alpha1.HangCause {
+	if g := r.GroupOfServer(server); g != nil {
+		return g.Hangs[server].Cause
+	}
+	return nil
+}
+
+// findHangs sets the Hangs of a group. It needs the verdicts, and must run before the moves are planned.
+func (g *MemberGroup) findHangs(explain func(server string) Hang) {
+	for name, v := range g.Judgement.Verdicts {
+		isOverloaded := v.State == verdict.Overloaded || v.StateWithoutExemption == verdict.Overloaded
+		if !isOverloaded && g.Evidence[name].Kernel.Stuck.Process == "" {
+			continue
+		}
+		if g.Hangs == nil {
+			g.Hangs = map[string]Hang{}
+		}
+		g.Hangs[name] = explain(name)
+	}
+}
+
+// explainHang returns what the severer has found out about a pod that hangs.
+func (j *podJudge) explainHang(name string) Hang {
+	g, kernel := j.group, j.group.Evidence[name].Kernel
+	if cause := unobservedCause(&kernel); cause != nil {
+		return Hang{Cause: cause}
+	}
+	h := j.hangFromFindings(j.input, name, kernel.Hang)
+	g.Judgement.RecheckAt = timing.Earliest(g.Judgement.RecheckAt, g.checkForSharedPeer(j.input.Now, name, &h))
+	return h
+}
+
+// unobservedCause returns the cause Unknown if no severer looks for the cause, and otherwise nil.
+func unobservedCause(k *verdict.KernelObservation) *v1alpha1.HangCause {
+	switch {
+	case !k.ObserverOnline || k.Result == "":
+		return unknownCause("no severer reports from the pod's node")
+	case k.Result == string(wire.ProbeSocketsUnreadable):
+		return unknownCause("the severer can't see the pod's sockets")
+	case !k.Hang.CanLook:
+		return unknownCause("the severer or the heartbeat servers are of an older release")
+	}
+	return nil
+}
+
+func unknownCause(why string) *v1alpha1.HangCause {
+	return &v1alpha1.HangCause{Reason: v1alpha1.CauseUnknown, Message: "The cause is unknown, because " + why + "."}
+}
+
+// hangFromFindings converts a severer's report. It keeps to the API's limits, whatever the report contains.
+func (j *Judge) hangFromFindings(in Input, server string, f wire.HangFindings) (h Hang) {
+	if address, err := netip.ParseAddrPort(f.AwaitedPeer); err == nil {
+		h.PeerAddress, h.Peer = f.AwaitedPeer, j.findPeer(in, server, address)
+	}
+	switch message := []rune(f.Message); {
+	case f.Reason == "" || len(f.Reason) > maxCauseReasonLength:
+	case f.Reason == string(v1alpha1.CauseWaitsForPeer) && h.PeerAddress != "":
+		h.Cause = &v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod waits for " + h.Peer.Name + "."}
+	default:
+		h.Cause = &v1alpha1.HangCause{Reason: v1alpha1.CauseReason(f.Reason), Message: string(message[:min(len(message), v1alpha1.MaxCauseMessage)])}
+	}
+	return h
+}
+
+// findPeer looks up the peer of a server, unless the previous call of Evaluate has done that.
+func (j *Judge) findPeer(in Input, server string, address netip.AddrPort) cluster.Peer {
+	if j.lastResult != nil {
+		if g := j.lastResult.GroupOfServer(server); g != nil && g.Hangs[server].PeerAddress == address.String() {
+			return g.Hangs[server].Peer
+		}
+	}
+	if in.FindPeer == nil {
+		return cluster.Peer{Name: address.String()}
+	}
+	return in.FindPeer(address)
+}
+
+// NewCause returns the cause that a Failover's status should get now, or nil if the status needs no change.
+// recheckAt is when the result may change without a new input.
+func (j *Judge) NewCause(r *Result, fo *v1alpha1.Failover) (cause *v1alpha1.HangCause, recheckAt time.Time) {
+	stored, now := fo.Status.Cause, r.Controller.Now
+	if !failover.IsForHang(fo) || stored != nil && stored.Reason != v1alpha1.CauseUnknown || failover.IsFinished(fo) && now.Sub(fo.CreationTimestamp.Time) > failover.LateCauseWindow {
+		return nil, time.Time{}
+	}
+	server := fo.Namespace + "/" + fo.Spec.Server
+	// The present hang may be a later one, of the same pod or of another pod with its name.
+	hasRecovered := !fo.ClosesStuckConnections() && j.lastAliveAt[server].After(j.cfg.Failovers.FirstSeenAt(fo))
+	if !hasRecovered && r.Servers[server].Record.Incarnation == fo.Spec.Incarnation {
+		cause = r.HangCause(server)
+	}
+	giveUpAt := j.cfg.Failovers.FirstSeenAt(fo).Add(causeWait)
+	switch {
+	case cause != nil && (stored == nil || cause.Reason != v1alpha1.CauseUnknown):
+		return cause, time.Time{}
+	case stored != nil:
+		return nil, time.Time{}
+	case now.Before(giveUpAt):
+		return nil, giveUpAt
+	}
+	return unknownCause("the severer found none while the pod hung"), time.Time{}
+}

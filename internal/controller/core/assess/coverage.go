@@ -1,0 +1,81 @@
+package assess
+
+import (
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// minEvidenceSources is the number of independent sources that must report on a server before Rollcall acts
+// on its failure.
+const minEvidenceSources = 2
+
+// ObserverCoverage describes whether enough agents observe the servers of a Presence.
+type ObserverCoverage struct {
+	// WantedObservers is the value of servers.overload.observers in the Presence. NodeCount is the number of
+	// nodes that can run an agent.
+	WantedObservers, NodeCount int
+	// ServersLackingEvidence are the servers that fewer than two independent sources report on. Rollcall
+	// can't act if they fail.
+	ServersLackingEvidence []string
+	// ServersWithTooFewAgents are the servers that are probed by fewer agents than wanted, but by enough for
+	// Rollcall to act.
+	ServersWithTooFewAgents []string
+	// AgentsOnExampleServer is the number of agents that probe the server that the status message names as an
+	// example. That server is the first of ServersLackingEvidence, or else the first of
+	// ServersWithTooFewAgents.
+	AgentsOnExampleServer int
+	// LimitedByClusterSize is true if some servers are probed by fewer agents than wanted only because the
+	// cluster has too few nodes. Failover still works for these servers.
+	LimitedByClusterSize bool
+	// FallbacksReplaceAllMissing is true if heartbeat servers and the controller observe in place of missing agents.
+	FallbacksReplaceAllMissing bool
+}
+
+// ObserverCoverage counts the agents that observe the servers of a Presence.
+func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
+	if g.MemberKind != v1alpha1.SubjectServers {
+		return ObserverCoverage{}
+	}
+	spec := g.Presence.Spec.Servers
+	coverage := ObserverCoverage{WantedObservers: int(spec.Overload.Observers), NodeCount: len(r.Inventory.Nodes), FallbacksReplaceAllMissing: true}
+	possible := coverage.NodeCount - 1
+	if !spec.Probe.Heartbeats() { // with fewer than two other agents, the agent on the server's own node observes it, too
+		possible = max(possible, min(coverage.NodeCount, minEvidenceSources))
+	}
+	agentCounts := map[string]int{}
+	for _, server := range g.Judgement.ServersLackingObservers {
+		e := g.Evidence[server]
+		agents := 0
+		for _, o := range e.AssignedObservers {
+			if o.IsAgent() {
+				agents++
+			}
+		}
+		agentCounts[server] = agents
+		coverage.FallbacksReplaceAllMissing = coverage.FallbacksReplaceAllMissing && len(e.AssignedObservers) >= coverage.WantedObservers
+		sources := len(e.AssignedObservers)
+		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) { // the server's record in etcd, or the severer on its node, counts as an additional source of evidence
+			sources++
+		}
+		switch {
+		case sources < minEvidenceSources:
+			coverage.ServersLackingEvidence = append(coverage.ServersLackingEvidence, server)
+		case agents >= possible && (agents >= coverage.WantedObservers-1 || coverage.NodeCount <= minEvidenceSources):
+			coverage.LimitedByClusterSize = true
+		default:
+			coverage.ServersWithTooFewAgents = append(coverage.ServersWithTooFewAgents, server)
+		}
+	}
+	for _, servers := range [][]string{coverage.ServersWithTooFewAgents, coverage.ServersLackingEvidence} {
+		if len(servers) > 0 {
+			coverage.AgentsOnExampleServer = agentCounts[servers[0]]
+		}
+	}
+	return coverage
+}
+
+// hasKernelReport reports whether the severer is online and can read the server's sockets.
+func hasKernelReport(k verdict.KernelObservation) bool {
+	return k.ObserverOnline && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
+}

@@ -1,0 +1,159 @@
+package assess
+
+import (
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// planHandovers sets group.Handovers. failovers are all those of the Presence.
+func (j *Judge) planHandovers(r *Result, group *MemberGroup, failovers []*v1alpha1.Failover, isLeader bool) {
+	if !group.HandsOver() || !isLeader { // a follower's choice could differ from the leader's
+		return
+	}
+	var last policy.Handovers
+	if j.lastResult != nil && j.lastResult.Groups[group.Key()] != nil {
+		last = j.lastResult.Groups[group.Key()].Handovers
+	}
+	if last.Receiver.UID == "" {
+		last = group.storedHandovers(r, failovers)
+	}
+	group.Handovers = last.Next(r.Controller.Now, group.handoverPods(r, failovers))
+	group.Judgement.RecheckAt = timing.Earliest(group.Judgement.RecheckAt, group.Handovers.EndsAt)
+}
+
+// HandsOver reports whether the Presence asks for handovers.
+func (g *MemberGroup) HandsOver() bool {
+	spec := g.Presence.Spec.Servers
+	return spec != nil && spec.Failover.HandsOver() && !spec.Probe.Heartbeats()
+}
+
+// storedHandovers returns the state that an earlier leader has left in the Failovers.
+func (g *MemberGroup) storedHandovers(r *Result, failovers []*v1alpha1.Failover) (h policy.Handovers) {
+	for _, fo := range failovers {
+		stored := fo.Status.Handover
+		if stored.Receiver == "" {
+			continue
+		}
+		server := fo.Namespace + "/" + fo.Spec.Server
+		isRecent := fo.Status.CompletedAt == nil || r.Controller.Now.Sub(fo.Status.CompletedAt.Time) < policy.ReceiverWatch
+		isStillFailed := r.Directives[server].Failover == fo.Namespace+"/"+fo.Name && g.Judgement.Verdicts[server].State.IsFailed()
+		receiver := policy.PodRun{PodName: stored.Receiver, UID: string(stored.ReceiverUID), Restarts: stored.ReceiverRestarts}
+		if stored.ReceiverFailed && (isRecent || isStillFailed) {
+			return policy.Handovers{Receiver: receiver, Obstacle: policy.ReceiverFailed}
+		}
+		if isRecent {
+			h.Receiver = receiver
+		}
+	}
+	return h
+}
+
+func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []policy.HandoverPod {
+	isSource := map[string]bool{}
+	for _, fo := range failovers {
+		if g.mayHandOver(fo) && !failover.IsFinished(fo) {
+			isSource[fo.Namespace+"/"+fo.Spec.Server] = true
+		}
+	}
+	sharedServices := map[string]int{}
+	for _, members := range g.Diversion.PodsByService {
+		if slices.ContainsFunc(members, func(name string) bool { return isSource[name] }) {
+			for _, name := range members {
+				sharedServices[name]++
+			}
+		}
+	}
+	zoneOf := func(p cluster.Pod) string { return r.Inventory.Nodes[p.Node].Zone }
+	sourcesByZone := map[string]int{}
+	for _, p := range g.Pods {
+		if isSource[p.Name] {
+			sourcesByZone[zoneOf(p)]++
+		}
+	}
+	all := make([]policy.HandoverPod, 0, len(g.Pods))
+	for _, p := range g.Pods {
+		v, kernel := g.Judgement.Verdicts[p.Name], g.Evidence[p.Name].Kernel
+		_, name, _ := strings.Cut(p.Name, "/")
+		isInService := p.Ready && !p.Terminating && !r.Directives[p.Name].Drain
+		readsNothing := kernel.Result == string(wire.ProbeInputUnread) || kernel.Result == string(wire.ProbeAcceptQueueFull)
+		hasHungProcess := kernel.StuckConnections(r.Controller.Now).Process != ""
+		all = append(all, policy.HandoverPod{
+			PodRun:         policy.PodRun{PodName: name, UID: string(p.UID), Restarts: p.Restarts},
+			Works:          v.State == verdict.Alive && isInService && !readsNothing,
+			HasFailed:      v.State.IsFailed() || v.StateWithoutExemption.IsFailed() || hasHungProcess,
+			IsSource:       isSource[p.Name],
+			SharedServices: sharedServices[p.Name],
+			SharedZones:    sourcesByZone[zoneOf(p)],
+			Connections:    kernel.Connections,
+		})
+	}
+	return all
+}
+
+// mayHandOver reports whether a Failover needs a receiver. A pod can also begin to hang during a drain.
+func (g *MemberGroup) mayHandOver(fo *v1alpha1.Failover) bool {
+	switch {
+	case !g.HandsOver(), fo.Trims():
+		return false
+	case fo.Spec.Reason != v1alpha1.FailoverDrain && g.Presence.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
+		return false
+	case g.Diversion.AffinityService != "": // only this kind of Failover has waited for the deadline
+		return fo.Spec.Reason == v1alpha1.FailoverOverloaded
+	case g.serviceWithAffinity() != "": // the pod doesn't leave this Service, so no Failover has waited
+		return false
+	}
+	return failover.IsForHang(fo) || g.Judgement.Verdicts[fo.Namespace+"/"+fo.Spec.Server].State == verdict.Overloaded
+}
+
+// mayDrain reports whether a Failover may send HTTP clients elsewhere. Those of a Service with sessionAffinity have
+// their sessions in the pod.
+func (g *MemberGroup) mayDrain(fo *v1alpha1.Failover) bool {
+	return g.mayHandOver(fo) || g.HandsOver() && g.serviceWithAffinity() == "" && (fo.Trims() || fo.Spec.Reason == v1alpha1.FailoverDrain)
+}
+
+// serviceWithAffinity returns a Service that binds each client to one pod, or "".
+func (g *MemberGroup) serviceWithAffinity() string {
+	if d := &g.Diversion; d.AffinityService == "" && len(d.SessionAffinityServices) > 0 {
+		return d.SessionAffinityServices[0]
+	}
+	return g.Diversion.AffinityService
+}
+
+// handoverStatus returns status.handover for a running Failover.
+func (g *MemberGroup) handoverStatus(fo *v1alpha1.Failover) v1alpha1.HandoverStatus {
+	if service := g.serviceWithAffinity(); service != "" && g.HandsOver() && fo.ClosesStuckConnections() {
+		return v1alpha1.HandoverStatus{Message: "Service " + service + " has sessionAffinity, so the requests stay with their pod."}
+	}
+	if !g.mayHandOver(fo) {
+		return v1alpha1.HandoverStatus{}
+	}
+	receiver := g.Handovers.Receiver
+	return v1alpha1.HandoverStatus{
+		Receiver: receiver.PodName, ReceiverUID: types.UID(receiver.UID), ReceiverRestarts: receiver.Restarts,
+		ReceiverFailed: g.Handovers.Obstacle == policy.ReceiverFailed, Message: g.ExplainHandoverObstacle(),
+	}
+}
+
+// ExplainHandoverObstacle says why no request is handed over now, or returns "".
+func (g *MemberGroup) ExplainHandoverObstacle() string {
+	switch receiver := g.Handovers.Receiver.PodName; g.Handovers.Obstacle {
+	case policy.ReceiverFailed:
+		return "Pod " + receiver + " was the receiver of a hung pod's requests, and has stalled or ended, too. " +
+			"The requests may be the cause, so Rollcall hands none over until all pods have recovered or are replaced."
+	case policy.ReceiverInDoubt:
+		return "Handovers wait until their receiver, pod " + receiver + ", is ready and answers."
+	case policy.NoSparePod:
+		return "Fewer than two pods work. Rollcall hands no request to the last one, because a request may have caused the hang."
+	}
+	return ""
+}

@@ -1,0 +1,90 @@
+package assess
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// failbackWindow is how long after a server has returned to service Rollcall may still move clients back to
+// it.
+const failbackWindow = 10 * time.Minute
+
+// heartbeatJudge judges Rollcall's own servers. They record their clients in etcd, and can send them elsewhere.
+type heartbeatJudge struct{ groupSteps }
+
+func (j *heartbeatJudge) judge(failovers []*v1alpha1.Failover) {
+	_, failovers = splitStuckFailovers(failovers)
+	all := j.gatherAllEvidence(failovers)
+
+	j.reachVerdicts(verdict.JudgeHeartbeatServers, all)
+	j.group.findHangs(func(string) Hang {
+		return Hang{Cause: unknownCause("the severer doesn't look into heartbeat servers")}
+	})
+
+	j.group.PlanServerStates = j.describeAllForPlan(all, failovers)
+	j.planMoves(failovers)
+}
+
+func (j *heartbeatJudge) gatherAllEvidence(failovers []*v1alpha1.Failover) []verdict.ServerEvidence {
+	pods := j.group.Pods
+	lacksProbe := !j.hasHeartbeatServer(j.result.Controller.Now, pods)
+	all := make([]verdict.ServerEvidence, len(pods))
+	for i := range pods {
+		e := j.gatherEvidence(&pods[i], j.assignObservers(&pods[i], false))
+		e.LacksProbe = lacksProbe && !e.Starting
+		e.ClientsMoved = j.wereClientsMoved(failovers, e.Name, e.Incarnation)
+		all[i] = e
+	}
+	return all
+}
+
+// hasHeartbeatServer reports whether the probe mqtt fits some pods. One heartbeat server vouches for the others,
+// because the record of a hung server may have expired before this controller started.
+func (j *Judge) hasHeartbeatServer(now time.Time, pods []cluster.Pod) bool {
+	return slices.ContainsFunc(pods, func(p cluster.Pod) bool { return j.isHeartbeatServer(now, p.Name) })
+}
+
+// isHeartbeatServer reports whether a pod with the probe mqtt is one of Rollcall's heartbeat servers. The
+// probe doesn't show that: it is the default, and any tenant can set it.
+func (j *Judge) isHeartbeatServer(now time.Time, server string) bool {
+	return strings.HasPrefix(server, j.cfg.Installation.Namespace+"/") || j.cfg.Evidence.Server(now, server).RecordEverSeen
+}
+
+func (j *heartbeatJudge) describeAllForPlan(all []verdict.ServerEvidence, failovers []*v1alpha1.Failover) (servers []plan.ServerState) {
+	for i := range all {
+		server := j.describeForPlan(&j.group.Pods[i], &all[i], failovers)
+		if failback, isPending := j.cfg.Evidence.PendingFailbacks()[server.Name]; isPending {
+			server.FailbackPending = j.needsFailback(failovers, server.Name, failback.RecoveredAt, j.result.Controller.Now)
+			if !server.FailbackPending {
+				j.group.ServersDoneWithFailback = append(j.group.ServersDoneWithFailback, server.Name)
+			}
+		}
+		servers = append(servers, server)
+	}
+	return servers
+}
+
+// needsFailback reports whether clients should still be moved back to a recovered server. It returns false if
+// a Failover has already sent clients to the server since its return to service. It ignores finished
+// Failovers from before this controller started, because they may belong to an earlier failure.
+func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, readmittedAt, now time.Time) bool {
+	if now.Sub(readmittedAt) > failbackWindow {
+		return false
+	}
+	_, pod, _ := strings.Cut(server, "/")
+	return !slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
+		if fo.Spec.Reason != v1alpha1.FailoverReturned ||
+			!slices.ContainsFunc(fo.Spec.Targets, func(t v1alpha1.FailoverTarget) bool { return t.Server == pod }) {
+			return false
+		}
+		seen := j.cfg.Failovers.FirstSeenAt(fo)
+		return !failover.IsFinished(fo) || seen.After(j.startedAt) && !seen.Before(readmittedAt)
+	})
+}

@@ -1,0 +1,50 @@
+package assess
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// minContradictionTime is how long observers must connect to a port on which the kernel sees no socket, before
+// the controller concludes that the kernel can't see the pod's sockets. Either report can be late.
+const minContradictionTime = 5 * time.Second
+
+// markHiddenSockets corrects the kernel's report on a pod with sockets that the node's kernel doesn't see. A
+// sandbox such as Kata or gVisor has a kernel of its own. The severer then finds no connections, which must not
+// count as a sign that the clients have left.
+func (j *Judge) markHiddenSockets(now time.Time, spec *v1alpha1.ServersSpec, p cluster.Pod, e *verdict.ServerEvidence) {
+	k := &e.Kernel
+	if k.Result == string(wire.ProbeSocketsUnreadable) && p.RuntimeClass != "" {
+		k.Detail += fmt.Sprintf(". If its RuntimeClass %q is a sandbox, such as gVisor or Kata, the severer can't reach its connections. Set servers.failover.restart to free its clients", p.RuntimeClass)
+	}
+	if k.Result != string(wire.ProbePortClosed) {
+		delete(j.podsWithHiddenSockets, p.UID)
+		return
+	}
+	// An answer on another port proves nothing, unless the pod is ready to serve and may run in a sandbox.
+	probesMainPort := !spec.Probe.OnlyProgress() && spec.ProbePort() == spec.Port
+	hasConnected := slices.ContainsFunc(e.Observations, func(o verdict.Observation) bool {
+		isConnected := o.Result == string(wire.ProbeOK) || o.Result == string(wire.ProbeHung)
+		return isConnected && o.ObserverOnline && o.ObserverHealthy && now.Sub(o.FirstSeenAt) >= minContradictionTime
+	})
+	round := probeInterval(spec) * time.Duration(len(e.AssignedObservers)) // a rare answer may be older than the kernel's report
+	if hasConnected && !p.Terminating && now.Sub(k.FirstSeenAt) >= minContradictionTime+round && (probesMainPort || p.RuntimeClass != "" && p.Ready) {
+		if j.podsWithHiddenSockets == nil {
+			j.podsWithHiddenSockets = map[types.UID]bool{}
+		}
+		j.podsWithHiddenSockets[p.UID] = true
+	}
+	if !j.podsWithHiddenSockets[p.UID] {
+		return
+	}
+	k.Result, k.Connections, k.OtherPortConnections = string(wire.ProbeSocketsUnreadable), -1, 0
+	k.Detail = "the pod answers, but the node's kernel sees no socket on servers.port. A sandbox such as Kata or gVisor hides its sockets, and so does a redirect to another port. Set servers.failover.restart to free its clients"
+}

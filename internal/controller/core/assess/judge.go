@@ -1,0 +1,307 @@
+// Package assess turns evidence into the states of nodes and servers, and plans which clients to move. The
+// rules are in packages verdict and plan. This package gathers their input, and remembers their last results.
+//
+// Most nodes and groups of servers are quiet: healthy, settled, and without new input. The Judge reuses their
+// last results, and judges all others in full. A rule about a healthy server that depends on the time must
+// therefore set Judgement.RecheckAt, and a new kind of input must appear in collectChanges.
+package assess
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// WarmupPeriod is how long the controller waits after its etcd watches have synced before it acts. Without
+// the wait, it couldn't distinguish an unresponsive server from a server whose reports haven't arrived yet.
+const WarmupPeriod = 2 * time.Second
+
+// Config configures a Judge. Evidence, Endpoints, Failovers and Installation are required.
+type Config struct {
+	Evidence     *evidence.Cache
+	Endpoints    *cluster.EndpointSlices
+	Failovers    *failover.Tracker
+	Installation v1alpha1.Installation
+	// GossipOnHostNetwork is true if agents gossip over the nodes' network and send heartbeats over the pod
+	// network.
+	GossipOnHostNetwork bool
+	// FallbackObserver identifies this controller when it probes servers in place of a missing agent. It is
+	// nil if the controller can't probe servers.
+	FallbackObserver *record.FallbackObserver
+}
+
+// Judge computes the states of nodes and servers, and remembers the last result.
+type Judge struct {
+	cfg       Config
+	startedAt time.Time
+
+	inventory           *cluster.Inventory
+	observers           observerAssigner
+	nodeJudgement       verdict.Judgement
+	serverJudgements    map[types.NamespacedName]verdict.Judgement // serverJudgements, answerTimeBaselines and planHistories are keyed by Presence
+	answerTimeBaselines map[types.NamespacedName]verdict.AnswerTimeBaseline
+	planHistories       map[types.NamespacedName]plan.DecisionHistory
+	lastResult          *Result
+
+	startedPods               map[types.UID]bool   // pods that were ready or had a record in etcd at least once
+	lastAliveAt               map[string]time.Time // when each server was last Alive
+	restartCountWhenLastAlive map[string]int32     // the container restart count of each server's pod when the server was last Alive
+	// storeUnavailable is true if etcd was unreachable during the last call of Evaluate. storeRecoveredAt is
+	// when etcd last became reachable again.
+	storeUnavailable bool
+	storeRecoveredAt time.Time
+	// podsWithHiddenSockets are the pods that answer on a port on which the node's kernel sees no socket.
+	podsWithHiddenSockets map[types.UID]bool
+
+	shortcuts            *shortcuts `snapshot:"-"`
+	assignmentGeneration int        `snapshot:"-"`
+	nodeGeneration       int        `snapshot:"-"`
+}
+
+// New returns a Judge for a controller that starts now.
+func New(cfg Config, now time.Time) *Judge {
+	return &Judge{
+		cfg: cfg, startedAt: now,
+		serverJudgements:          map[types.NamespacedName]verdict.Judgement{},
+		planHistories:             map[types.NamespacedName]plan.DecisionHistory{},
+		answerTimeBaselines:       map[types.NamespacedName]verdict.AnswerTimeBaseline{},
+		startedPods:               map[types.UID]bool{},
+		lastAliveAt:               map[string]time.Time{},
+		restartCountWhenLastAlive: map[string]int32{},
+	}
+}
+
+// Input holds the arguments of Judge.Evaluate that don't come from the evidence cache.
+type Input struct {
+	Now      time.Time
+	IsLeader bool
+	// StoreUnavailableFor is how long etcd hasn't answered.
+	StoreUnavailableFor time.Duration
+	Inventory           *cluster.Inventory
+	// FindPeer returns what is behind an address. If it is nil, peers are named by their addresses.
+	FindPeer func(netip.AddrPort) cluster.Peer
+	// IsNodeRetiring returns verdict.NodeEvidence.IsRetiring. If it is nil, no node is retiring.
+	IsNodeRetiring func(node string) bool
+	// ObjectsChanged is true if any pod, node, Service or Presence has changed since the last call.
+	ObjectsChanged bool
+	// SkipsNothing makes the Judge treat no member as quiet. Tests compare the results with and without it.
+	SkipsNothing bool
+	// PodStatusWriteForbidden is true if the controller may not write the status of pods.
+	PodStatusWriteForbidden bool
+	// AdmissionProblem explains why EndpointSlices can't take pods out of service. It is empty if no problem
+	// is known.
+	AdmissionProblem string
+	// WorkloadsRequiringLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
+	WorkloadsRequiringLabel map[types.UID]bool
+	// RecentRestarts has MemberGroup.RecentRestarts, by the UID of the Presence.
+	RecentRestarts map[types.UID][]v1alpha1.Restart
+}
+
+// Evaluate computes the current state of all nodes and servers, and plans which clients to move.
+func (j *Judge) Evaluate(in Input) *Result {
+	if in.ObjectsChanged {
+		j.cfg.Evidence.Prune(in.Now, func(server string) bool { return in.Inventory.SelectedPods[server] })
+	}
+	r := &Result{
+		Controller:          j.controllerState(in),
+		Inventory:           in.Inventory,
+		Groups:              make(map[types.NamespacedName]*MemberGroup, len(in.Inventory.Presences)),
+		Servers:             j.cfg.Evidence.Servers(in.Now),
+		FallbackAssignments: map[string]record.FallbackProbeAssignment{},
+		FailoverPause:       j.cfg.Evidence.Paused(),
+		DuplicateClients:    j.cfg.Evidence.DuplicateClients(),
+		Directives:          maps.Clone(j.cfg.Evidence.Directives()),
+	}
+	if in.SkipsNothing {
+		j.shortcuts, j.observers.pool = nil, nil
+		j.cfg.Failovers.ForgetOwned()
+	}
+	changed := j.collectChanges(r)
+	nodes, judgedNodes := j.judgeNodes(r.Controller, changed, in.IsNodeRetiring)
+	j.nodeJudgement, r.NodeJudgement, r.NodeGeneration, r.AssignmentGeneration = nodes, nodes, j.nodeGeneration, j.assignmentGeneration
+	r.HasLostMinority = j.hasLostMinority(r)
+	owned := j.cfg.Failovers.Owned(in.Now)
+	r.Failovers, r.NodeFailovers, r.RecentFailovers = owned.OfPods, owned.OfNodes, owned.Recent
+	failoversByPresence := owned.ByPresence
+	j.reuseQuietGroups(r, in, changed, failoversByPresence)
+	r.makeRoomForJudgedServers()
+	var judgedGroups []*MemberGroup
+	for i := range in.Inventory.Presences {
+		selection := &in.Inventory.Presences[i]
+		key := selection.Key()
+		if r.Groups[key] != nil {
+			continue
+		}
+		group := &MemberGroup{PresenceSelection: *selection, RecentRestarts: in.RecentRestarts[selection.Presence.UID]}
+		r.Groups[key], judgedGroups = group, append(judgedGroups, group)
+		if group.RejectReason != "" {
+			continue
+		}
+		switch group.MemberKind {
+		case v1alpha1.SubjectNodes:
+			group.Members = group.Nodes
+			group.noteJudgedNodes(judgedNodes)
+			group.Judgement = j.selectNodeVerdicts(r, group)
+			group.Diversion.AdmissionProblem = in.AdmissionProblem
+			r.appendTimeUntilTaint(group)
+		case v1alpha1.SubjectServers:
+			if group.Diversion.DivertMode == v1alpha1.DivertReadinessGate {
+				group.Diversion.ModeUnavailable = in.PodStatusWriteForbidden
+			}
+			group.Diversion.AdmissionProblem = in.AdmissionProblem
+			group.Diversion.SetPodsWithPinnedLabel(in.WorkloadsRequiringLabel)
+			group.Members = slices.Grow(group.Members, len(group.Pods))
+			for _, pod := range group.Pods {
+				group.Members = append(group.Members, pod.Name)
+				r.pods[pod.Name] = pod
+			}
+			j.chooseJudge(r, in, group).judge(failoversByPresence[key])
+			j.serverJudgements[key] = group.Judgement
+			maps.Copy(r.verdicts, group.Judgement.Verdicts)
+		}
+	}
+	j.judgeOutages(r, judgedNodes)
+	j.rememberRestlessNodes(r, judgedNodes, changed)
+	for _, group := range judgedGroups {
+		switch key := group.Key(); group.MemberKind {
+		case v1alpha1.SubjectServers:
+			if !in.SkipsNothing {
+				j.rememberIfQuiet(r, group, failoversByPresence[key])
+			}
+		case v1alpha1.SubjectClients:
+			group.ClientCounts, group.AdvisedHeartbeatIntervals = countClients(r, key.String()), advisedHeartbeatIntervals(r, key.String())
+		case v1alpha1.SubjectNodes:
+			group.ImpairedSeverers = group.onSelectedNodes(j.shortcuts.impairedSeverers)
+		}
+	}
+	j.pruneDeleted(r)
+	j.lastResult = r
+	return r
+}
+
+// makeRoomForJudgedServers creates the maps for the servers of the groups that weren't reused. Growing them would
+// cost more than filling them.
+func (r *Result) makeRoomForJudgedServers() {
+	count := 0
+	for i := range r.Inventory.Presences {
+		if s := &r.Inventory.Presences[i]; r.Groups[s.Key()] == nil {
+			count += len(s.Pods)
+		}
+	}
+	servers := make(map[string]evidence.ServerInfo, len(r.Servers)+count)
+	maps.Copy(servers, r.Servers)
+	r.Servers, r.pods, r.verdicts = servers, make(map[string]cluster.Pod, count), make(map[string]verdict.Verdict, count)
+}
+
+// pruneDeleted removes the Judge's state about Presences and pods that no longer exist.
+func (j *Judge) pruneDeleted(r *Result) {
+	if j.lastResult == nil {
+		return
+	}
+	for key, before := range j.lastResult.Groups {
+		if r.Groups[key] == before {
+			continue
+		}
+		for i := range before.Pods {
+			old := &before.Pods[i]
+			current, isSelected := r.pods[old.Name]
+			if current.UID != old.UID || !isSelected {
+				delete(j.startedPods, old.UID)
+				delete(j.podsWithHiddenSockets, old.UID)
+			}
+			if !isSelected {
+				delete(j.lastAliveAt, old.Name)
+				delete(j.restartCountWhenLastAlive, old.Name)
+			}
+		}
+		if r.Groups[key] == nil {
+			delete(j.serverJudgements, key)
+			delete(j.answerTimeBaselines, key)
+			delete(j.planHistories, key)
+			delete(j.shortcuts.nodeSelections, key)
+		}
+	}
+}
+
+// controllerState returns the controller's own situation, for example whether etcd answers.
+func (j *Judge) controllerState(in Input) verdict.ControllerState {
+	if unavailable := in.StoreUnavailableFor >= verdict.StoreOutageLimit; unavailable != j.storeUnavailable {
+		if j.storeUnavailable {
+			j.storeRecoveredAt = in.Now
+		}
+		j.storeUnavailable = unavailable
+	}
+	syncedAt := j.cfg.Evidence.SyncedAt()
+	return verdict.ControllerState{
+		Now: in.Now, StartedAt: j.startedAt,
+		WarmedUp:            !syncedAt.IsZero() && !in.Now.Before(timing.Latest(syncedAt, j.startedAt).Add(WarmupPeriod)),
+		StoreUnavailableFor: in.StoreUnavailableFor, StoreRecoveredAt: j.storeRecoveredAt,
+		FailoverPaused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.GossipOnHostNetwork,
+	}
+}
+
+// lastServerState returns the state of a server from the previous call of Evaluate. For a failed server that
+// is exempt from failover, it returns the failed state that the server would otherwise have.
+func (j *Judge) lastServerState(server string) verdict.State {
+	if j.lastResult == nil {
+		return verdict.Unknown
+	}
+	v := j.lastResult.ServerVerdict(server)
+	if v.StateWithoutExemption.IsFailed() {
+		return v.StateWithoutExemption
+	}
+	return v.State
+}
+
+// isServerFailing reports whether the previous call of Evaluate found a server suspect or failed. It returns
+// false if the given agent was one of the observers that reported the failure. It implements
+// evidence.ServerFailingFunc.
+func (j *Judge) isServerFailing(server, agent string) bool {
+	state := j.lastServerState(server)
+	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.lastResult.verdicts[server].EvidenceSources, agent)
+}
+
+// hasPodStarted reports whether a pod has ever been ready, or has ever registered in etcd.
+func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
+	if j.startedPods[p.UID] {
+		return true
+	}
+	// A pod that is out of service has started, even if it isn't ready any more: Rollcall only takes started
+	// pods out of service.
+	if p.WasEverReady || p.ReadinessGateStatus == corev1.ConditionFalse || p.AcceptingLabelValue == "false" || s.RecordEverSeen && !p.IsOtherPodsIncarnation(s.Record.Incarnation) {
+		j.startedPods[p.UID] = true
+	}
+	return j.startedPods[p.UID]
+}
+
+// isRestarting reports whether a container of a pod starts again. Without a startupProbe, its start lasts until the
+// container is ready, or the server has answered.
+func (j *Judge) isRestarting(p cluster.Pod) bool {
+	restarts, wasAlive := j.restartCountWhenLastAlive[p.Name]
+	return p.AwaitsStartupProbe || p.IsUnreadyAfterRestart && wasAlive && p.Restarts != restarts
+}
+
+// filterJudgement returns a copy of j with only the verdicts on the given nodes or servers.
+func filterJudgement(j verdict.Judgement, members []string) verdict.Judgement {
+	filtered := make(map[string]verdict.Verdict, len(members))
+	for _, m := range members {
+		if v, ok := j.Verdicts[m]; ok {
+			filtered[m] = v
+		}
+	}
+	j.Verdicts = filtered
+	return j
+}

@@ -1,0 +1,170 @@
+package assess
+
+import (
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// planMoves applies the limits to the group's PlanServerStates, and decides which clients to move.
+func (s *groupSteps) planMoves(failovers []*v1alpha1.Failover) {
+	r, group := s.result, s.group
+	newest := newestRevision(group.Pods)
+	for i := range group.Pods {
+		group.PlanServerStates[i].IsNewestRevision = group.Pods[i].TemplateRevision == newest
+	}
+	for _, a := range s.cfg.Failovers.PendingCreations() {
+		if slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.Name == a.Server }) {
+			group.ActiveFailovers = append(group.ActiveFailovers, a)
+		}
+	}
+	group.planPolicy = policyOf(group.Presence.Spec.Servers)
+	group.planPolicy.ConnectionRebalance, group.planPolicy.History = group.rebalancePolicy(), s.planHistories[group.Key()]
+	group.planPolicy.RecentRestarts, group.planPolicy.NodesStopFailover = restartTimes(group.RecentRestarts), r.nodeBrakeForClients().FailoverStopped
+	group.planPolicy.MinHealthy = group.Policy.MinHealthy
+	for _, fo := range failovers {
+		seen := s.cfg.Failovers.FirstSeenAt(fo)
+		if !failover.IsFinished(fo) {
+			group.ActiveFailovers = append(group.ActiveFailovers, toActiveFailover(r, fo, seen))
+		}
+		hasRebalanced := fo.Spec.Reason == v1alpha1.FailoverRebalance || group.planPolicy.ConnectionRebalance.Mode != "" && hasSeveredConnections(fo)
+		if hasRebalanced && group.planPolicy.History.LastRebalanceAt.Before(seen) {
+			group.planPolicy.History.LastRebalanceAt = seen
+		}
+	}
+	group.PlanDecision = plan.Decide(r.Controller.Now, group.planPolicy, group.FailoverBrake(r), group.PlanServerStates, group.ActiveFailovers)
+	s.planHistories[group.Key()] = group.PlanDecision.History
+}
+
+// hasSeveredConnections reports whether a Failover has closed connections.
+func hasSeveredConnections(fo *v1alpha1.Failover) bool {
+	return fo.Status.Severed != nil && fo.Status.Severed.Connections > 0
+}
+
+// policyOf converts the servers section of a Presence's spec to a plan.Policy.
+func policyOf(spec *v1alpha1.ServersSpec) plan.Policy {
+	p := plan.Policy{
+		Mode:                  plan.FailoverMode(spec.Failover.Mode),
+		MaxOutOfService:       limitOf(spec.Failover.MaxServers, false),
+		Rate:                  float64(spec.Failover.ClientsPerSecond),
+		MaxAnswerTime:         spec.Overload.AnswerTime.Duration,
+		MaxLoadPercent:        int(spec.Failover.MaxLoad),
+		CannotRedirectClients: !spec.Probe.Heartbeats(),
+	}
+	if r := spec.Failover.Restart; r != nil {
+		p.RestartOverloadedAfter, p.MaxRestarts = r.After.Duration, int(r.MaxPerHour)
+	}
+	return p
+}
+
+// newestRevision is the template revision of the youngest pod.
+func newestRevision(pods []cluster.Pod) string {
+	var newest cluster.Pod
+	for _, p := range pods {
+		if p.CreatedUnix > newest.CreatedUnix || newest.Name == "" {
+			newest = p
+		}
+	}
+	return newest.TemplateRevision
+}
+
+// describeForPlan returns what package plan needs to know about a server of either kind.
+func (s *groupSteps) describeForPlan(p *cluster.Pod, e *verdict.ServerEvidence, failovers []*v1alpha1.Failover) plan.ServerState {
+	r, group := s.result, s.group
+	info, v, directive := r.Servers[p.Name], group.Judgement.Verdicts[p.Name], s.cfg.Evidence.Directives()[p.Name]
+	restartsWhenAlive, wasAlive := s.restartCountWhenLastAlive[p.Name]
+	server := plan.ServerState{
+		Name:        p.Name,
+		Incarnation: info.Record.Incarnation,
+		Verdict:     v,
+
+		Sessions:   info.Record.TotalSessions(),
+		Capacity:   info.Record.Capacity,
+		QueueDelay: queueDelay(info),
+		AnswerTime: medianAnswerTime(e.Observations),
+
+		ExemptFromFailover:  e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover,
+		BeingReplaced:       e.Starting || e.Terminating && !e.HasLongTerminationGrace,
+		Terminating:         p.Terminating,
+		WhyNotReplaced:      whyNotReplaced(*p),
+		ProcessNotRestarted: p.Running && wasAlive && p.Restarts == restartsWhenAlive,
+		MayRejectOnlyProbes: v.State == verdict.Dead && p.Ready && !e.Kernel.ShowsPortClosed(r.Controller.Now),
+
+		RefusingNewClients:  directive.RefuseNewClients,
+		OutOfService:        directive.Drain,
+		Drained:             directive.Drain && directive.Incarnation == info.Record.Incarnation && isManualDrain(failovers, directive.Failover),
+		HasAdvisoryFailover: s.lastFailoverOnlyAdvised(failovers, p.Name, info.Record.Incarnation),
+	}
+	if info.AcceptsClients() {
+		server.Address = info.Record.Address
+	}
+	if !info.HasLiveRecord || v.State.IsFailed() {
+		server.Sessions = max(0, server.Sessions-info.TakeoversSinceRecordWrite)
+	}
+	if group.Diversion.PrefersSameNode {
+		server.RoutingNode = p.Node
+	}
+	if group.Diversion.TopologyAwareService != "" {
+		server.RoutingZone = r.Inventory.Nodes[p.Node].Zone
+	}
+	if e.NodeFailed {
+		server.FailedNode = e.Node
+	}
+	return server
+}
+
+// wereClientsMoved reports whether a Failover has taken a server out of service and has finished. In Advise
+// mode, a Failover that only reported what it would do also counts.
+func (j *Judge) wereClientsMoved(failovers []*v1alpha1.Failover, server, incarnation string) bool {
+	if !j.cfg.Evidence.Directives()[server].Drain {
+		return j.lastFailoverOnlyAdvised(failovers, server, incarnation)
+	}
+	return !slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
+		return fo.Namespace+"/"+fo.Spec.Server == server && !failover.IsFinished(fo)
+	})
+}
+
+// isManualDrain reports whether the Failover with the given name is a drain that a user has created.
+func isManualDrain(failovers []*v1alpha1.Failover, name string) bool {
+	return slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
+		return fo.Namespace+"/"+fo.Name == name && fo.Spec.Reason == v1alpha1.FailoverDrain
+	})
+}
+
+// lastFailoverOnlyAdvised reports whether the last Failover of a server moved no clients because the mode was
+// Advise, and the server hasn't recovered since.
+func (j *Judge) lastFailoverOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnation string) bool {
+	var newest *v1alpha1.Failover
+	for _, fo := range failovers {
+		if fo.Spec.Incarnation == incarnation && fo.Namespace+"/"+fo.Spec.Server == server &&
+			(newest == nil || fo.CreationTimestamp.After(newest.CreationTimestamp.Time)) {
+			newest = fo
+		}
+	}
+	return newest != nil && failover.ProcessingReason(newest) == v1alpha1.ReasonAdvised && j.cfg.Failovers.FirstSeenAt(newest).After(j.lastAliveAt[server])
+}
+
+// toActiveFailover converts a running Failover to the form that package plan uses.
+func toActiveFailover(r *Result, fo *v1alpha1.Failover, firstSeenAt time.Time) plan.ActiveFailover {
+	a := plan.ActiveFailover{
+		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server,
+		Reason: string(fo.Spec.Reason), StartedAt: firstSeenAt,
+		PendingClients: int(fo.Status.Pending), HasOnlyBegunRequests: failover.SeveringReason(fo) == v1alpha1.ReasonRequestsRunning,
+	}
+	switch failover.ProcessingReason(fo) {
+	case "":
+		a.PendingClients = int(fo.Spec.Clients)
+	case v1alpha1.ReasonPending, v1alpha1.ReasonNoHeadroom:
+		a.WaitingToStart = true
+	}
+	for _, t := range fo.Spec.Targets {
+		name := fo.Namespace + "/" + t.Server
+		a.Targets = append(a.Targets, plan.MoveTarget{Server: name, Address: r.Servers[name].Record.Address, Weight: int(t.Weight)})
+	}
+	return a
+}

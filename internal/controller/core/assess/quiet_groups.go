@@ -1,0 +1,178 @@
+package assess
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// quietGroup is a group that Evaluate can reuse until one of its inputs changes.
+type quietGroup struct {
+	group      *MemberGroup
+	failovers  []*v1alpha1.Failover
+	validUntil time.Time // zero: time alone changes nothing
+}
+
+// IsQuiet reports whether all servers of the group are healthy and in service, and nothing is planned for them.
+// Later results have the same pointer to a quiet group until one of its inputs changes.
+func (g *MemberGroup) IsQuiet() bool { return g.isQuiet }
+
+// HasReadinessGates reports whether any pod of the group has Rollcall's readiness gate.
+func (g *MemberGroup) HasReadinessGates() bool {
+	if g.isQuiet {
+		return g.hasReadinessGates
+	}
+	return slices.ContainsFunc(g.Pods, func(p cluster.Pod) bool { return p.HasReadinessGate })
+}
+
+// MayHavePenalties reports whether a server of the group may have a penalty for its failures.
+func (g *MemberGroup) MayHavePenalties() bool { return !g.isQuiet || g.hasPenalties }
+
+// reuseQuietGroups adds the groups to r that were quiet, and have had no input since.
+func (j *Judge) reuseQuietGroups(r *Result, in Input, ch *changes, failovers map[types.NamespacedName][]*v1alpha1.Failover) {
+	s, now := j.shortcuts, r.Controller.Now
+	conditions := groupConditions{r.Controller, r.NodeJudgement.Brake, r.HasLostMinority, in.IsLeader, in.PodStatusWriteForbidden, in.AdmissionProblem}
+	conditions.controller.Now = time.Time{}
+	if ch.allGroups || conditions != s.conditions || !maps.Equal(in.WorkloadsRequiringLabel, s.requiringLabel) {
+		s.conditions, s.requiringLabel = conditions, in.WorkloadsRequiringLabel
+		clear(s.quietGroups)
+	}
+	if len(s.quietGroups) > 0 {
+		j.addIndirectChanges(ch)
+		for server := range ch.servers {
+			delete(s.quietGroups, r.presenceOf(server))
+		}
+	}
+	for i := range in.Inventory.Presences {
+		selection := &in.Inventory.Presences[i]
+		key := selection.Key()
+		q, isQuiet := s.quietGroups[key]
+		if isQuiet && q.group.IsSameVersion(selection) && (q.validUntil.IsZero() || now.Before(q.validUntil)) &&
+			slices.Equal(q.failovers, failovers[key]) && len(in.RecentRestarts[selection.Presence.UID]) == 0 && !ch.concerns(selection) {
+			r.Groups[key] = q.group
+		}
+	}
+	if j.lastResult == nil {
+		return
+	}
+	for key, group := range j.lastResult.Groups {
+		if group.isQuiet && r.Groups[key] == nil {
+			delete(s.quietGroups, key)
+			for _, name := range group.Members { // the calls that reused the group didn't record this
+				j.lastAliveAt[name] = j.lastResult.Controller.Now
+			}
+		}
+	}
+}
+
+// addIndirectChanges adds the inputs of a group that come from outages and from Failovers.
+func (j *Judge) addIndirectChanges(ch *changes) {
+	for node := range j.lastResult.OutagesByNode {
+		ch.hosts[node] = true
+	}
+	for _, move := range j.cfg.Failovers.PendingCreations() {
+		ch.servers[move.Server] = true
+	}
+}
+
+// concerns reports whether the node of one of the selected pods, or one of their Services, has changed.
+func (ch *changes) concerns(s *cluster.PresenceSelection) bool {
+	for i := 0; len(ch.hosts) > 0 && i < len(s.Pods); i++ {
+		if ch.hosts[s.Pods[i].Node] {
+			return true
+		}
+	}
+	return len(ch.services) > 0 && slices.ContainsFunc(s.Diversion.DivertableServices, func(name string) bool {
+		return ch.services[types.NamespacedName{Namespace: s.Presence.Namespace, Name: name}]
+	})
+}
+
+// rememberIfQuiet marks a group that has just been judged as quiet, if it is. failovers are those of its
+// Presence.
+func (j *Judge) rememberIfQuiet(r *Result, group *MemberGroup, failovers []*v1alpha1.Failover) {
+	if len(group.RecentRestarts) > 0 || group.RejectReason == "" && !j.isGroupQuiet(r, group, failovers) {
+		return
+	}
+	group.isQuiet, group.hasReadinessGates = true, group.HasReadinessGates()
+	group.hasPenalties = slices.ContainsFunc(group.Members, func(name string) bool { return group.Judgement.Verdicts[name].FlapPenalty > 0 })
+	until := timing.Earliest(group.Judgement.RecheckAt, group.PlanDecision.NextDecisionAt)
+	j.shortcuts.quietGroups[group.Key()] = quietGroup{group, failovers, until}
+}
+
+// isGroupQuiet reports whether judging a group again would only repeat this judgement. It accepts what it knows
+// to be harmless, so a new field of a verdict or a plan makes a group restless while it is set.
+//
+// Heartbeat servers and groups that rebalance are never quiet, because their plans depend on the time.
+func (j *Judge) isGroupQuiet(r *Result, group *MemberGroup, failovers []*v1alpha1.Failover) bool {
+	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() || group.planPolicy.ConnectionRebalance.Mode != "" || j.lastResult == nil {
+		return false
+	}
+	before := j.lastResult.Groups[group.Key()]
+	if before == nil || before.Judgement.Brake != group.Judgement.Brake || !isPlanIdle(group.PlanDecision) ||
+		len(group.Judgement.ServersLackingObservers)+len(group.ActiveFailovers)+len(group.ServersDoneWithFailback) > 0 ||
+		slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool { return !failover.IsFinished(fo) }) {
+		return false
+	}
+	var scratch verdict.Verdict
+	for _, name := range group.Members {
+		if scratch = group.Judgement.Verdicts[name]; before.Judgement.Verdicts[name].State != verdict.Alive || !isPlainlyAlive(&scratch) {
+			return false
+		}
+	}
+	for i := range group.Pods {
+		if !j.isEvidenceQuiet(r, &group.Pods[i], group.Evidence[group.Pods[i].Name]) {
+			return false
+		}
+	}
+	return true
+}
+
+func isPlanIdle(d plan.Decision) bool {
+	if d.History.Rounds.Count > 0 {
+		return false
+	}
+	d.History, d.NextDecisionAt, d.DependsOnRestart = plan.DecisionHistory{}, time.Time{}, false
+	return reflect.ValueOf(&d).Elem().IsZero()
+}
+
+// isPlainlyAlive reports whether a verdict is Alive, and tracks nothing but past failures. It overwrites v.
+func isPlainlyAlive(v *verdict.Verdict) bool {
+	if v.State != verdict.Alive {
+		return false
+	}
+	v.State, v.Since, v.Reason, v.Message, v.Incarnation, v.HasAnsweredProbe = "", time.Time{}, "", "", "", false
+	v.FlapPenalty, v.PenaltyUpdatedAt = 0, time.Time{}
+	return reflect.ValueOf(v).Elem().IsZero()
+}
+
+// isEvidenceQuiet reports whether a pod is in service, and no report on it hints at a problem.
+func (j *Judge) isEvidenceQuiet(r *Result, p *cluster.Pod, e verdict.ServerEvidence) bool {
+	cache, now := j.cfg.Evidence, r.Controller.Now
+	_, hasDirective := r.Directives[p.Name]
+	_, needsFallback := r.FallbackAssignments[p.Name]
+	if hasDirective || needsFallback || p.AcceptingLabelValue == "false" || p.ReadinessGateStatus == corev1.ConditionFalse ||
+		e.Lease != verdict.LeaseUnknown || e.NodeFailed || e.ClientsMoved || e.Kernel.Stuck != (wire.StuckConnections{}) {
+		return false
+	}
+	if k := wire.ProbeResult(e.Kernel.Result); k != "" && k != wire.ProbeOK && k != wire.ProbeSocketsUnreadable {
+		return false
+	}
+	for i := range e.Observations {
+		if o := &e.Observations[i]; o.Result != string(wire.ProbeOK) || !cache.AreSessionsSteady(now, o.Observer.Name) {
+			return false
+		}
+	}
+	return cache.AreSessionsSteady(now, wire.KernelObserverName(e.Node))
+}

@@ -1,0 +1,134 @@
+package assess
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// nodesToJudge returns the sorted names of the nodes that aren't quiet, or have had an input.
+func (j *Judge) nodesToJudge(ch *changes) []string {
+	if !ch.allNodes {
+		return slices.Sorted(maps.Keys(ch.nodes))
+	}
+	names := slices.Collect(maps.Keys(j.inventory.Nodes))
+	for name := range j.nodeJudgement.Verdicts {
+		if _, exists := j.inventory.Nodes[name]; !exists {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// mergeNodeVerdicts returns the last verdicts on all nodes, with those of the given names replaced by fresh
+// ones. It copies the map only if a verdict differs.
+func (j *Judge) mergeNodeVerdicts(names []string, fresh map[string]verdict.Verdict, ch *changes) map[string]verdict.Verdict {
+	if ch.allNodes {
+		j.nodeGeneration++
+		return fresh
+	}
+	all, isCopy := j.nodeJudgement.Verdicts, false
+	for _, name := range names {
+		v, isJudged := fresh[name]
+		if v.StateForClients() != all[name].StateForClients() {
+			ch.hosts[name] = true
+		}
+		if reflect.DeepEqual(v, all[name]) {
+			continue
+		}
+		if !isCopy {
+			all, isCopy = maps.Clone(all), true
+			j.nodeGeneration++
+		}
+		if all[name] = v; !isJudged {
+			delete(all, name)
+		}
+	}
+	return all
+}
+
+// rememberRestlessNodes finds which of the nodes that have just been judged must be judged in the next call too.
+// It also updates the list of impaired severers.
+func (j *Judge) rememberRestlessNodes(r *Result, judged []verdict.NodeEvidence, ch *changes) {
+	s := j.shortcuts
+	s.restlessNodes = map[string]bool{}
+	var impaired []failover.SevererReport
+	for i := range judged {
+		name := judged[i].Name
+		report, isImpaired, isStarting := j.severerHealth(r, name)
+		if isImpaired {
+			impaired = append(impaired, report)
+		}
+		if isStarting || !j.isNodeQuiet(r, &judged[i]) {
+			s.restlessNodes[name] = true
+		}
+	}
+	wasJudged := func(s failover.SevererReport) bool { return ch.allNodes || ch.nodes[s.Node] }
+	if len(impaired) > 0 || slices.ContainsFunc(s.impairedSeverers, wasJudged) {
+		impaired = append(slices.DeleteFunc(slices.Clone(s.impairedSeverers), wasJudged), impaired...)
+		slices.SortFunc(impaired, func(a, b failover.SevererReport) int { return cmp.Compare(a.Node, b.Node) })
+		s.impairedSeverers = append([]failover.SevererReport(nil), impaired...)
+	}
+}
+
+// isNodeQuiet reports whether the verdict on a node stays the same until a session or a report of an agent
+// changes. While heartbeats arrive, the verdict doesn't depend on the kubelet or on the pods of the node.
+func (j *Judge) isNodeQuiet(r *Result, e *verdict.NodeEvidence) bool {
+	cache, now := j.cfg.Evidence, r.Controller.Now
+	if _, hasOutage := r.OutagesByNode[e.Name]; hasOutage || r.NodeJudgement.Verdicts[e.Name].Reason != verdict.ReasonHeartbeating {
+		return false
+	}
+	isWarmingUp := func(report verdict.NodeReport) bool {
+		return !report.ReporterStartedAt.IsZero() && now.Before(report.ReporterStartedAt.Add(verdict.ObserverWarmup))
+	}
+	return !slices.ContainsFunc(e.Reports, isWarmingUp) &&
+		cache.AreSessionsSteady(now, e.Name) && cache.AreSessionsSteady(now, wire.KernelObserverName(e.Name)) &&
+		!slices.ContainsFunc(e.Reporters, func(o verdict.Observer) bool { return !cache.AreSessionsSteady(now, o.Name) })
+}
+
+// selectedVerdicts are the verdicts on the nodes of one version of a Presence.
+type selectedVerdicts struct {
+	selection      *cluster.PresenceSelection
+	nodeGeneration int
+	verdicts       map[string]verdict.Verdict
+}
+
+// selectNodeVerdicts returns the judgement of the nodes that a group selects. Results share its verdicts.
+func (j *Judge) selectNodeVerdicts(r *Result, group *MemberGroup) verdict.Judgement {
+	selected := r.NodeJudgement
+	if len(group.Nodes) == len(selected.Verdicts) {
+		return selected
+	}
+	last := j.shortcuts.nodeSelections[group.Key()]
+	if last.nodeGeneration != j.nodeGeneration || !group.IsSameVersion(last.selection) {
+		last = selectedVerdicts{&group.PresenceSelection, j.nodeGeneration, filterJudgement(selected, group.Nodes).Verdicts}
+		j.shortcuts.nodeSelections[group.Key()] = last
+	}
+	selected.Verdicts = last.verdicts
+	return selected
+}
+
+func (g *MemberGroup) noteJudgedNodes(judged []verdict.NodeEvidence) {
+	for i := range judged {
+		if g.SelectsNode(judged[i].Name) {
+			g.judgedNodes = append(g.judgedNodes, judged[i].Name)
+		}
+	}
+	g.quietNodeCount = len(g.Nodes) - len(g.judgedNodes)
+}
+
+// MembersInDoubt returns the members that may have any state, in the order of Members. All others are Alive, and
+// aliveCount is their number.
+func (g *MemberGroup) MembersInDoubt() (names []string, aliveCount int) {
+	if g.quietNodeCount == 0 {
+		return g.Members, 0
+	}
+	return g.judgedNodes, g.quietNodeCount
+}

@@ -1,0 +1,63 @@
+package assess
+
+import (
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+)
+
+// Outlook returns what would happen in the mode Automatic if a server hung. It is empty unless the members
+// are an application's servers, and the mode isn't Off.
+func (g *MemberGroup) Outlook(now time.Time) plan.Outlook {
+	if !g.planPolicy.CannotRedirectClients || g.planPolicy.Mode == plan.ModeOff {
+		return plan.Outlook{}
+	}
+	return plan.Forecast(now, g.planPolicy, g.PlanServerStates)
+}
+
+// restartTimes returns when the given evictions happened.
+func restartTimes(all []v1alpha1.Restart) (times []time.Time) {
+	for _, r := range all {
+		times = append(times, r.EvictedAt.Time)
+	}
+	return times
+}
+
+// whyNotReplaced explains why an eviction wouldn't lead to a new pod. It returns "" if it would. Owners of
+// other kinds are operators, which keep their pods running.
+func whyNotReplaced(p cluster.Pod) string {
+	switch p.Owner.Kind {
+	case "", "Pod":
+		return "no workload would replace it"
+	case "Node":
+		return "it is a static pod, which an eviction doesn't stop"
+	case "Job", "Workflow", "TaskRun": // the last two belong to Argo Workflows and Tekton
+		return "an eviction could make its " + p.Owner.Kind + " fail"
+	}
+	return ""
+}
+
+// lastEndpoints returns the pods that can't leave one of their Services, because it has no other pod in
+// service.
+func (r *Result) lastEndpoints(d *cluster.Diversion) map[string]bool {
+	last := map[string]bool{}
+	for service, pods := range d.PodsByService {
+		// A readiness gate applies to all Services of a pod, and EndpointSlices change one by one.
+		if d.DivertMode == v1alpha1.DivertEndpointSlice && !slices.Contains(d.DivertableServices, service) {
+			continue
+		}
+		inService := func(name string) bool { return r.pods[name].Ready && !r.Directives[name].Drain }
+		switch i := slices.IndexFunc(pods, inService); {
+		case i < 0:
+			for _, name := range pods {
+				last[name] = true
+			}
+		case !slices.ContainsFunc(pods[i+1:], inService):
+			last[pods[i]] = true
+		}
+	}
+	return last
+}

@@ -1,0 +1,277 @@
+package assess
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// Result holds the states of all nodes and servers that one call of Evaluate has computed. It is immutable,
+// so any goroutine may read it.
+type Result struct {
+	Controller verdict.ControllerState
+	Inventory  *cluster.Inventory
+	// NodeJudgement holds the states of all nodes, whether or not a Presence selects them.
+	NodeJudgement verdict.Judgement
+	Groups        map[types.NamespacedName]*MemberGroup // by Presence
+	// Servers has the heartbeat servers, and the pods of the groups that weren't reused. Server finds all.
+	Servers map[string]evidence.ServerInfo
+	// OutagesByNode describes the failure of each node that is dead, frozen or cut off. NodeFailoverBrake
+	// determines whether failover is currently stopped for the clients of these nodes.
+	OutagesByNode     map[string]verdict.Outage
+	NodeFailoverBrake verdict.Brake
+	// HasLostMinority is true if clients move although the brake in NodeJudgement holds. See verdict.NodeLoss.
+	HasLostMinority bool
+	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
+	Failovers     []*v1alpha1.Failover
+	NodeFailovers []*v1alpha1.Failover
+	// RecentFailovers is failover.Owned.Recent. A result from a snapshot lacks it.
+	RecentFailovers []*v1alpha1.Failover `snapshot:"-"`
+	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
+	FallbackAssignments map[string]record.FallbackProbeAssignment
+	// FailoverPause is set while a user has stopped all actions with `rollcall pause`.
+	FailoverPause *record.FailoverPause
+	// Directives are the directives in etcd, by server.
+	Directives map[string]record.Directive
+	// DuplicateClients are the client IDs that several devices use.
+	DuplicateClients []record.DuplicateClientID
+	// AssignmentGeneration is the same in two results of one Judge if they have the same nodes, Presences and
+	// pods, and the same agents observe these. NodeGeneration is the same if they have the same nodes,
+	// and the same verdicts on them. Neither is zero, unless the result comes from a snapshot.
+	AssignmentGeneration int `snapshot:"-"`
+	NodeGeneration       int `snapshot:"-"`
+
+	// pods and verdicts lack the servers of reused groups. Pod and ServerVerdict find all.
+	pods     map[string]cluster.Pod
+	verdicts map[string]verdict.Verdict
+}
+
+// MemberGroup holds a Presence, the servers, nodes or clients that it covers, and their current states.
+type MemberGroup struct {
+	cluster.PresenceSelection
+	// Members are the names of nodes, or of servers ("namespace/pod").
+	Members   []string
+	Judgement verdict.Judgement
+
+	// Evidence, ControllerState and Policy are the inputs from which the servers' states were computed.
+	// In a group that was reused, ControllerState has the time of an earlier result.
+	// AnswerTimeBaseline is how long the servers usually take to answer a probe. PlanDecision holds the moves
+	// and other actions that package plan has chosen.
+	Evidence           map[string]verdict.ServerEvidence
+	ControllerState    verdict.ControllerState
+	Policy             verdict.ServerPolicy
+	AnswerTimeBaseline verdict.AnswerTimeBaseline
+	PlanDecision       plan.Decision
+	// ServersDoneWithFailback are the recovered servers that no longer wait for clients to be moved back,
+	// because the move has happened or the time for it has passed.
+	ServersDoneWithFailback []string
+	// planPolicy, PlanServerStates and ActiveFailovers are the arguments with which plan.Decide was called.
+	planPolicy       plan.Policy
+	PlanServerStates []plan.ServerState
+	ActiveFailovers  []plan.ActiveFailover
+	// RecentRestarts are the evictions that count toward failover.restart.maxPerHour, the oldest first.
+	RecentRestarts []v1alpha1.Restart
+
+	// StuckServers are the working servers in which one process hangs, those with the most waiting connections
+	// first. StuckBlockedReason says why these connections must not be closed now, and is otherwise empty.
+	StuckServers       []StuckServer
+	StuckBlockedReason string
+
+	// Hangs has the servers that are Overloaded or have a hung process.
+	Hangs map[string]Hang
+	// Handovers says which pod gets their unread requests. Only the leader sets it.
+	Handovers policy.Handovers
+
+	// ImpairedSeverers are the severers that would be unable to close the connections to a failed node. It is
+	// only set for Presences of nodes.
+	ImpairedSeverers []failover.SevererReport
+
+	// ClientCounts is set for Presences of clients.
+	ClientCounts ClientCounts
+	// AdvisedHeartbeatIntervals holds, for each kind of network, the longest heartbeat interval that keeps
+	// the clients' connections open, as reported by the clients.
+	AdvisedHeartbeatIntervals map[string]time.Duration
+
+	// hasReadinessGates and hasPenalties are only set if isQuiet is true.
+	isQuiet           bool
+	hasReadinessGates bool
+	hasPenalties      bool
+	// judgedNodes are the members that aren't quiet nodes, and quietNodeCount is the number of the others.
+	judgedNodes    []string `snapshot:"-"`
+	quietNodeCount int      `snapshot:"-"`
+}
+
+// ClientCounts holds the number of clients of one Presence in each state.
+type ClientCounts struct {
+	Online   int
+	Late     int
+	Orphaned int
+	// RecentlyMoved is how many clients of all Presences have changed servers in the last seconds. Both the
+	// old and the new server may still count such a client.
+	RecentlyMoved int
+}
+
+// RequeueAt returns when Evaluate must be called again, even if nothing changes. It returns zero if no such
+// call is needed.
+func (r *Result) RequeueAt() time.Time {
+	next := r.NodeJudgement.RecheckAt
+	for _, p := range r.Groups {
+		next = timing.Earliest(timing.Earliest(next, p.Judgement.RecheckAt), p.PlanDecision.NextDecisionAt)
+	}
+	return next
+}
+
+// Group returns the member group of a Presence, or nil.
+func (r *Result) Group(namespace, name string) *MemberGroup {
+	return r.Groups[types.NamespacedName{Namespace: namespace, Name: name}]
+}
+
+// GroupOfServer returns the member group of a server. It returns nil if no Presence of this installation
+// selects the server.
+func (r *Result) GroupOfServer(server string) *MemberGroup { return r.Groups[r.presenceOf(server)] }
+
+func (r *Result) presenceOf(server string) types.NamespacedName {
+	namespace, name, _ := strings.Cut(r.Inventory.PresenceByPod[server], "/")
+	return types.NamespacedName{Namespace: namespace, Name: name}
+}
+
+// quietGroupOf returns the group of a server if it is quiet, and otherwise nil.
+func (r *Result) quietGroupOf(server string) *MemberGroup {
+	if r.Inventory == nil {
+		return nil
+	}
+	if group := r.GroupOfServer(server); group != nil && group.isQuiet {
+		return group
+	}
+	return nil
+}
+
+// Pod finds a server that a Presence of this installation selects.
+func (r *Result) Pod(server string) (cluster.Pod, bool) {
+	if p, ok := r.pods[server]; ok {
+		return p, true
+	}
+	if group := r.quietGroupOf(server); group != nil {
+		if i, found := slices.BinarySearch(group.Members, server); found {
+			return group.Pods[i], true
+		}
+	}
+	return cluster.Pod{}, false
+}
+
+// Server returns what is known about a heartbeat server or a selected pod.
+func (r *Result) Server(name string) evidence.ServerInfo {
+	s, known := r.Servers[name]
+	if group := r.quietGroupOf(name); !known && group != nil {
+		pod, _ := r.Pod(name)
+		return serverInfoFromConnections(group.Key().String(), pod, group.Evidence[name].Kernel)
+	}
+	return s
+}
+
+// ServerState returns the state of a server, and Unknown if no Presence selects it.
+func (r *Result) ServerState(server string) verdict.State { return r.ServerVerdict(server).State }
+
+// ServerVerdict returns the verdict on a server. Its state is Unknown if no Presence selects the server.
+func (r *Result) ServerVerdict(server string) verdict.Verdict {
+	if v, judged := r.verdicts[server]; judged {
+		return v
+	}
+	if group := r.quietGroupOf(server); group != nil {
+		return group.Judgement.Verdicts[server]
+	}
+	return verdict.Verdict{State: verdict.Unknown}
+}
+
+// Failover finds one of Failovers by its "namespace/name". It returns nil if there is none.
+func (r *Result) Failover(key string) *v1alpha1.Failover {
+	var wanted v1alpha1.Failover
+	wanted.Namespace, wanted.Name, _ = strings.Cut(key, "/")
+	if i, found := slices.BinarySearchFunc(r.Failovers, &wanted, failover.CompareByName); found {
+		return r.Failovers[i]
+	}
+	return nil
+}
+
+// ClientPresences returns the Presences for clients, as "namespace/name", sorted.
+func (r *Result) ClientPresences() (all []string) {
+	for key, p := range r.Groups {
+		if p.MemberKind == v1alpha1.SubjectClients {
+			all = append(all, key.String())
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// FailoverBrake returns whether failover is stopped for the members of a Presence, and why. Failover stops if
+// too many servers or too many nodes have failed.
+func (g *MemberGroup) FailoverBrake(r *Result) verdict.Brake {
+	if g.MemberKind == v1alpha1.SubjectNodes {
+		return r.NodeFailoverBrake
+	}
+	if g.planPolicy.CannotRedirectClients {
+		return g.Judgement.Brake.Combine(r.nodeBrakeForClients())
+	}
+	return g.Judgement.Brake.Combine(r.NodeJudgement.Brake)
+}
+
+// KernelReports returns, by server, the state of its TCP sockets as reported by the severer on its node. It
+// returns nil for heartbeat servers.
+func (g *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
+	if g.MemberKind != v1alpha1.SubjectServers || g.Presence.Spec.Servers.Probe.Heartbeats() {
+		return nil
+	}
+	all := make(map[string]verdict.KernelObservation, len(g.Evidence))
+	for name, e := range g.Evidence {
+		all[name] = e.Kernel
+	}
+	return all
+}
+
+// ProbeRefusals returns an error message for each server whose probe is misconfigured, for example because
+// the server rejects it. The message comes from the first observer that reports the problem.
+func (g *MemberGroup) ProbeRefusals() map[string]string {
+	return g.firstReasonByServer(func(o *verdict.Observation) string {
+		if o.Result != string(wire.ProbeMisconfigured) {
+			return ""
+		}
+		return o.Detail
+	})
+}
+
+// ProgressMetricErrors returns an error message for each server whose metrics can't be used to check that it
+// makes progress. The message comes from the first observer that reports the problem.
+func (g *MemberGroup) ProgressMetricErrors() map[string]string {
+	return g.firstReasonByServer(func(o *verdict.Observation) string { return o.Progress.Detail })
+}
+
+// firstReasonByServer returns, for each server, the first non-empty message that reasonOf extracts from the
+// reports of online observers. It ignores missing metrics of a pod that has never been ready, because they
+// may appear later.
+func (g *MemberGroup) firstReasonByServer(reasonOf func(*verdict.Observation) string) map[string]string {
+	all := map[string]string{}
+	for name, e := range g.Evidence {
+		for i := range e.Observations {
+			o := &e.Observations[i]
+			if why := reasonOf(o); why != "" && o.ObserverOnline && (!e.Starting || o.Progress.Detail == "") {
+				all[name] = why
+				break
+			}
+		}
+	}
+	return all
+}

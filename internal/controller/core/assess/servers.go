@@ -1,0 +1,176 @@
+package assess
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// groupJudge computes the states of the servers of one Presence, and plans what to do. It writes both into their
+// MemberGroup. failovers are those of the Presence.
+type groupJudge interface {
+	judge(failovers []*v1alpha1.Failover)
+}
+
+func (j *Judge) chooseJudge(r *Result, in Input, group *MemberGroup) groupJudge {
+	shared := groupSteps{Judge: j, result: r, input: in, group: group, spec: group.Presence.Spec.Servers}
+	if shared.spec.Probe.Heartbeats() {
+		return &heartbeatJudge{shared}
+	}
+	return &podJudge{shared}
+}
+
+// groupSteps has the steps that heartbeatJudge and podJudge share.
+type groupSteps struct {
+	*Judge
+	result *Result
+	input  Input
+	group  *MemberGroup
+	spec   *v1alpha1.ServersSpec
+}
+
+// nodeOf returns the node of a server.
+func (s *groupSteps) nodeOf(p *cluster.Pod) string {
+	return cmp.Or(p.Node, s.result.Servers[p.Name].Record.Node)
+}
+
+// assignObservers returns the observers of a server. If too few agents can observe it, it adds fallback observers.
+func (s *groupSteps) assignObservers(p *cluster.Pod, mayUseLocalAgent bool) []verdict.Observer {
+	wanted := int(s.spec.Overload.Observers)
+	agents := s.observers.forServer(p.Name, s.nodeOf(p), wanted, mayUseLocalAgent)
+	if len(agents) >= wanted {
+		return agents
+	}
+	s.result.FallbackAssignments[p.Name] = s.chooseFallbackObservers(s.result, *p, s.spec, agents)
+	return s.withFallbackObservers(p.Name, agents, wanted)
+}
+
+// gatherEvidence collects what is known about a server of either kind.
+func (s *groupSteps) gatherEvidence(p *cluster.Pod, observers []verdict.Observer) verdict.ServerEvidence {
+	r, cache, node := s.result, s.cfg.Evidence, s.nodeOf(p)
+	now, server, diversion := r.Controller.Now, r.Servers[p.Name], &s.group.Diversion
+	return verdict.ServerEvidence{
+		Name:         p.Name,
+		Incarnation:  server.Record.Incarnation,
+		RegisteredAt: server.RegisteredAt,
+
+		Node:       node,
+		Zone:       cmp.Or(s.inventory.Nodes[node].Zone, server.Record.Zone),
+		NodeState:  r.NodeJudgement.Verdicts[node].StateForClients(),
+		NodeFailed: s.hasNodeFailed(r, node),
+
+		IsUnready:               !p.Ready,
+		Starting:                !s.hasPodStarted(*p, server),
+		Terminating:             p.Terminating,
+		HasLongTerminationGrace: p.HasLongGracePeriod,
+		ExemptFromFailover:      p.HasPausedAnnotation,
+		IsBehindService:         len(diversion.DivertableServices)+len(diversion.UndivertableServices) > 0,
+
+		AssignedObservers: observers,
+		Observations:      s.markUnreliableFallbacks(cache.Observations(now, p.Name, observers, s.isServerFailing), s.input.IsLeader),
+		Kernel:            cache.KernelReport(now, p.Name, node, string(p.UID)),
+
+		Lease:                   server.LeaseState(),
+		QueueDelay:              queueDelay(server),
+		TimedOutClients:         server.ClientsLeftOnTimeout,
+		DisconnectedClients:     server.ClientsLeftOnDisconnect,
+		SessionsWhenLastHealthy: server.ClientsWhenLastHealthy.ClientCount,
+		StoredPenalty:           s.storedFlapPenalty(p.Name),
+	}
+}
+
+// verdictFunc is one of the judges of package verdict.
+type verdictFunc func(verdict.ControllerState, verdict.ServerPolicy, []verdict.ServerEvidence, verdict.Judgement) verdict.Judgement
+
+// reachVerdicts sets the group's Judgement, and keeps what it rests on.
+func (s *groupSteps) reachVerdicts(judgeAll verdictFunc, all []verdict.ServerEvidence) {
+	group, spec := s.group, s.spec
+	group.ControllerState = s.result.Controller
+	if _, isPaused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; isPaused {
+		group.ControllerState.FailoverPaused = true
+	}
+	group.Policy = verdict.ServerPolicy{
+		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,
+		RecoveryPeriod:     spec.Overload.Recovery.Duration,
+		HandsOver:          spec.Failover.HandsOver(),
+		ActsOnErrors:       spec.Failover.OnErrors,
+		ObserversPerServer: int(spec.Overload.Observers),
+		MinHealthy:         limitOf(spec.Failover.MinHealthy, true),
+		MaxFailed:          limitOf(spec.Failover.MaxFailed, false),
+	}
+	group.Judgement = judgeAll(group.ControllerState, group.Policy, all, s.serverJudgements[group.Key()])
+	group.Evidence = make(map[string]verdict.ServerEvidence, len(all))
+	for _, e := range all {
+		group.Evidence[e.Name] = e
+	}
+
+	now := s.result.Controller.Now
+	for name, v := range group.Judgement.Verdicts {
+		if v.State != verdict.Alive {
+			continue
+		}
+		s.lastAliveAt[name], s.restartCountWhenLastAlive[name] = now, s.result.pods[name].Restarts
+		if v.DetectedAt.IsZero() {
+			s.cfg.Evidence.UpdateClientBaseline(now, name)
+		}
+	}
+	s.updateAnswerTimeBaseline(group, all, now)
+}
+
+// storedFlapPenalty returns what etcd has recorded about earlier failures of a server.
+func (j *Judge) storedFlapPenalty(server string) verdict.PenaltyCheckpoint {
+	p := j.cfg.Evidence.FlapPenalties()[server]
+	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyUpdatedAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
+}
+
+// updateAnswerTimeBaseline measures how long healthy servers take to answer.
+func (j *Judge) updateAnswerTimeBaseline(group *MemberGroup, all []verdict.ServerEvidence, now time.Time) {
+	var slowest time.Duration
+	for _, e := range all {
+		if group.Judgement.Verdicts[e.Name].State == verdict.Alive {
+			slowest = max(slowest, medianAnswerTime(e.Observations))
+		}
+	}
+	c, next := j.answerTimeBaselines[group.Key()].Observe(now, slowest)
+	j.answerTimeBaselines[group.Key()], group.AnswerTimeBaseline = c, c
+	group.Judgement.RecheckAt = timing.Earliest(group.Judgement.RecheckAt, next)
+}
+
+// medianAnswerTime is the median of the answer times that healthy observers report. It is zero if none does.
+func medianAnswerTime(all []verdict.Observation) time.Duration {
+	times := make([]time.Duration, 0, verdict.DefaultObserverCount) // a constant size keeps it on the stack
+	for _, o := range all {
+		if o.ObserverOnline && o.ObserverHealthy && o.AnswerTime > 0 {
+			times = append(times, o.AnswerTime)
+		}
+	}
+	if len(times) == 0 {
+		return 0
+	}
+	slices.Sort(times)
+	return times[len(times)/2]
+}
+
+func queueDelay(s evidence.ServerInfo) time.Duration {
+	return time.Duration(s.Record.QueueDelayMillis) * time.Millisecond
+}
+
+// limitOf returns a function that turns a number or a percentage into a number of servers. It returns nil if the
+// Presence doesn't set the limit.
+func limitOf(limit intstr.IntOrString, roundUp bool) func(total int) int {
+	if limit == (intstr.IntOrString{}) {
+		return nil
+	}
+	return func(total int) int {
+		n, _ := intstr.GetScaledValueFromIntOrPercent(new(limit), total, roundUp) // the API server has validated it
+		return n
+	}
+}

@@ -1,0 +1,53 @@
+package assess
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/record"
+)
+
+func TestServerBehindEtcdGetsNoClients(t *testing.T) {
+	j := New(Config{Evidence: evidence.New()}, time.Now())
+	for _, tt := range []struct {
+		name string
+		s    evidence.ServerInfo
+		want string
+	}{
+		{"a live server", evidence.ServerInfo{HasLiveRecord: true, Record: record.Server{Address: "a:8883"}}, "a:8883"},
+		{"a server that is behind", evidence.ServerInfo{HasLiveRecord: true, Record: record.Server{Address: "a:8883", CatchingUpWithEtcd: true}}, ""},
+		{"a server that is gone", evidence.ServerInfo{Record: record.Server{Address: "a:8883"}}, ""},
+	} {
+		r := &Result{Servers: map[string]evidence.ServerInfo{"im/a": tt.s}}
+		steps := groupSteps{Judge: j, result: r, group: &MemberGroup{}}
+		if got := steps.describeForPlan(&cluster.Pod{Name: "im/a"}, &verdict.ServerEvidence{}, nil).Address; got != tt.want {
+			t.Errorf("%s: got address %q for clients, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+// If an agent's own report of a failure invalidated its session, the verdict would oscillate: the report
+// would be ignored, the server would become Alive, and the report would be used again.
+func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		v           verdict.Verdict
+		wantFailing bool
+	}{
+		{"only the agent says so", verdict.Verdict{State: verdict.Suspect, EvidenceSources: []string{"n1"}}, false},
+		{"another agent says so", verdict.Verdict{State: verdict.Suspect, EvidenceSources: []string{"n2"}}, true},
+		{"both say so, so the agent works", verdict.Verdict{State: verdict.Dead, EvidenceSources: []string{"n1", "n2"}}, false},
+		{"the server answers", verdict.Verdict{State: verdict.Alive}, false},
+	} {
+		j := &Judge{lastResult: &Result{verdicts: map[string]verdict.Verdict{"im/a": c.v}}}
+		if got := j.isServerFailing("im/a", "n1"); got != c.wantFailing {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.wantFailing)
+		}
+	}
+	if new(Judge).isServerFailing("im/a", "n1") {
+		t.Error("a server counts as failing before the first judgement")
+	}
+}

@@ -1,0 +1,173 @@
+package assess
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// StepInput gathers the inputs for reconciling a Failover. known is false while the controller is warming up,
+// or while etcd is unreachable.
+func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInput, known bool) {
+	if !r.Controller.WarmedUp || r.Controller.StoreUnavailableFor >= verdict.StoreOutageLimit {
+		return in, false
+	}
+	server := fo.Namespace + "/" + fo.Spec.Server
+	in = failover.StepInput{
+		Now: r.Controller.Now, Server: r.Server(server), TakeoversFromIncarnation: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
+	}
+	in.Cause, _ = j.NewCause(r, fo)
+	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
+		in.Directive = &d
+	}
+	group := r.Group(fo.Namespace, fo.Spec.Presence)
+	if group == nil || group.MemberKind != v1alpha1.SubjectServers || group.RejectReason != "" {
+		in.CancelReason = fmt.Sprintf("Namespace %s has no Presence %q for servers, or Rollcall doesn't apply it.", fo.Namespace, fo.Spec.Presence)
+		return in, true
+	}
+	policy := group.Presence.Spec.Servers.Failover
+	in.FailoverMode, in.IsObservedOnly, in.ClientsPerSecond = policy.Mode, cluster.IsObservedOnly(group.Presence), float64(policy.ClientsPerSecond)
+	v := group.Judgement.Verdicts[server]
+	in.ServerState, in.ServerStateProven = v.State, v.FailureProven
+	rebalance := group.Presence.Spec.Servers.Rebalance
+	if fo.Trims() {
+		in.FailoverMode, in.SurplusConnections = v1alpha1.ModeAutomatic, group.rebalanceProgress(r, j.cfg.Failovers.PendingCreations())
+		if rebalance != nil {
+			in.ClientsPerSecond = float64(rebalance.ClientsPerSecond)
+		}
+	}
+	in.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.FailoverBrake(r), Servers: group.PlanServerStates, ActiveFailovers: group.ActiveFailovers}
+	pod, exists := r.Pod(server)
+	canDivert, outOfService := true, pod.AcceptingLabelValue == "false"
+	if !group.Presence.Spec.Servers.Probe.Heartbeats() {
+		in.Connections, in.NodeSweep = group.connectionCounts(server), j.cfg.Failovers.NodeSweepFor(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
+		canDivert, outOfService = group.Diversion.CanDivertFrom(pod), group.Diversion.IsOutOfService(pod, j.cfg.Endpoints)
+	}
+	if exists && (!pod.Terminating || pod.HasLongGracePeriod) {
+		in.Sever = failover.SeverInput{
+			Policy: policy.Sever, InstallationNamespace: j.cfg.Installation.Namespace, Port: group.Presence.Spec.Servers.Port,
+			Node: pod.Node, PodUID: pod.UID, DivertMode: group.Diversion.DivertMode, PodOutOfService: outOfService,
+			SeverAfter: group.SeverAfter(), StalledSince: v.StalledSince, MetricsShowStall: v.Reason == verdict.ReasonStalled, PodRestartEnabled: policy.Restart != nil,
+			SeveringReason: failover.SeveringReason(fo), HasHungProcess: group.Evidence[server].Kernel.Stuck.CanClose, NodeFailed: r.OutagesByNode[pod.Node].Cause != "",
+			SevererMessage: failover.SevererMessage(fo),
+		}
+		if !fo.Trims() { // peers may use the other ports, and they don't reconnect to other pods
+			in.Sever.OtherPorts = group.Diversion.OtherPorts
+		}
+		in.Sever.Handover, in.Sever.DrainsConnections = group.handoverStatus(fo), group.mayDrain(fo)
+	}
+	if fo.ClosesStuckConnections() {
+		in.Stuck = group.stuckConnections(r, server)
+	}
+	_, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]
+	isMoving := failover.IsMovingClients(fo)
+	switch {
+	case r.FailoverPause != nil:
+		in.CancelReason = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.FailoverPause.PausedBy, r.FailoverPause.Reason), ": ") + "."
+	case paused:
+		in.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
+	case exists && pod.HasPausedAnnotation:
+		in.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
+	case !exists && !isMoving:
+		in.CancelReason = "The Presence selects no pod of this name."
+	case failover.IsForHang(fo) && group.Hangs[server].IsPeerShared:
+		in.CancelReason = group.sharedPeerMessage(server)
+	case fo.Trims() && in.Connections == nil:
+		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
+	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
+		in.CancelReason = "The Presence no longer has servers.rebalance.mode Automatic."
+	case !canDivert && !isMoving && !fo.Trims() && !fo.ClosesStuckConnections():
+		_, _, in.CancelReason = group.Diversion.DivertedCondition()
+	case failover.DrainsServer(fo) && !isMoving:
+		if o := earlierDrainName(r.Failovers, fo); o != "" {
+			in.CancelReason = "Failover " + o + " is moving the clients of this server already."
+		}
+	}
+	// Choose target servers unless this Failover is already running with its own directive. A matching
+	// directive isn't enough, because it may be left over from an earlier Failover with the same name.
+	if in.CancelReason == "" && !fo.ClosesStuckConnections() && (in.Directive == nil || in.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
+		in.Receivers = chooseReceivers(r, group, fo)
+	}
+	return in, true
+}
+
+// earlierDrainName returns the name of an earlier Failover that is taking the same server out of service, or
+// "".
+func earlierDrainName(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
+	for _, o := range all {
+		if o.Namespace != fo.Namespace || o.Spec.Server != fo.Spec.Server || o.UID == fo.UID || failover.IsFinished(o) || !failover.DrainsServer(o) {
+			continue
+		}
+		before := o.CreationTimestamp.Compare(fo.CreationTimestamp.Time)
+		if failover.IsMovingClients(o) || before < 0 || before == 0 && o.Name < fo.Name {
+			return o.Name
+		}
+	}
+	return ""
+}
+
+// chooseReceivers returns the servers to which a Failover should move its clients. It uses the targets in the
+// Failover's spec. If none of them can accept clients, it lets package plan choose other servers.
+func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failover.ReceiverChoice {
+	server := fo.Namespace + "/" + fo.Spec.Server
+	clients := int(fo.Spec.Clients)
+	if clients == 0 {
+		clients = r.Server(server).Record.TotalSessions()
+	}
+	if fo.Spec.Count != nil {
+		clients = int(*fo.Spec.Count)
+	}
+	fromSpec := failover.ReceiverChoice{
+		ClientsPerSecond: group.planPolicy.InitialRate(string(fo.Spec.Reason)),
+		FirstWaveSize:    max(1, clients*plan.FirstWavePercent/100),
+	}
+	for _, t := range fo.Spec.Targets {
+		name := fo.Namespace + "/" + t.Server
+		if s := r.Server(name); s.AcceptsClients() && t.Weight > 0 {
+			fromSpec.Targets = append(fromSpec.Targets, plan.MoveTarget{Server: name, Address: s.Record.Address, Weight: int(t.Weight)})
+		}
+	}
+	if len(fromSpec.Targets) > 0 {
+		return fromSpec
+	}
+	servers := slices.Clone(group.PlanServerStates)
+	for i := range servers {
+		if servers[i].Name == server {
+			servers[i].Sessions = clients
+		}
+	}
+	m, blocked := plan.DrainMove(group.planPolicy, server, servers, group.ActiveFailovers)
+	return failover.ReceiverChoice{Targets: m.Targets, ClientsPerSecond: m.Rate, FirstWaveSize: m.FirstWaveSize, BlockedReason: blocked}
+}
+
+// connectionCounts counts the connections of a server, and those of the other servers of its Presence.
+func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts {
+	s := &failover.ConnectionCounts{OnSourceServer: -1}
+	for name, e := range g.Evidence {
+		switch {
+		case name == server && e.Kernel.ObserverOnline:
+			s.OnSourceServer = e.Kernel.AllConnections()
+			// Prometheus keeps a connection to each pod, also to one that is out of service. It doesn't keep a
+			// drain from ending.
+			if !g.Judgement.Verdicts[name].State.IsFailed() && e.Kernel.OtherPortConnections <= policy.MaxMonitoringConnections {
+				s.OnSourceServer = e.Kernel.Connections
+			}
+			if e.Kernel.Result == string(wire.ProbeSocketsUnreadable) {
+				s.UnreadableReason = e.Kernel.Detail
+			}
+		case name != server:
+			s.OnOtherServers += max(0, e.Kernel.AllConnections())
+		}
+	}
+	return s
+}
