@@ -83,6 +83,10 @@ func severCommand() *cobra.Command {
 			if closeErr != nil {
 				log.Warn("The severer can't close connections on this node. It still reports what the kernel counts", "error", closeErr)
 			}
+			nodeSources, err := findNodeSources(o.nodeNetnsFile)
+			if err != nil {
+				log.Warn("The severer can't find the kubelet's address, and may take its probes for clients", "error", err)
+			}
 			idle.LimitToOneProcessor()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
@@ -116,7 +120,7 @@ func severCommand() *cobra.Command {
 					kernel, err := sampler.New(sampler.Config{
 						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported) || errors.Is(closeErr, sockets.ErrNotPermitted), CannotCloseDetail: denialDetail(closeErr),
 						ProcDir: o.procDir, Node: o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presenceName, Servers: o.serverAddresses,
-						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Handover: taker, Counter: counter, Logger: log, Registerer: metrics,
+						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Handover: taker, Counter: counter, NodeSources: nodeSources, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
 						return err
@@ -130,7 +134,8 @@ func severCommand() *cobra.Command {
 					return err
 				}
 				s, err := sever.New(sever.Config{
-					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, Sweeper: sweeper, History: history, Handover: taker, Logger: log, Registerer: metrics,
+					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, NodeSources: nodeSources,
+					Sweeper: sweeper, History: history, Handover: taker, Logger: log, Registerer: metrics,
 				})
 				if err != nil {
 					return err
@@ -179,4 +184,17 @@ func denialDetail(closeErr error) string {
 		return ""
 	}
 	return "SELinux or another security module denies it. Set the Helm value agent.sever.seLinuxType to a type that may, such as spc_t"
+}
+
+// findNodeSources returns the addresses from which the node reaches this pod. It reaches its other pods in the same way.
+func findNodeSources(nodeNetnsFile string) (sockets.Sources, error) {
+	if nodeNetnsFile == "" {
+		return sockets.Sources{}, nil
+	}
+	ns, err := sockets.OpenNamespace(nodeNetnsFile)
+	if err != nil {
+		return sockets.Sources{}, err
+	}
+	defer ns.Close()
+	return sockets.SourcesToCaller(ns)
 }

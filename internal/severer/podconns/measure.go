@@ -35,17 +35,23 @@ func Counters(s sockets.Socket) meter.Conn {
 }
 
 // isNodeAddress reports whether the kubelet may connect from an address. Most network plugins use the node's own
-// address, a link-local one, or the first of the pod's subnet.
+// address, a link-local one, or the first of the pod's subnet. Cilium takes any address of the subnet, which only
+// NodeSources shows.
 func (p Pod) isNodeAddress(a netip.Addr) bool {
-	return a == p.NodeAddress || a.IsLinkLocalUnicast() || slices.ContainsFunc(p.Addresses, func(own netip.Addr) bool { return a == firstOfSubnet(own) })
+	if a == p.NodeAddress || a == p.NodeSources.IPv4 || a == p.NodeSources.IPv6 || a.IsLinkLocalUnicast() {
+		return true
+	}
+	return slices.ContainsFunc(p.Addresses, func(own netip.Addr) bool { return a == firstOfSubnet(own) })
 }
 
 // KubeletAddresses returns the addresses that isNodeAddress accepts.
 func (p Pod) KubeletAddresses() []netip.Prefix {
 	all := []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
 	add := func(a netip.Addr) { all = append(all, netip.PrefixFrom(a, a.BitLen())) }
-	if p.NodeAddress.IsValid() {
-		add(p.NodeAddress)
+	for _, a := range []netip.Addr{p.NodeAddress, p.NodeSources.IPv4, p.NodeSources.IPv6} {
+		if a.IsValid() {
+			add(a)
+		}
 	}
 	for _, a := range p.Addresses {
 		add(firstOfSubnet(a))

@@ -39,6 +39,8 @@ type Pod struct {
 	Observers map[netip.Addr]bool
 	// NodeAddress is the address of the pod's node, if it is known.
 	NodeAddress netip.Addr
+	// NodeSources are the addresses from which the node reaches its pods, if they are known.
+	NodeSources sockets.Sources
 }
 
 // HasPort reports whether clients connect to a port.

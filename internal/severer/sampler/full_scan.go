@@ -14,7 +14,10 @@ import (
 type clientCounts struct{ onMainPort, onOtherPorts int }
 
 func (w *serverWatcher) pod() podconns.Pod {
-	return podconns.Pod{Addresses: w.target.Addresses, Port: w.target.Port, OtherPorts: w.target.OtherPorts, Observers: w.observerAddresses(), NodeAddress: w.target.nodeAddress}
+	return podconns.Pod{
+		Addresses: w.target.Addresses, Port: w.target.Port, OtherPorts: w.target.OtherPorts,
+		Observers: w.observerAddresses(), NodeAddress: w.target.nodeAddress, NodeSources: w.nodeSources,
+	}
 }
 
 // isFullScanDue reports whether the counts, the last full scan or the controller ask for one.

@@ -63,6 +63,8 @@ type Config struct {
 	Handover *handover.Node
 	// Counter is for Rollcall's own program, too. If it is nil, the sampler counts no requests.
 	Counter *outcomes.Counter
+	// NodeSources are the addresses from which the kubelet probes pods. If they are zero, the sampler guesses them.
+	NodeSources sockets.Sources
 	// Presence is the "namespace/name" of the Presence that tracks nodes. Servers are the "host:port"
 	// addresses of the heartbeat servers to connect to first.
 	Presence string
@@ -318,7 +320,7 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	w := &serverWatcher{
 		target: t, source: s.source, handover: s.cfg.Handover, requestMetrics: s.requestMetrics, movable: s.movable,
-		openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
+		openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers, nodeSources: s.cfg.NodeSources,
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),

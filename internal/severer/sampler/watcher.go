@@ -75,6 +75,7 @@ type serverWatcher struct {
 	movable           *prometheus.GaugeVec // may be nil
 	openNamespace     func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
 	observerAddresses func() map[netip.Addr]bool
+	nodeSources       sockets.Sources
 	// isMovingClients reports whether clients of the Presence are being moved. Then all connections are
 	// counted every minConnCountInterval, and each change is reported.
 	isMovingClients func() bool

@@ -252,6 +252,7 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t, err := j.severer.cluster.resolveTarget(ctx, fo, order)
+	t.NodeSources = j.severer.cfg.NodeSources
 	j.lastPodCheckAttemptAt = j.severer.source.Now() // record the end of the check, because otherwise a slow check would be repeated immediately
 	var r cannotSeverError
 	switch {

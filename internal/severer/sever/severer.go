@@ -53,6 +53,8 @@ type Config struct {
 	Sweeper Sweeper
 	// History may be nil. Unless it is a RequestHistory, the severer knows only the connections that its own scans show.
 	History History
+	// NodeSources are the addresses from which the kubelet probes pods. If they are zero, the severer guesses them.
+	NodeSources sockets.Sources
 	// Handover is for Rollcall's own program. If it is nil, no request is handed over.
 	Handover   *handover.Node
 	Logger     *slog.Logger
