@@ -114,15 +114,12 @@ func runWorlds(o options) error {
 
 // groupsOf returns the rows of the verdict table that count a world. The first word only sorts the rows.
 func groupsOf(w services.World) []string {
-	fault, load, probe := "2 fault: "+string(w.Fault.Kind), "4 load: under 30 %", "7 probe: http"
-	switch {
-	case w.Fault.Length == services.Forever:
-		fault += ", for ever"
-	case w.Fault.Kind == services.NoFault:
-	case w.Fault.Length < w.Deadline():
-		fault += ", under 30 s"
-	default:
-		fault += ", 30 to 60 s"
+	load, probe := "4 load: under 30 %", "7 probe: http"
+	groups := []string{"0 all", "3 server: " + string(w.Server.Kind)}
+	if w.Fault.Kind == services.NoFault {
+		groups = append(groups, "1 no fault")
+	} else {
+		groups = append(groups, "1 any fault, "+lengthOf(w), "2 fault: "+string(w.Fault.Kind)+", "+lengthOf(w))
 	}
 	if w.Load() >= 0.7 {
 		load = "6 load: 70 to 110 %"
@@ -132,7 +129,18 @@ func groupsOf(w services.World) []string {
 	if !w.IsProbed() {
 		probe = "7 probe: kernel"
 	}
-	return []string{"1 all", fault, "3 server: " + string(w.Server.Kind), load, probe}
+	return append(groups, load, probe)
+}
+
+// lengthOf says whether a world's fault lasts, or passes before or after the deadline.
+func lengthOf(w services.World) string {
+	switch {
+	case w.Fault.Length == services.Forever:
+		return "for ever"
+	case w.Fault.Length < w.Deadline():
+		return "under 30 s"
+	}
+	return "30 to 60 s"
 }
 
 func verdictTable(all []comparison) string {
