@@ -114,7 +114,9 @@ func (c *cluster) waitUntilHealthy(ctx context.Context) error {
 		}
 		errs := []error{unless(len(presences.Items) == 2, "there are %d Presences", len(presences.Items))}
 		for _, p := range presences.Items {
-			errs = append(errs, unless(meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionHealthy) && p.Status.Reason == "", "Presence %s has the reason %s", p.Name, p.Status.Reason))
+			isHealthy := meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionHealthy) && p.Status.Reason == ""
+			lacksCiliumsMaps := c.installed == lastRelease && p.Status.Reason == v1alpha1.ReasonNoConntrack // it can't read them
+			errs = append(errs, unless(isHealthy || lacksCiliumsMaps, "Presence %s has the reason %s", p.Name, p.Status.Reason))
 		}
 		for _, p := range pods.Items {
 			errs = append(errs, unless(isReady(&p) || p.Status.Phase == corev1.PodSucceeded, "pod %s isn't ready", p.Name))
