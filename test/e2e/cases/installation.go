@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -34,7 +35,10 @@ const (
 	full
 )
 
-func (p profile) String() string { return [...]string{small: "small", full: "full"}[p] }
+// helmValues returns the values for a profile with the severer.
+func (p profile) helmValues() string {
+	return [...]string{small: "profile=small", full: "profile=full,agent.sever.enabled=true"}[p]
+}
 
 // rank is the order in which the installations get their turn.
 func (i installation) rank() int {
@@ -59,7 +63,7 @@ func (c *cluster) install(ctx context.Context, want installation, tc *testCase) 
 	}
 	c.installed, c.installedProfile = want, tc.profile
 	if tc.profile != small {
-		command += " --set profile=" + tc.profile.String()
+		command += " --set " + tc.profile.helmValues()
 	}
 	if want == lastRelease {
 		// On Cilium, the NetworkPolicies of that release keep etcd's members apart in the small profile.
@@ -71,6 +75,11 @@ func (c *cluster) install(ctx context.Context, want installation, tc *testCase) 
 			command += " --set " + quote(values)
 		}
 	}
+	if tc.profile == full { // as in docs/nodes.md. Only the small profile acts on failed nodes by default
+		command += fmt.Sprintf(`
+kubectl wait presence/nodes -n %[1]s --for create
+kubectl patch presence nodes -n %[1]s --type merge -p '{"spec": {"nodes": {"failover": {"mode": "Automatic"}}}}'`, systemNamespace)
+	}
 	return c.run(ctx, "%s", command)
 }
 
@@ -78,7 +87,9 @@ func (c *cluster) uninstall(ctx context.Context) error {
 	if c.installed == notInstalled {
 		return nil
 	}
-	err := c.run(ctx, "helm uninstall rollcall -n %[1]s --wait && kubectl delete namespace %[1]s && kubectl delete crd presences.rollcall.dev failovers.rollcall.dev", systemNamespace)
+	err := c.run(ctx, `helm uninstall rollcall -n %[1]s --wait --ignore-not-found
+kubectl delete namespace %[1]s --ignore-not-found
+kubectl delete crd presences.rollcall.dev failovers.rollcall.dev --ignore-not-found`, systemNamespace)
 	if err == nil {
 		c.installed = notInstalled
 	}
@@ -96,7 +107,7 @@ func (c *cluster) podsWith(ctx context.Context, part string) ([]corev1.Pod, erro
 // startUpgrade begins to upgrade the last release to this checkout. It doesn't wait for the new pods.
 func startUpgrade(ctx context.Context, s *side) error {
 	s.installed = unknownInstallation
-	return s.run(ctx, "helm upgrade rollcall charts/rollcall -n %s --set profile=%s", systemNamespace, s.installedProfile)
+	return s.run(ctx, "helm upgrade rollcall charts/rollcall -n %s --set %s", systemNamespace, s.installedProfile.helmValues())
 }
 
 // waitForUpgrade waits until all of Rollcall's pods are new.
