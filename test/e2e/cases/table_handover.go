@@ -19,8 +19,9 @@ var withHandover = presenceWith(handoverSettings)
 // handoverCases repeat the cases in which a reset fails requests.
 var handoverCases = []testCase{
 	{
+		// The block begins between two requests. A signal could stop the server in one, which then gets its minute.
 		name: "lossless-hang", deadlines: speedy, isQuick: true, needs: withExtras, server: node, presence: withHandover, clients: []clients{keptAlive(90), fresh(10)},
-		fault: stopped, watch: hangWatch, want: []expectation{rescued(handoverLimit), lossless, handsOver, leavesService},
+		fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: hangWatch, want: []expectation{rescued(handoverLimit), lossless, handsOver, leavesService},
 	},
 	{
 		name: "lossless-long-request", needs: withExtras, server: uvicorn.with(httpReadiness), presence: withHandover, clients: []clients{keptAlive(30), longRequests(1, 20*time.Second)},
