@@ -12,9 +12,13 @@ HOST, END = sys.argv[1], time.monotonic() + float(sys.argv[2])
 
 
 def connect(heartbeat: int) -> BlockingChannel:
-    channel = pika.BlockingConnection(pika.ConnectionParameters(HOST, heartbeat=heartbeat)).channel()
+    return pika.BlockingConnection(pika.ConnectionParameters(HOST, heartbeat=heartbeat)).channel()
+
+
+def declare_queue() -> None:
+    channel = connect(heartbeat=0)
     channel.queue_declare(QUEUE, durable=True, arguments={"x-queue-type": "quorum"})
-    return channel
+    channel.connection.close()
 
 
 def publish(heartbeat: int, confirms: bool) -> None:
@@ -35,6 +39,7 @@ def consume(heartbeat: int) -> None:
     channel.connection.close()
 
 
+declare_queue()
 with ThreadPoolExecutor(16) as pool:
     # Without heartbeats, a server with a memory alarm sends nothing at all.
     clients = [pool.submit(publish, heartbeat, confirms) for heartbeat in (0, 0, 60) for confirms in (False, True)]
