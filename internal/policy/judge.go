@@ -44,8 +44,8 @@ type Probes struct {
 	AreOff, IncludeProgress bool
 	// AreUnanswered is true if most agents wait for an answer, or are refused.
 	AreUnanswered bool
-	// LostSince is since when the agents can't reach a pod that they once reached, while its node works.
-	// Otherwise it is zero.
+	// LostSince is since when the agents can't reach a pod that they once reached, while they reach its peers and
+	// its node works. Otherwise it is zero.
 	LostSince time.Time
 	// Round is the time in which each agent probes a healthy pod once.
 	Round time.Duration

@@ -85,6 +85,15 @@ func (j *podJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block 
 	return b
 }
 
+// blockedAloneSince returns Verdict.BlockedAloneSince. The end of a NetworkPolicy reaches one pod after the other, so
+// the time behind it must not count against the last one.
+func (j *podJudge) blockedAloneSince(b block, last Verdict) time.Time {
+	if b.since.IsZero() || j.service.ExcusesLostProbes(&j.pod) {
+		return time.Time{}
+	}
+	return timing.Earliest(last.BlockedAloneSince, j.controller.Now)
+}
+
 // dropBlockedProbes lets the kernel decide alone, as with probe.kernel, if the agents reach neither the server nor its
 // peers. A server that they alone can't reach has a fault of its own.
 func (j *podJudge) dropBlockedProbes(b block) {

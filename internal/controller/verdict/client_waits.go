@@ -47,7 +47,7 @@ func (j *podJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict) {
 		Round: e.ProbeInterval * time.Duration(len(e.AssignedObservers)),
 	}
 	if len(j.unreachable) > 0 && v.HasAnsweredProbe && !e.NodeFailed && j.coversRemoteObservers(e, len(j.unreachable)) {
-		j.pod.Probes.LostSince = last.BlockedSince
+		j.pod.Probes.LostSince = last.BlockedAloneSince
 	}
 }
 

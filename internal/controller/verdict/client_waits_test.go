@@ -130,6 +130,21 @@ func TestAPodReturnsIfANetworkPolicyReachesItsPeersLater(t *testing.T) {
 	}
 }
 
+func TestAPodStaysIfTheEndOfANetworkPolicyReachesItLast(t *testing.T) {
+	unreachable := podChange{probes: wire.ProbeUnreachable}
+	for _, blockedFor := range []time.Duration{verdict.BlockedAfter / 2, time.Minute} {
+		s := measuredService{now: epoch}
+		s.judgeFor(0, podChange{}, podChange{})
+		s.judgeFor(blockedFor, unreachable, unreachable)
+		if v := s.judgeFor(3*time.Second, unreachable, podChange{}); v.State.IsFailed() {
+			t.Errorf("3 s after a block of %v: got %s (%s)", blockedFor, v.State, v.Message)
+		}
+		if v := s.judgeFor(3*time.Second, unreachable, podChange{}); v.State != verdict.Dead {
+			t.Errorf("if it alone stays blocked after %v: got %s (%s), want Dead", blockedFor, v.State, v.Message)
+		}
+	}
+}
+
 func TestTheKernelDecidesBehindANetworkPolicy(t *testing.T) {
 	for _, probes := range []wire.ProbeResult{wire.ProbeUnreachable, wire.ProbeRefused} {
 		s, blocked := measuredService{now: epoch}, podChange{probes: probes}

@@ -38,6 +38,7 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 	v.RefusalsContradicted = j.areRefusalsContradicted(e, last)
 	j.describeProbes(&v, e, last)
 	block := j.findBlock(&v, e, last)
+	v.BlockedAloneSince = j.blockedAloneSince(block, last)
 	j.dropBlockedProbes(block)
 	prevState := last.stateToRecoverFrom(e)
 
