@@ -68,11 +68,12 @@ func (c *cluster) install(ctx context.Context, want installation, tc *testCase) 
 	if want == lastRelease {
 		// On Cilium, the NetworkPolicies of that release keep etcd's members apart in the small profile.
 		hasPolicies := tc.network == "" || tc.profile == full
-		return c.run(ctx, "cd bin/e2e-release && %s --set image.tag=released,networkPolicies.enabled=%t", command, hasPolicies)
-	}
-	for _, values := range []string{string(want), c.helmValues} {
-		if values != "" {
-			command += " --set " + quote(values)
+		command = fmt.Sprintf("cd bin/e2e-release && %s --set image.tag=released,networkPolicies.enabled=%t", command, hasPolicies)
+	} else {
+		for _, values := range []string{string(want), c.helmValues} {
+			if values != "" {
+				command += " --set " + quote(values)
+			}
 		}
 	}
 	if tc.profile == full { // as in docs/nodes.md. Only the small profile acts on failed nodes by default
