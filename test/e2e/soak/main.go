@@ -52,6 +52,7 @@ func run(ctx context.Context) error {
 	r := newReport()
 	for _, group := range selected {
 		if err := soakGroup(ctx, group, r); err != nil {
+			r.addProblem(err)
 			fmt.Println(r.format())
 			return err
 		}
