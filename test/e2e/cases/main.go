@@ -66,6 +66,9 @@ func run(ctx context.Context) error {
 		return nil
 	}
 	if *currentLab != "" {
+		if !slices.Contains(labs, *currentLab) {
+			return fmt.Errorf("no selected case needs the lab %s. The flag -labs shows those that they need", *currentLab)
+		}
 		laterLabs := labs[slices.Index(labs, *currentLab)+1:]
 		selected = slices.DeleteFunc(selected, func(c testCase) bool { return slices.Contains(laterLabs, c.lab()) })
 	}
