@@ -62,7 +62,7 @@ func (j *voteJudge) sourceOfOverload(e *ServerEvidence) string {
 	return ""
 }
 
-// suspiciousSources returns the sources that speak against a server whose failure isn't proven.
+// suspiciousSources returns the sources that hint at a failure. They make a server Suspect, but prove nothing.
 func (j *voteJudge) suspiciousSources(e *ServerEvidence) (sources []string) {
 	now := j.controller.Now
 	if j.isLeaseGone(e) {

@@ -140,7 +140,7 @@ type Verdict struct {
 	// RefusalsContradicted is true if they are refused, although its kernel shows that it listens.
 	BlockedSince         time.Time `json:"BlockedSince,omitzero"`
 	RefusalsContradicted bool      `json:"RefusalsContradicted,omitempty"`
-	// BlockedAloneSince is since when that block applies to this server, and not to most of its peers.
+	// BlockedAloneSince is since when observers can't connect to this server, although they reach most of its peers.
 	BlockedAloneSince time.Time `json:"BlockedAloneSince,omitzero"`
 	// StalledSince is the time by which a failed server had stopped answering. It is zero if observers get
 	// answers, even late or wrong ones.

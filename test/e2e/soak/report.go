@@ -22,7 +22,7 @@ type report struct {
 	// activities has the latest operation of each program, and reasons what its Presence has said.
 	activities map[string]string
 	reasons    map[string][]string
-	// wasHealthy is true for the programs whose Presence was healthy in the mode Automatic, at some time.
+	// wasHealthy shows that Rollcall has really watched a program: its Presence was once healthy in the mode Automatic.
 	wasHealthy map[string]bool
 	programs   []programResult
 	failovers  []observedFailover
