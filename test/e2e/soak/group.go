@@ -22,6 +22,8 @@ import (
 const (
 	// calm is the time before each operation.
 	calm = 40 * time.Second
+	// maxAttempts is how often an operation is tried.
+	maxAttempts = 3
 	// restartInterval is the time between two restarts of Rollcall's pods.
 	restartInterval = 100 * time.Second
 	// steadyNode has the pods of Rollcall that never restart, so that their growth shows.
@@ -113,8 +115,8 @@ func (p program) runOperations(ctx context.Context, namespace string, r *report)
 			return err
 		}
 		r.begin(p.name, o.text)
-		if err := kubectl(ctx, "exec -n %[1]s %[2]s-0 -- %[3]s %[2]s %[4]s", namespace, p.name, runScript, o.function); err != nil {
-			return err
+		if err := p.runOperation(ctx, namespace, o); err != nil {
+			r.addProblem(err) // the soak fails, but its other findings still count
 		}
 	}
 	// The load gets a whole run without a rollout, which breaks connections.
@@ -123,6 +125,20 @@ func (p program) runOperations(ctx context.Context, namespace string, r *report)
 	}
 	r.begin(p.name, "a rollout")
 	return errors.Join(kubectl(ctx, "rollout restart -n %s statefulset/%s", namespace, p.name), p.waitForRollout(ctx, namespace))
+}
+
+// runOperation tries an operation several times, as its user would. A cluster may refuse it just after a rollout.
+func (p program) runOperation(ctx context.Context, namespace string, o operation) error {
+	for attempt := 1; ; attempt++ {
+		err := kubectl(ctx, "exec -n %[1]s %[2]s-0 -- %[3]s %[2]s %[4]s", namespace, p.name, runScript, o.function)
+		if err == nil || attempt == maxAttempts {
+			return err
+		}
+		logf("%s: %v", p.name, err)
+		if err := timing.Sleep(ctx, calm); err != nil {
+			return err
+		}
+	}
 }
 
 func (p program) waitForRollout(ctx context.Context, namespace string) error {

@@ -29,12 +29,12 @@ func execReadiness(name string) string {
 // groups run one after another, because the lab has two processors.
 var groups = [][]program{
 	{
-		{"etcd", 3, []int{2379, 2380}, "httpGet: {path: /readyz, port: 2379}", []operation{election, defragmentation, backup}},
-		{"nats", 3, []int{4222, 6222, 8222}, "httpGet: {path: /healthz, port: 8222}", []operation{election, backup}},
+		{"rabbitmq", 3, []int{5672, 4369, 25672}, "tcpSocket: {port: 5672}", []operation{{"raise_memory_alarm", "a memory alarm"}, election, backup}},
+		{"mosquitto", 3, []int{1883}, "tcpSocket: {port: 1883}", []operation{backup}},
 	},
 	{
-		{"rabbitmq", 3, []int{5672, 4369, 25672}, "tcpSocket: {port: 5672}", []operation{{"raise_memory_alarm", "a memory alarm"}, election, backup}},
-		{"mosquitto", 1, []int{1883}, "tcpSocket: {port: 1883}", []operation{backup}},
+		{"etcd", 3, []int{2379, 2380}, "httpGet: {path: /readyz, port: 2379}", []operation{election, defragmentation, backup}},
+		{"nats", 3, []int{4222, 6222, 8222}, "httpGet: {path: /healthz, port: 8222}", []operation{election, backup}},
 	},
 	{
 		{"postgres", 3, []int{5432}, execReadiness("postgres"), []operation{{"migrate", "a lock of 45 s"}, defragmentation, backup}},

@@ -1,7 +1,8 @@
-# One Mosquitto, under mosquitto_pub and mosquitto_sub. Publishers with QoS 0 never get an answer.
+# Three Mosquittos with bridges to the first, under mosquitto_pub and mosquitto_sub. Publishers with QoS 0 never get an answer.
 
 serve() {
 	printf '%s\n' 'listener 1883' 'allow_anonymous true' 'user root' 'persistence true' "persistence_location $data/" >/tmp/mosquitto.conf
+	is_first || printf '%s\n' 'connection first' "address $(pod 0):1883" 'topic # both 2' 'restart_timeout 2' >>/tmp/mosquitto.conf
 	exec mosquitto -c /tmp/mosquitto.conf
 }
 
