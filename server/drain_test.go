@@ -190,7 +190,7 @@ func TestDrainWithUnreachableTargetKeepsClientsOnline(t *testing.T) {
 	etcd := storetest.Start(t)
 	a := startServer(t, etcd.Endpoints(), "a")
 	c := mustConnect(t, a.addr(), withClientID("c"), withUserName("im/quick"), withKeepAlive(2))
-	awaitOnline(t, a, "quick", "c")
+	pingUntilOnline(t, a, "quick", "c", c.conn)
 	l := becomeLeader(t, a.store)
 	putDirective(t, l, a, record.Directive{
 		Failover: "im/f", Drain: true, ClientsPerSecond: 100, FirstWaveSize: 10,

@@ -160,7 +160,7 @@ func awaitOnline(t testing.TB, at *testServer, presence, client string) int64 {
 }
 
 // pingUntilOnline is like awaitOnline, but sends heartbeats while it waits. A server that didn't know the
-// client's last record needs more than the CONNECT.
+// client's last record needs more than the CONNECT. And a short lease may end before a slow etcd has the record.
 func pingUntilOnline(t testing.TB, at *testServer, presence, client string, conn net.Conn) int64 {
 	t.Helper()
 	eventually(t, client+" is online at "+at.name, func() bool {

@@ -178,13 +178,16 @@ func TestHTTPClientGoesOfflineAfterLease(t *testing.T) {
 	t.Parallel()
 	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener)
 	r := httpClientFor(t, a, "alice")
-	if got := r.request(http.MethodPut, "/v1/beats/im/quick/once", `{"interval":1000}`); got.status != 200 || got.Lease != 2000 {
-		t.Fatalf("got the answer %+v", got)
-	}
-	awaitOnline(t, a, "quick", "once")
+	eventually(t, "the client is online", func() bool { // one lease may end before a slow etcd has the record
+		if got := r.request(http.MethodPut, "/v1/beats/im/quick/c", `{"interval":1000}`); got.status != 200 || got.Lease != 2000 {
+			t.Fatalf("got the answer %+v", got)
+		}
+		s, _ := readSession(t, a.store, "quick", "c")
+		return s.Incarnation == a.config.Incarnation && !s.Offline
+	})
 	r.httpClient.CloseIdleConnections() // the session doesn't depend on the connection
 	eventually(t, "the client is offline", func() bool {
-		s, _ := readSession(t, a.store, "quick", "once")
+		s, _ := readSession(t, a.store, "quick", "c")
 		return s.Offline && s.LastSeen < s.Since
 	})
 }

@@ -255,7 +255,7 @@ func TestReconnectToAnotherServerIsNeverOffline(t *testing.T) {
 	etcd := storetest.Start(t)
 	a, b := startServer(t, etcd.Endpoints(), "a"), startServer(t, etcd.Endpoints(), "b")
 	c := mustConnect(t, a.addr(), withClientID("c"), withUserName("im/quick"), withKeepAlive(5))
-	awaitOnline(t, a, "quick", "c")
+	pingUntilOnline(t, a, "quick", "c", c.conn)
 	c.conn.Close()
 	again := mustConnect(t, b.addr(), withClientID("c"), withUserName("im/quick"), withKeepAlive(5), withUserProperty(wire.PropPreviousServer, a.addr()+" "+wire.LeaveReasonConnectionLost))
 	pingUntilOnline(t, b, "quick", "c", again.conn)

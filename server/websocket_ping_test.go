@@ -66,6 +66,6 @@ func TestWebSocketPongDoesntRenewLease(t *testing.T) {
 			}
 		}
 	}()
-	awaitOnline(t, a, "quick", "hung")
+	pingUntilOnline(t, a, "quick", "hung", over)
 	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "quick", "hung"); return s.Offline })
 }

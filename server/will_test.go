@@ -56,7 +56,7 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			client := mustConnect(t, a.addr(), withWill(c.name, "farewell"))
-			awaitOnline(t, a, "quick", c.name)
+			pingUntilOnline(t, a, "quick", c.name, client.conn)
 			c.end(client)
 			eventually(t, "the client is published as offline", func() bool {
 				return slices.ContainsFunc(l.messagesAbout(c.name), func(m presenceMessage) bool { return m.State == wire.StateOffline })
