@@ -2,7 +2,6 @@ package execute
 
 import (
 	"context"
-	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -10,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
-	acmeta "k8s.io/client-go/applyconfigurations/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
@@ -57,43 +55,11 @@ func (x *Executor) deleteFailover(ctx context.Context, e effect.DeleteFailover) 
 
 // applyFailoverStatus writes a status by server-side apply.
 func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailoverStatus) (r effect.Result, err error) {
-	fo, s := e.Failover, e.Failover.Status.DeepCopy() // copy, because Apply decodes the response into the same memory
-	status := ac.FailoverStatus().
-		WithObservedGeneration(s.ObservedGeneration).
-		WithReceivers(s.Receivers).WithMoved(s.Moved).WithPending(s.Pending).WithLost(s.Lost).
-		WithMovedBy(ac.MovedBy().
-			WithDirective(s.MovedBy.Directive).WithOwnTimeout(s.MovedBy.OwnTimeout).WithSevered(s.MovedBy.Severed)).
-		WithConditions(conditionApplyConfigs(slices.DeleteFunc(slices.Clone(s.Conditions), func(c metav1.Condition) bool {
-			return c.Type == v1alpha1.ConditionSevering // the severer owns this condition
-		}))...)
-	if o := s.Sever; o != nil {
-		order := ac.SeverOrder().
-			WithInstallation(o.Installation).WithNode(o.Node).WithPodUID(o.PodUID).WithPort(o.Port).
-			WithClientsPerSecond(o.ClientsPerSecond).WithFirstWave(o.FirstWave).WithRenewedAt(o.RenewedAt)
-		if o.Divert != "" {
-			order.WithDivert(o.Divert)
-		}
-		if o.GentlePerSecond > 0 {
-			order.WithGentlePerSecond(o.GentlePerSecond)
-		}
-		if h := o.Handover; h.RequestsPerSecond > 0 {
-			order.Handover = &ac.HandoverOrderApplyConfiguration{ReceiverUID: &h.ReceiverUID, RequestsPerSecond: &h.RequestsPerSecond}
-		}
-		if d := o.Drain; d.ConnectionsPerSecond > 0 {
-			order.WithDrain(ac.DrainOrder().WithConnectionsPerSecond(d.ConnectionsPerSecond).WithToAnyPod(d.ToAnyPod))
-		}
-		order.After, order.StuckAfter, order.RunningRequestsAfter, order.OtherPorts = o.After, o.StuckAfter, o.RunningRequestsAfter, o.OtherPorts
-		status.WithSever(order)
+	fo := e.Failover
+	status, err := failoverStatusConfig(fo.Status)
+	if err != nil {
+		return r, err
 	}
-	status.Handover = handoverApplyConfig(s.Handover)
-	if c := s.Cause; c != nil {
-		status.WithCause(ac.HangCause().WithReason(c.Reason).WithMessage(c.Message))
-	}
-	if s.Node != nil {
-		status.WithNode(nodeStatusApplyConfig(s.Node))
-	}
-	status.DetectedAt, status.DecidedAt = s.DetectedAt, s.DecidedAt
-	status.FirstMovedAt, status.CompletedAt = s.FirstMovedAt, s.CompletedAt
 	config := ac.Failover(fo.Name, fo.Namespace).WithUID(fo.UID).WithStatus(status)
 	if err := x.cfg.Client.Status().Apply(ctx, config, fieldOwner, client.ForceOwnership); err != nil {
 		return r, err
@@ -110,37 +76,9 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 	}
 	if e.IsUrgentChange {
 		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.ProcessingReason(updated),
-			"moved", s.Moved, "pending", s.Pending, "lost", s.Lost)
+			"moved", fo.Status.Moved, "pending", fo.Status.Pending, "lost", fo.Status.Lost)
 	}
 	return effect.Result{Failover: updated}, nil
-}
-
-func handoverApplyConfig(h v1alpha1.HandoverStatus) *ac.HandoverStatusApplyConfiguration {
-	if h == (v1alpha1.HandoverStatus{}) {
-		return nil
-	}
-	config := &ac.HandoverStatusApplyConfiguration{}
-	if h.Receiver != "" {
-		config.Receiver, config.ReceiverUID = &h.Receiver, &h.ReceiverUID
-		config.ReceiverRestarts, config.ReceiverFailed = &h.ReceiverRestarts, &h.ReceiverFailed
-	}
-	if h.Message != "" {
-		config.Message = &h.Message
-	}
-	return config
-}
-
-func nodeStatusApplyConfig(s *v1alpha1.NodeFailoverStatus) *ac.NodeFailoverStatusApplyConfiguration {
-	node := ac.NodeFailoverStatus().WithPods(s.Pods).WithEndpointsRemoved(s.EndpointsRemoved)
-	node.ReturnedAt = s.ReturnedAt
-	for _, n := range s.Severed {
-		node.WithSevered(ac.NodeSevered().WithNode(n.Node).WithConnections(n.Connections).WithFlows(n.Flows))
-	}
-	if o := s.Sweep; o != nil {
-		node.WithSweep(ac.SweepOrder().WithRound(o.Round).WithAddresses(o.Addresses...).WithExcept(o.Except...).WithServices(o.Services...).
-			WithSilentFor(o.SilentFor).WithFrozen(o.Frozen).WithRenewedAt(o.RenewedAt))
-	}
-	return node
 }
 
 func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresenceStatus) (r effect.Result, err error) {
@@ -159,40 +97,9 @@ func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresen
 // WritePresence writes the status of a Presence by server-side apply. It returns the Presence's new resource
 // version.
 func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenceStatus) (version string, err error) {
-	s := e.Status.DeepCopy() // copy, because Apply decodes the response into the same memory
-	counts := ac.PresenceCounts().
-		WithMembers(s.Counts.Members).WithAlive(s.Counts.Alive).WithSuspect(s.Counts.Suspect).WithDead(s.Counts.Dead)
-	counts.Overloaded, counts.Connections = s.Counts.Overloaded, s.Counts.Connections
-	status := ac.PresenceStatus().
-		WithObservedGeneration(s.ObservedGeneration).WithSubject(s.Subject).WithCounts(counts).
-		WithConditions(conditionApplyConfigs(s.Conditions)...)
-	if s.Mode != "" {
-		status.WithMode(s.Mode)
-	}
-	if s.Reason != "" {
-		status.WithReason(s.Reason)
-	}
-	if s.Sever != nil {
-		status.WithSever(ac.SeverStatus().WithAfter(s.Sever.After))
-	}
-	status.WithOtherPorts(s.OtherPorts...)
-	for _, r := range s.Restarts {
-		status.WithRestarts(ac.Restart().WithServer(r.Server).WithEvictedAt(r.EvictedAt))
-	}
-	status.WithHangs(hangApplyConfigs(s.Hangs)...)
-	for _, m := range s.NotAlive {
-		status.WithNotAlive(ac.MemberStatus().WithName(m.Name).WithState(m.State).WithSince(m.Since).WithMessage(m.Message))
-	}
-	for _, a := range s.AdvisedIntervals {
-		status.WithAdvisedIntervals(ac.AdvisedInterval().WithNetwork(a.Network).WithMax(a.Max))
-	}
-	for _, v := range s.Evacuations {
-		a := ac.Evacuation().WithNode(v.Node).WithTaintedAt(v.TaintedAt).WithPods(v.Pods).WithElsewhere(v.Elsewhere)
-		a.UntaintedAt, a.Took = v.UntaintedAt, v.Took
-		if v.Message != "" {
-			a.WithMessage(v.Message)
-		}
-		status.WithEvacuations(a)
+	status, err := presenceStatusConfig(e.Status)
+	if err != nil {
+		return "", err
 	}
 	// Include the UID, so that the write fails if the Presence was recreated with the same name.
 	config := ac.Presence(e.Presence.Name, e.Presence.Namespace).WithUID(e.UID).WithStatus(status)
@@ -203,16 +110,6 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 		version = *config.ResourceVersion
 	}
 	return version, nil
-}
-
-func conditionApplyConfigs(list []metav1.Condition) []*acmeta.ConditionApplyConfiguration {
-	all := make([]*acmeta.ConditionApplyConfiguration, 0, len(list))
-	for _, c := range list {
-		all = append(all, acmeta.Condition().
-			WithType(c.Type).WithStatus(c.Status).WithReason(c.Reason).WithMessage(c.Message).
-			WithObservedGeneration(c.ObservedGeneration).WithLastTransitionTime(c.LastTransitionTime))
-	}
-	return all
 }
 
 // tryEmitLogOrEvent carries out an effect that only writes to the log or records an Event. It returns false
