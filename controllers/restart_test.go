@@ -11,7 +11,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -41,7 +41,7 @@ func TestTheOnlyPodIsEvictedOnceItsBudgetAllowsIt(t *testing.T) {
 	env.waitUntilReady(c)
 	env.eventually("the Presence names the budget before the pod hangs", func() bool {
 		s := env.getPresence("web").Status
-		return s.Reason == v1alpha1.ReasonNotRestartable && strings.Contains(presence.ObstacleMessage(s.Conditions), "budget web needs 1 healthy pods")
+		return s.Reason == v1alpha1.ReasonNotRestartable && strings.Contains(problem.Obstacle(&s).Cause, "budget web needs 1 healthy pods")
 	})
 
 	env.reportFromZones(only, wire.ProbeHung, agentZones...)

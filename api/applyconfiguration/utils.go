@@ -3,12 +3,13 @@
 package applyconfiguration
 
 import (
-	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
-	internal "github.com/rollcall-dev/rollcall/api/applyconfiguration/internal"
-	v1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 	runtime "k8s.io/apimachinery/pkg/runtime"
 	schema "k8s.io/apimachinery/pkg/runtime/schema"
 	managedfields "k8s.io/apimachinery/pkg/util/managedfields"
+
+	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
+	internal "github.com/rollcall-dev/rollcall/api/applyconfiguration/internal"
+	v1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
 // ForKind returns an apply configuration type for the given GroupVersionKind, or nil if no
@@ -84,6 +85,8 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.ProbeSpecApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("ProbeTLS"):
 		return &apiv1alpha1.ProbeTLSApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("Problem"):
+		return &apiv1alpha1.ProblemApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("ProgressProbe"):
 		return &apiv1alpha1.ProgressProbeApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("RebalancePolicy"):

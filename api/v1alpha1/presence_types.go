@@ -252,6 +252,11 @@ type PresenceStatus struct {
 	// +kubebuilder:validation:MaxItems=16
 	// +optional
 	Hangs []Hang `json:"hangs,omitempty"`
+	// The problems that the conditions report, each with its cause and its fix.
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=16
+	// +optional
+	Problems []Problem `json:"problems,omitempty"`
 	// The conditions of the Presence.
 	// +listType=map
 	// +listMapKey=type

@@ -4,43 +4,40 @@ package v1alpha1
 const (
 	// ReasonSevering (Severing=True): the severer closes connections.
 	ReasonSevering = "Severing"
-	// ReasonNoneLeft (Severing=False): the server's port has no client connections left. The severer keeps
-	// checking for new ones until its order ends.
+	// ReasonNoneLeft (Severing=False): the server's port has no client connections left. The severer keeps checking
+	// for new ones until its order ends.
 	ReasonNoneLeft = "NoneLeft"
-	// ReasonNotDiverted (Severing=False): a Service still routes to the pod, so clients would
-	// reconnect to it. The condition Diverted of the Presence says what to change.
+	// ReasonNotDiverted (Severing=False): a Service still routes to the pod, so clients would reconnect to it. The
+	// condition Diverted of the Presence says what to change.
 	ReasonNotDiverted = "NotDiverted"
 	// ReasonNoSurplus (Severing=False): no surplus connections are left to close.
 	ReasonNoSurplus = "NoSurplus"
-	// ReasonWaiting (Severing=False): the severer monitors the connections, and waits for the controller's
-	// order to close them.
+	// ReasonWaiting (Severing=False): the severer monitors the connections, and waits for the controller's order to
+	// close them.
 	ReasonWaiting = "Waiting"
 	// ReasonServerProgresses (Severing=False): the server still answers clients, so their connections stay open.
 	ReasonServerProgresses = "ServerProgresses"
-	// ReasonRequestsRunning (Severing=False): only requests that the server has read are left, or
-	// connections that wait for a handover. They get up to failover.sever.runningRequestsAfter.
+	// ReasonRequestsRunning (Severing=False): only requests that the server has read are left, or connections that
+	// wait for a handover. They get up to failover.sever.runningRequestsAfter.
 	ReasonRequestsRunning = "RequestsRunning"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"
 	// ReasonHostNetwork (Severing=False): the pod uses hostNetwork, so the severer can't identify the pod's
-	// connections. Remove hostNetwork, or set failover.sever.mode to Off.
+	// connections.
 	ReasonHostNetwork = "HostNetwork"
 	// ReasonNoSuchPod (Severing=False): the pod is gone, or has no address yet.
 	ReasonNoSuchPod = "NoSuchPod"
 	// ReasonNoSuchPort (Severing=False): no container of the pod has a port with that name.
-	// Correct servers.port.
 	ReasonNoSuchPort = "NoSuchPort"
-	// ReasonNoNamespace (Severing=False): the severer doesn't find the pod's network
-	// namespace. Set agent.sever.networkNamespaces to where your container runtime keeps them.
+	// ReasonNoNamespace (Severing=False): the severer doesn't find the pod's network namespace.
 	ReasonNoNamespace = "NoNamespace"
 	// ReasonNotPermitted (Severing=False): the severer lacks CAP_NET_ADMIN or CAP_SYS_ADMIN.
-	// Allow privileged pods, and check AppArmor and agent.sever.seLinuxType.
 	ReasonNotPermitted = "NotPermitted"
-	// ReasonNotSupported (Severing=False): the node's kernel can't close connections of other
-	// processes (CONFIG_INET_DIAG_DESTROY), as on Docker Desktop. Restart the pod.
+	// ReasonNotSupported (Severing=False): the node's kernel can't close connections of other processes
+	// (CONFIG_INET_DIAG_DESTROY), as on Docker Desktop.
 	ReasonNotSupported = "NotSupported"
-	// ReasonSeveringFailed (Severing=False): closing connections failed with the error in the message. The
-	// severer retries.
+	// ReasonSeveringFailed (Severing=False): closing connections failed with the error in the message. The severer
+	// retries.
 	ReasonSeveringFailed = "SeveringFailed"
 )
 
@@ -48,20 +45,17 @@ const (
 const (
 	// ReasonHonoured (Accepted=True): the spec of the Presence is valid and in effect.
 	ReasonHonoured = "Honoured"
-	// ReasonForeign (Accepted=False, Ready=False): a Presence of nodes works only in the
-	// installation's namespace. Create it there.
+	// ReasonForeign (Accepted=False, Ready=False): a Presence of nodes works only in the installation's namespace.
 	ReasonForeign = "NotInstallationNamespace"
-	// ReasonConflict (Accepted=False, Ready=False): an older Presence selects the same
-	// servers. Change one of the selectors.
+	// ReasonConflict (Accepted=False, Ready=False): an older Presence selects the same servers.
 	ReasonConflict = "SelectedByAnother"
-	// ReasonInvalidSelector (Accepted=False, Ready=False): the selector has a label key or
-	// value that Kubernetes doesn't allow. Correct it.
+	// ReasonInvalidSelector (Accepted=False, Ready=False): the selector has a label key or value that Kubernetes
+	// doesn't allow.
 	ReasonInvalidSelector = "InvalidSelector"
 	// ReasonServiceUnusable (Accepted=False, Ready=False): Rollcall can't take the pods and the port from
 	// servers.service. The message says why.
 	ReasonServiceUnusable = "ServiceUnusable"
-	// ReasonTooManyPresences (Accepted=False, Ready=False): the installation has 1,000 other Presences of
-	// servers. Delete some, or use a second installation.
+	// ReasonTooManyPresences (Accepted=False, Ready=False): the installation has 1,000 other Presences of servers.
 	ReasonTooManyPresences = "TooManyPresences"
 )
 
@@ -69,14 +63,11 @@ const (
 const (
 	// ReasonJudging (Ready=True): the controller receives reports and detects failures.
 	ReasonJudging = "Judging"
-	// ReasonWarmingUp (Ready=False, Frozen=True): the controller has just started. If this
-	// lasts, check that agents reach the heartbeat servers.
+	// ReasonWarmingUp (Ready=False, Frozen=True): the controller has just started.
 	ReasonWarmingUp = "WarmingUp"
 	// ReasonStoreAway (Ready=False, Frozen=True): Rollcall's etcd doesn't answer, or has only just recovered.
-	// Check the etcd pods.
 	ReasonStoreAway = "StoreAway"
-	// ReasonNotRunning (Ready=False, Healthy=Unknown, Frozen=True): Rollcall was uninstalled. Installing it
-	// again updates the status.
+	// ReasonNotRunning (Ready=False, Healthy=Unknown, Frozen=True): Rollcall was uninstalled.
 	ReasonNotRunning = "NotRunning"
 )
 
@@ -85,36 +76,30 @@ const (
 const (
 	// ReasonAllAlive (Healthy=True): every member is alive. No client is Orphaned.
 	ReasonAllAlive = "AllAlive"
-	// ReasonNoMembers (Healthy=Unknown): the selector matches no node or pod. Correct it.
+	// ReasonNoMembers (Healthy=Unknown): the selector matches no node or pod.
 	ReasonNoMembers = "NoMembers"
 	// ReasonDead (Healthy=False): a node or a server is gone.
 	ReasonDead = "Dead"
 	// ReasonOverloaded (Healthy=False): a server accepts connections, but doesn't answer in time, or fails more
-	// requests than its peers. See kubectl presence why.
+	// requests than its peers.
 	ReasonOverloaded = "Overloaded"
-	// ReasonOrphaned (Healthy=False): clients of a failed server haven't reached another one
-	// yet.
+	// ReasonOrphaned (Healthy=False): clients of a failed server haven't reached another one yet.
 	ReasonOrphaned = "Orphaned"
-	// ReasonSuspect (Healthy=False): there is evidence against a node or a server, but not
-	// enough to act. See kubectl presence why.
+	// ReasonSuspect (Healthy=False): there is evidence against a node or a server, but not enough to act.
 	ReasonSuspect = "Suspect"
-	// ReasonStuckConnections (Healthy=False): one process of a pod hangs, while others work. The message says
-	// how many connections wait.
+	// ReasonStuckConnections (Healthy=False): one process of a pod hangs, while others work. The message says how many
+	// connections wait.
 	ReasonStuckConnections = "StuckConnections"
-	// ReasonAgentDown (Healthy=False): a node is running, but its agent is broken or missing. Check the
-	// agent's pod.
+	// ReasonAgentDown (Healthy=False): a node is running, but its agent is broken or missing.
 	ReasonAgentDown = "AgentDown"
-	// ReasonIsolated (Healthy=False): a node is running, but gossip or other nodes can't reach it. Open port
-	// 7946 between nodes, UDP and TCP.
+	// ReasonIsolated (Healthy=False): a node is running, but gossip or other nodes can't reach it.
 	ReasonIsolated = "Isolated"
-	// ReasonSilent (Healthy=False): a node takes part in gossip, but its heartbeats don't arrive. Check the
-	// pod network on that node.
+	// ReasonSilent (Healthy=False): a node takes part in gossip, but its heartbeats don't arrive.
 	ReasonSilent = "Silent"
-	// ReasonUnknown (Healthy=Unknown): nothing is known about some members. The others seem
-	// fine.
+	// ReasonUnknown (Healthy=Unknown): nothing is known about some members. The others seem fine.
 	ReasonUnknown = "Unknown"
-	// ReasonCannotAct (Healthy=Unknown): no member has failed, but Rollcall couldn't handle a failure. REASON
-	// and the message say why.
+	// ReasonCannotAct (Healthy=Unknown): no member has failed, but Rollcall couldn't handle a failure. REASON and the
+	// message say why.
 	ReasonCannotAct = "CannotAct"
 )
 
@@ -122,11 +107,10 @@ const (
 const (
 	// ReasonSpread (Spread=True): the replicas of Rollcall's own pods run on different nodes.
 	ReasonSpread = "Spread"
-	// ReasonNodeAtRisk (Spread=False): one node runs most of Rollcall's own pods, so its failure would stop
-	// Rollcall. Rollcall moves a pod once another node has room.
+	// ReasonNodeAtRisk (Spread=False): one node runs most of Rollcall's own pods, so its failure would stop Rollcall.
+	// Rollcall moves a pod once another node has room.
 	ReasonNodeAtRisk = "NodeAtRisk"
-	// ReasonTooFewNodes (Spread=False): Rollcall needs three nodes to handle the failure of one. Add a node, or
-	// set the mode to Advise.
+	// ReasonTooFewNodes (Spread=False): Rollcall needs three nodes to handle the failure of one.
 	ReasonTooFewNodes = "TooFewNodes"
 )
 
@@ -134,20 +118,16 @@ const (
 const (
 	// ReasonNotFrozen (Frozen=False): nothing stops a failover.
 	ReasonNotFrozen = "NotFrozen"
-	// ReasonTooManyLost (Frozen=True): too many members failed at once. Look for a common cause: a zone, a switch, a rollout.
+	// ReasonTooManyLost (Frozen=True): too many members failed at once.
 	ReasonTooManyLost = "TooManyLost"
-	// ReasonTooFewHealthy (Frozen=True): fewer servers are healthy than servers.failover.minHealthy. Look for
-	// overload, or for a failed shared dependency.
+	// ReasonTooFewHealthy (Frozen=True): fewer servers are healthy than servers.failover.minHealthy.
 	ReasonTooFewHealthy = "TooFewHealthy"
-	// ReasonPaused (Frozen=True): a user ran rollcall pause, or the Presence has the
-	// annotation rollcall.dev/paused. Run rollcall resume, or remove the annotation.
+	// ReasonPaused (Frozen=True): a user ran rollcall pause, or the Presence has the annotation rollcall.dev/paused.
 	ReasonPaused = "Paused"
-	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no server
-	// has capacity left, or the load would be above servers.failover.maxLoad, so clients stay. Add
-	// servers.
+	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no server has capacity left, or the
+	// load would be above servers.failover.maxLoad, so clients stay.
 	ReasonNoHeadroom = "NoHeadroom"
-	// ReasonSharedPeer (Frozen=True): a hung pod waits for a peer, such as a database, that the other pods
-	// use too. Check the peer that the message names.
+	// ReasonSharedPeer (Frozen=True): a hung pod waits for a peer, such as a database, that the other pods use too.
 	ReasonSharedPeer = "SharedPeer"
 )
 
@@ -156,88 +136,78 @@ const (
 	// ReasonCalibrated (Calibrating=False): the servers' usual answer time is known, and is well below
 	// servers.overload.answerTime.
 	ReasonCalibrated = "Calibrated"
-	// ReasonMeasuring (Calibrating=True): answer times haven't been steady for 30 s yet. Wait.
+	// ReasonMeasuring (Calibrating=True): answer times haven't been steady for 30 s yet.
 	ReasonMeasuring = "Measuring"
-	// ReasonAnswerTimeTooShort (Calibrating=True): healthy servers take more than half of
-	// servers.overload.answerTime. Set the value that the message suggests.
+	// ReasonAnswerTimeTooShort (Calibrating=True): healthy servers take more than half of servers.overload.answerTime.
 	ReasonAnswerTimeTooShort = "AnswerTimeTooShort"
 )
 
 // These are the reasons of a Presence's KernelAsked condition.
 const (
-	// ReasonKernelAsked (KernelAsked=True): a severer reports the kernel's socket statistics for every
-	// server.
+	// ReasonKernelAsked (KernelAsked=True): a severer reports the kernel's socket statistics for every server.
 	ReasonKernelAsked = "KernelAsked"
 	// ReasonPortClosed (KernelAsked=True): nothing listens on servers.port of a server.
 	ReasonPortClosed = "PortClosed"
-	// ReasonErrorsIgnored (KernelAsked=True): a pod answers clearly more requests with a 5xx status than its peers
-	// do, and stays in service. Set servers.failover.onErrors to take it out.
+	// ReasonErrorsIgnored (KernelAsked=True): a pod answers clearly more requests with a 5xx status than its peers do,
+	// and stays in service.
 	ReasonErrorsIgnored = "ErrorsIgnored"
 	// ReasonRequestsNotCounted (KernelAsked=True): a severer doesn't count how requests end, because that is off or
 	// its kernel refuses eBPF. Probes and waiting clients still decide.
 	ReasonRequestsNotCounted = "RequestsNotCounted"
-	// ReasonNoSeverer (KernelAsked=False): no severer reports from a node. Set
-	// agent.sever.enabled=true in the chart.
+	// ReasonNoSeverer (KernelAsked=False): no severer reports from a node.
 	ReasonNoSeverer = "NoSeverer"
-	// ReasonKernelBlind (KernelAsked=False): a severer can't see a pod's connections, as with hostNetwork, Kata
-	// or gVisor. The message says why.
+	// ReasonKernelBlind (KernelAsked=False): a severer can't see a pod's connections, as with hostNetwork, Kata or
+	// gVisor. The message says why.
 	ReasonKernelBlind = "KernelBlind"
-	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, or SELinux denies it.
-	// Clients of a hung server there reconnect only after their own timeout.
+	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, or SELinux denies it. Clients of
+	// a hung server there reconnect only after their own timeout.
 	ReasonCannotClose = "CannotClose"
 	// ReasonCannotHandOver (KernelAsked=False): no request can be handed over, so clients get resets. Usually, the
 	// chart lacks agent.sever.handover=true, or the Presence has fewer than three pods.
 	ReasonCannotHandOver = "CannotHandOver"
-	// ReasonHandoverStopped (KernelAsked=False): the pod that got a hung pod's requests has stalled or ended, too.
-	// The requests may be the cause, so none is handed over until the pods have recovered.
+	// ReasonHandoverStopped (KernelAsked=False): the pod that got a hung pod's requests has stalled or ended, too. The
+	// requests may be the cause, so none is handed over until the pods have recovered.
 	ReasonHandoverStopped = "HandoverStopped"
-	// ReasonNoConntrack (KernelAsked=False): a severer can't read its node's conntrack table, or Services
-	// bypass it. When another node dies, connections through Services stay open. The message says why.
+	// ReasonNoConntrack (KernelAsked=False): a severer can't read its node's conntrack table, or Services bypass it.
+	// When another node dies, connections through Services stay open. The message says why.
 	ReasonNoConntrack = "NoConntrack"
 )
 
 // These are the reasons of a Presence's Diverted condition.
 const (
-	// ReasonDiverted (Diverted=True): the Services of the servers stop routing to a pod that is
-	// out of service.
+	// ReasonDiverted (Diverted=True): the Services of the servers stop routing to a pod that is out of service.
 	ReasonDiverted = "Diverted"
-	// ReasonNotFollowing (Diverted=False): a Service would go on routing to a pod that is out of
-	// service. The message says what to change.
+	// ReasonNotFollowing (Diverted=False): a Service would go on routing to a pod that is out of service. The message
+	// says what to change.
 	ReasonNotFollowing = "NotFollowing"
-	// ReasonNoAdmission (Diverted=False): Rollcall can't change EndpointSlices, or the API server
-	// doesn't reach its webhook. The message says what to change.
+	// ReasonNoAdmission (Diverted=False): Rollcall can't change EndpointSlices, or the API server doesn't reach its
+	// webhook. The message says what to change.
 	ReasonNoAdmission = "NoAdmission"
 	// ReasonNoService (Diverted=False): the servers have no Service from which Rollcall could remove a pod.
 	ReasonNoService = "NoService"
-	// ReasonNoPort (Diverted=False): no container of the servers has a port with the name in
-	// servers.port. Correct it.
+	// ReasonNoPort (Diverted=False): no container of the servers has a port with the name in servers.port.
 	ReasonNoPort = "NoPort"
-	// ReasonNotLabelled (Diverted=False): some servers lack the label rollcall.dev/accepting. Run kubectl
-	// presence adopt.
+	// ReasonNotLabelled (Diverted=False): some servers lack the label rollcall.dev/accepting.
 	ReasonNotLabelled = "NotLabelled"
-	// ReasonNotGated (Diverted=False): some servers lack the readiness gate. Restart them.
-	// Before Kubernetes 1.36, first add the gate to their pod template.
+	// ReasonNotGated (Diverted=False): some servers lack the readiness gate.
 	ReasonNotGated = "NotGated"
-	// ReasonMayNotSetGates (Diverted=False): the controller isn't allowed to write the status
-	// of pods. Set controller.readinessGates=true in the chart.
+	// ReasonMayNotSetGates (Diverted=False): the controller isn't allowed to write the status of pods.
 	ReasonMayNotSetGates = "MayNotSetGates"
-	// ReasonNotAsked (Diverted=False): the Presence has divert: None, so Rollcall moves no
-	// clients.
+	// ReasonNotAsked (Diverted=False): the Presence has divert: None, so Rollcall moves no clients.
 	ReasonNotAsked = "NotAsked"
-	// ReasonNoEndpoints (Diverted=False, Healthy=False): clients can't connect, because a Service selects the
-	// label rollcall.dev/accepting, which its pods lack. Run kubectl presence adopt.
+	// ReasonNoEndpoints (Diverted=False, Healthy=False): clients can't connect, because a Service selects the label
+	// rollcall.dev/accepting, which its pods lack.
 	ReasonNoEndpoints = "NoEndpoints"
-	// ReasonLabelInSelector (Diverted=False): a workload selects its pods by the label
-	// rollcall.dev/accepting, so changing the label would orphan a pod. Remove it from the selector.
+	// ReasonLabelInSelector (Diverted=False): a workload selects its pods by the label rollcall.dev/accepting, so
+	// changing the label would orphan a pod.
 	ReasonLabelInSelector = "LabelInSelector"
-	// ReasonHeadlessService (Diverted=True): failover works, but clients of a headless Service first
-	// reconnect to the failed pod. Run kubectl presence adopt for that Service.
+	// ReasonHeadlessService (Diverted=True): failover works, but clients of a headless Service first reconnect to the
+	// failed pod.
 	ReasonHeadlessService = "HeadlessService"
-	// ReasonOtherPortNotDiverted (Diverted=True): a Service for another port would go on routing to a failed
-	// pod, so its clients would wait. The message says what to change.
+	// ReasonOtherPortNotDiverted (Diverted=True): a Service for another port would go on routing to a failed pod, so
+	// its clients would wait. The message says what to change.
 	ReasonOtherPortNotDiverted = "OtherPortNotDiverted"
 	// ReasonLoadBalancerNotDiverted (Diverted=True): a load balancer of AWS or GKE ignores the readiness gate.
-	// Set failover.divert to EndpointSlice or Label.
 	ReasonLoadBalancerNotDiverted = "LoadBalancerNotDiverted"
 )
 
@@ -245,40 +215,36 @@ const (
 const (
 	// ReasonEnough (FewObservers=False): enough agents observe every server.
 	ReasonEnough = "EnoughObservers"
-	// ReasonFewNodes (FewObservers=True): too few nodes have an agent that can observe. Add
-	// nodes, or lower servers.overload.observers.
+	// ReasonFewNodes (FewObservers=True): too few nodes have an agent that can observe.
 	ReasonFewNodes = "FewNodes"
-	// ReasonOneSource (FewObservers=True): there are fewer than two sources of evidence on a
-	// server, so Rollcall takes no action. Set agent.sever.enabled=true in the chart, or run
-	// agents on more nodes.
+	// ReasonOneSource (FewObservers=True): there are fewer than two sources of evidence on a server, so Rollcall takes
+	// no action.
 	ReasonOneSource = "OneSource"
 )
 
 // Reasons of Processing and Succeeded. kubectl get failovers prints them in the column STATE.
 // Processing can also have the reason NoHeadroom.
 const (
-	// ReasonPending (Processing=True): the Failover hasn't started yet. It waits while failover is stopped,
-	// unless a user created it.
+	// ReasonPending (Processing=True): the Failover hasn't started yet. It waits while failover is stopped, unless a
+	// user created it.
 	ReasonPending = "Pending"
 	// ReasonMoving (Processing=True): clients are being moved.
 	ReasonMoving = "Moving"
-	// ReasonMoved (Processing=False, Succeeded=True): every client has reached another server,
-	// or is gone.
+	// ReasonMoved (Processing=False, Succeeded=True): every client has reached another server, or is gone.
 	ReasonMoved = "Moved"
-	// ReasonRecovered (Processing=False, Succeeded=True): the server or node answers again and keeps
-	// the remaining clients.
+	// ReasonRecovered (Processing=False, Succeeded=True): the server or node answers again and keeps the remaining
+	// clients.
 	ReasonRecovered = "Recovered"
-	// ReasonAdvised (Processing=False, Succeeded=False): the mode is Advise, so nothing was
-	// done.
+	// ReasonAdvised (Processing=False, Succeeded=False): the mode is Advise, so nothing was done.
 	ReasonAdvised = "Advised"
-	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the
-	// server is gone, or a user paused it.
+	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the server is gone, or a user
+	// paused it.
 	ReasonCancelled = "Cancelled"
-	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the server when
-	// the Failover's time ran out.
+	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the server when the Failover's
+	// time ran out.
 	ReasonTimedOut = "TimedOut"
-	// ReasonNotCounted (Processing=False, Succeeded=False): a severer didn't report, or couldn't
-	// see the connections, so Rollcall can't tell whether clients are left.
+	// ReasonNotCounted (Processing=False, Succeeded=False): a severer didn't report, or couldn't see the connections,
+	// so Rollcall can't tell whether clients are left.
 	ReasonNotCounted = "NotCounted"
 )
 
@@ -286,17 +252,17 @@ const (
 const (
 	// ReasonProbeAccepted (ProbeAccepted=True): every server accepts the probe.
 	ReasonProbeAccepted = "ProbeAccepted"
-	// ReasonProbeRefused (ProbeAccepted=False): a server rejects the probe or can't be probed. The message
-	// names the setting to change.
+	// ReasonProbeRefused (ProbeAccepted=False): a server rejects the probe or can't be probed. The message names the
+	// setting to change.
 	ReasonProbeRefused = "ProbeRefused"
-	// ReasonProbeBlocked (ProbeAccepted=False): the agents can't connect to a running server, probably because
-	// of a NetworkPolicy. Run kubectl presence network-policy.
+	// ReasonProbeBlocked (ProbeAccepted=False): the agents can't connect to a running server, probably because of a
+	// NetworkPolicy.
 	ReasonProbeBlocked = "ProbeBlocked"
-	// ReasonProgressUnknown (ProbeAccepted=False): a server's metrics don't show whether it makes progress,
-	// so only its health check is used. The message names the setting to change.
+	// ReasonProgressUnknown (ProbeAccepted=False): a server's metrics don't show whether it makes progress, so only
+	// its health check is used. The message names the setting to change.
 	ReasonProgressUnknown = "ProgressUnknown"
-	// ReasonKernelOnly (ProbeAccepted=True): the servers get no probes, so Rollcall notices only those that
-	// stop reading requests. Set servers.probe to notice more.
+	// ReasonKernelOnly (ProbeAccepted=True): the servers get no probes, so Rollcall notices only those that stop
+	// reading requests.
 	ReasonKernelOnly = "KernelOnly"
 )
 
@@ -304,61 +270,56 @@ const (
 const (
 	// ReasonBalanced (Balanced=True): no server has more than its share of connections.
 	ReasonBalanced = "Balanced"
-	// ReasonUneven (Balanced=False): a server has more than its share of connections. If this lasts for a
-	// minute, Rollcall closes the surplus.
+	// ReasonUneven (Balanced=False): a server has more than its share of connections. If this lasts for a minute,
+	// Rollcall closes the surplus.
 	ReasonUneven = "Uneven"
 	// ReasonRebalancing (Balanced=False): Rollcall closes surplus connections.
 	ReasonRebalancing = "Rebalancing"
-	// ReasonRebalanceAdvised (Balanced=False): Rollcall would close surplus connections, but
-	// the mode is Advise.
+	// ReasonRebalanceAdvised (Balanced=False): Rollcall would close surplus connections, but the mode is Advise.
 	ReasonRebalanceAdvised = "RebalanceAdvised"
-	// ReasonMovedRecently (Balanced=False): clients have moved in the last ten minutes. Rollcall delays
-	// rebalancing, so that no client moves twice.
+	// ReasonMovedRecently (Balanced=False): clients have moved in the last ten minutes. Rollcall delays rebalancing,
+	// so that no client moves twice.
 	ReasonMovedRecently = "MovedRecently"
-	// ReasonRolloutInProgress (Balanced=False): rebalancing waits until all pods have the same revision and
-	// are ready.
+	// ReasonRolloutInProgress (Balanced=False): rebalancing waits until all pods have the same revision and are ready.
 	ReasonRolloutInProgress = "RolloutInProgress"
 	// ReasonServerNotAlive (Balanced=False): rebalancing waits until every server is healthy.
 	ReasonServerNotAlive = "ServerNotAlive"
 	// ReasonFailoverInProgress (Balanced=False): rebalancing waits until a running Failover has ended.
 	ReasonFailoverInProgress = "FailoverInProgress"
-	// ReasonFailoverStopped (Balanced=False): rebalancing waits while failover is stopped. The condition
-	// Frozen says why.
+	// ReasonFailoverStopped (Balanced=False): rebalancing waits while failover is stopped. The condition Frozen says
+	// why.
 	ReasonFailoverStopped = "FailoverStopped"
-	// ReasonClientsReturn (Balanced=False): closing connections didn't help, because the clients
-	// reconnected to the same servers. Look for affinity in a proxy or in the clients.
+	// ReasonClientsReturn (Balanced=False): closing connections didn't help, because the clients reconnected to the
+	// same servers.
 	ReasonClientsReturn = "ClientsReturn"
-	// ReasonSessionAffinity (Balanced=False): a Service sends clients back to the same pod or zone. Remove
-	// its sessionAffinity or trafficDistribution, or servers.rebalance.
+	// ReasonSessionAffinity (Balanced=False): a Service sends clients back to the same pod or zone.
 	ReasonSessionAffinity = "SessionAffinity"
 	// ReasonConnectionsUnknown (Balanced=False): no severer counts the connections of a server.
-	// Set agent.sever.enabled=true in the chart.
 	ReasonConnectionsUnknown = "ConnectionsUnknown"
 )
 
-// These reasons appear only in a Presence's status.reason, and belong to no condition. They say why Rollcall
+// These reasons appear only in a Presence's status.reason or status.problems, and belong to no condition. They say why Rollcall
 // wouldn't act on a future failure. kubectl get presence prints them in the column REASON.
 const (
 	// ReasonModeAdvise (status.reason): the mode is Advise, so Rollcall only says what it would do.
 	ReasonModeAdvise = "ModeAdvise"
-	// ReasonObserveOnly (status.reason): Rollcall is installed to observe only. Set observeOnly=false in the
-	// chart.
+	// ReasonObserveOnly (status.reason): Rollcall is installed to observe only.
 	ReasonObserveOnly = "ObserveOnly"
 	// ReasonModeOff (status.reason): the mode is Off, so Rollcall does nothing about failures.
 	ReasonModeOff = "ModeOff"
-	// ReasonMayNotTaint (status.reason): the mode is Taint, and the controller isn't
-	// allowed to patch nodes. Set controller.taintNodes=true in the chart.
+	// ReasonMayNotTaint (status.reason): the mode is Taint, and the controller isn't allowed to patch nodes.
 	ReasonMayNotTaint = "MayNotTaint"
-	// ReasonMayNotEvict (status.reason): the Presence sets servers.failover.restart, and the
-	// controller isn't allowed to evict pods. Set controller.evictServers=true in the chart.
+	// ReasonMayNotEvict (status.reason): the Presence sets servers.failover.restart, and the controller isn't allowed
+	// to evict pods.
 	ReasonMayNotEvict = "MayNotEvict"
-	// ReasonOnlyServer (status.reason): no other pod could take the clients. Add a replica, or set
-	// servers.failover.restart.
+	// ReasonOnlyServer (status.reason): no other pod could take the clients.
 	ReasonOnlyServer = "OnlyServer"
-	// ReasonNotRestartable (status.reason): only a restart could help, but no workload would replace the pod,
-	// or a disruption budget forbids its eviction.
+	// ReasonNotRestartable (status.reason): only a restart could help, but no workload would replace the pod, or a
+	// disruption budget forbids its eviction.
 	ReasonNotRestartable = "NotRestartable"
 	// ReasonRestartsUsedUp (status.reason): only a restart could help, but Rollcall has reached
 	// servers.failover.restart.maxPerHour.
 	ReasonRestartsUsedUp = "RestartsUsedUp"
+	// ReasonRestartDue (status.problems): Rollcall can't take a hung pod out of service, and will restart it.
+	ReasonRestartDue = "RestartDue"
 )

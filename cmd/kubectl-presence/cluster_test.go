@@ -335,8 +335,8 @@ func TestDrainWaitsUntilFailoverEnds(t *testing.T) {
 		status  int
 		outputs []string
 	}{
-		{0, []string{"failover.rollcall.dev/server-2-xxxxx created", "Moved", "That was all.", "kubectl delete failover server-2-xxxxx -n im"}},
-		{exitFailed, []string{"error: the drain ended before all clients had moved (TimedOut): That was all.", "kubectl delete failover server-2-xxxxx -n im"}},
+		{0, []string{"failover.rollcall.dev/server-2-xxxxx created", "Moved", "That was all."}},
+		{exitFailed, []string{"error: the drain ended before all clients had moved (TimedOut): That was all."}},
 	} {
 		status, stdout, stderr := w.runCommand(w.controlPlane.AdminKubeconfig(), "drain", "server-2", "--wait")
 		if status != want.status {

@@ -183,7 +183,7 @@ func denialDetail(closeErr error) string {
 	if !errors.Is(closeErr, sockets.ErrNotPermitted) {
 		return ""
 	}
-	return "SELinux or another security module denies it. Set the Helm value agent.sever.seLinuxType to a type that may, such as spc_t"
+	return "SELinux or another security module denies it"
 }
 
 // findNodeSources returns the addresses from which the node reaches this pod. It reaches its other pods in the same way.

@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -150,7 +151,7 @@ func Of(x Explanation) Judgement {
 		Changes: describeWhatWouldChangeState(x),
 	}
 	if x.Brake.FailoverStopped {
-		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: x.Brake.Message, Since: x.Brake.ChangedAt}
+		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: problem.New(x.Brake.Reason, x.Brake.Message).Message(), Since: x.Brake.ChangedAt}
 	}
 	for _, a := range e.AssignedObservers {
 		o := findObservation(a.Name, &e)

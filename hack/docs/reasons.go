@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // documentedConst is a constant with its comment.
@@ -85,15 +87,15 @@ func conditionsTable(root string, args []string) (string, error) {
 	return markdownTable([]string{"condition", "meaning"}, rows), nil
 }
 
-// reasonCommentPattern matches the beginning of a reason's comment: the condition and its status, or "status.reason".
-var reasonCommentPattern = regexp.MustCompile(`^\((status\.reason|(?:\w+=\w+(?: on a \w+)?(?:, )?)+)\): (.*)$`)
+// reasonCommentPattern matches the beginning of a reason's comment: the condition and its status, or a field of the status.
+var reasonCommentPattern = regexp.MustCompile(`^\((status\.\w+|(?:\w+=\w+(?: on a \w+)?(?:, )?)+)\): (.*)$`)
 
 // conditionStatusPattern matches a condition and its status, such as Ready=False.
 var conditionStatusPattern = regexp.MustCompile(`(\w+)=(\w+)`)
 
 // A reason is a documented reason of conditions, or of a Presence's status.
 type reason struct {
-	name, meaning string
+	name, meaning, fix string
 	// statusByCondition is empty if the reason belongs to no condition.
 	statusByCondition map[string]string
 }
@@ -110,13 +112,35 @@ func parseReasons(root string) ([]reason, error) {
 		if m == nil {
 			return nil, fmt.Errorf("the comment of %s doesn't say of which condition it is the reason: write %s (Ready=False): …", c.name, c.name)
 		}
-		r := reason{name: c.value, meaning: commentToMarkdown(m[2]), statusByCondition: map[string]string{}}
+		r := reason{name: c.value, meaning: commentToMarkdown(m[2]), fix: fixToMarkdown(problem.UsualFix(c.value)), statusByCondition: map[string]string{}}
 		for _, use := range conditionStatusPattern.FindAllStringSubmatch(m[1], -1) {
 			r.statusByCondition[use[1]] = use[2]
 		}
 		reasons = append(reasons, r)
 	}
 	return reasons, nil
+}
+
+// fixToMarkdown formats a fix, and the command that it may end in.
+func fixToMarkdown(fix string) string {
+	if fix == "" {
+		return ""
+	}
+	if text, arguments, hasCommand := strings.Cut(fix, ": kubectl "); hasCommand {
+		return commentToMarkdown(text) + ": `kubectl " + arguments + "`"
+	}
+	return commentToMarkdown(fix)
+}
+
+// tableWithFixes formats rows that end in a fix. It leaves that column out if it is empty.
+func tableWithFixes(head []string, rows [][]string) string {
+	if slices.ContainsFunc(rows, func(row []string) bool { return row[len(head)] != "" }) {
+		return markdownTable(append(head, "usual fix"), rows)
+	}
+	for i := range rows {
+		rows[i] = rows[i][:len(head)]
+	}
+	return markdownTable(head, rows)
 }
 
 // reasonsTable lists the named reasons.
@@ -131,9 +155,9 @@ func reasonsTable(root string, names []string) (string, error) {
 		if i < 0 {
 			return "", fmt.Errorf("there is no reason %s", name)
 		}
-		rows = append(rows, []string{"`" + name + "`", reasons[i].meaning})
+		rows = append(rows, []string{"`" + name + "`", reasons[i].meaning, reasons[i].fix})
 	}
-	return markdownTable([]string{"reason", "meaning"}, rows), nil
+	return tableWithFixes([]string{"reason", "meaning"}, rows), nil
 }
 
 // statusReasonsTable lists the reasons that belong to no condition.
@@ -145,10 +169,10 @@ func statusReasonsTable(root string, _ []string) (string, error) {
 	var rows [][]string
 	for _, r := range reasons {
 		if len(r.statusByCondition) == 0 {
-			rows = append(rows, []string{"`" + r.name + "`", r.meaning})
+			rows = append(rows, []string{"`" + r.name + "`", r.meaning, r.fix})
 		}
 	}
-	return markdownTable([]string{"reason", "meaning"}, rows), nil
+	return tableWithFixes([]string{"reason", "meaning"}, rows), nil
 }
 
 // reasonsByCondition returns a heading for each condition, with its meaning and a table of its reasons.
@@ -166,10 +190,10 @@ func reasonsByCondition(root string, _ []string) (string, error) {
 		var rows [][]string
 		for _, r := range reasons {
 			if status, ok := r.statusByCondition[condition.value]; ok {
-				rows = append(rows, []string{"`" + r.name + "`", status, r.meaning})
+				rows = append(rows, []string{"`" + r.name + "`", status, r.meaning, r.fix})
 			}
 		}
-		table := markdownTable([]string{"reason", "status", "meaning"}, rows)
+		table := tableWithFixes([]string{"reason", "status", "meaning"}, rows)
 		fmt.Fprintf(&text, "### %s\n\n%s\n\n%s\n", condition.value, conditionMeaning(condition), table)
 	}
 	return text.String(), nil

@@ -711,6 +711,12 @@ var schemaYAML = typed.YAMLObject(`types:
           elementType:
             scalar: numeric
           elementRelationship: atomic
+    - name: problems
+      type:
+        list:
+          elementType:
+            namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.Problem
+          elementRelationship: atomic
     - name: reason
       type:
         scalar: string
@@ -760,6 +766,21 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         scalar: string
     - name: serverName
+      type:
+        scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.Problem
+  map:
+    fields:
+    - name: cause
+      type:
+        scalar: string
+    - name: condition
+      type:
+        scalar: string
+    - name: fix
+      type:
+        scalar: string
+    - name: reason
       type:
         scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.ProgressPreset

@@ -14,6 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // conditionIf returns a condition if it has the given status, and otherwise nil.
@@ -40,9 +41,9 @@ func (c *checker) explainNotWatched(ctx context.Context, p *v1alpha1.Presence) e
 	}
 	if ready := conditionIf(conditions, v1alpha1.ConditionReady, metav1.ConditionFalse); ready != nil {
 		if ready.Reason == v1alpha1.ReasonStoreAway {
-			return c.explainOwnPods(ctx, ready.Message, pods.EtcdComponent, pods.ServerComponent)
+			return c.explainOwnPods(ctx, problem.OfCondition(&p.Status, ready).Cause, pods.EtcdComponent, pods.ServerComponent)
 		}
-		return faultFromMessage(ready.Message, c.controllerLogsFix())
+		return faultOf(p, ready, c.controllerLogsFix())
 	}
 	if probe := conditionIf(conditions, v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse); probe != nil && probe.Reason == v1alpha1.ReasonProbeBlocked {
 		return c.agentsBlockedFault("The agents can't connect to the pods, although these run.")
@@ -77,7 +78,7 @@ func (c *checker) explainNotDetected(p *v1alpha1.Presence) *fault {
 		if c.installation.severers == nil {
 			return noSevererFault("Only one agent observes the pods, and Rollcall needs two sources of evidence.")
 		}
-		return faultFromMessage(few.Message, c.controllerLogsFix())
+		return faultOf(p, few, c.controllerLogsFix())
 	}
 	f := &fault{cause: "Pod " + hungPod + " has stopped, and Rollcall doesn't report it.", fix: c.controllerLogsFix()}
 	if i := slices.IndexFunc(p.Status.NotAlive, func(m v1alpha1.MemberStatus) bool { return m.Name == hungPod }); i >= 0 {
@@ -91,7 +92,8 @@ func (c *checker) explainNotDetected(p *v1alpha1.Presence) *fault {
 func (in installation) divertingDisabled() *fault {
 	switch {
 	case in.hasFlag("observe-only"):
-		return &fault{cause: "Rollcall is installed to observe only.", fix: "To let it act, set the Helm value observeOnly=false.", isExpected: true}
+		p := problem.Usual(v1alpha1.ReasonObserveOnly)
+		return &fault{cause: p.Cause, fix: p.Fix, isExpected: true}
 	case !in.hasFlag("divert-in-slices"):
 		return &fault{
 			cause: "Rollcall may not change EndpointSlices, so it only protects Services that use the label or the readiness gate.",
@@ -125,7 +127,7 @@ func (c *checker) explainNotDiverted(ctx context.Context, isAnnotated bool) erro
 	}
 	obstacle := cmp.Or(conditionIf(p.Status.Conditions, v1alpha1.ConditionFrozen, metav1.ConditionTrue), conditionIf(p.Status.Conditions, v1alpha1.ConditionDiverted, metav1.ConditionFalse))
 	if obstacle != nil {
-		return faultFromMessage(obstacle.Message, "Check the nodes, and try again: kubectl describe presence nodes -n "+c.SystemNamespace)
+		return faultOf(p, obstacle, "Check the nodes, and try again: kubectl describe presence nodes -n "+c.SystemNamespace)
 	}
 	return &fault{cause: "The controller hasn't changed the Service's EndpointSlice. A role or an admission policy may forbid it.", fix: c.controllerLogsFix()}
 }
@@ -141,10 +143,7 @@ func (c *checker) explainNotClosed(ctx context.Context) error {
 	}
 	fix := fmt.Sprintf("Read the severers' logs: kubectl logs -n %s -l %s=%s", c.SystemNamespace, pods.ComponentLabel, pods.SevererComponent)
 	if kernel := conditionIf(p.Status.Conditions, v1alpha1.ConditionKernelAsked, metav1.ConditionFalse); kernel != nil {
-		if kernel.Reason == v1alpha1.ReasonCannotClose {
-			fix = "Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY."
-		}
-		return faultFromMessage(kernel.Message, fix)
+		return faultOf(p, kernel, fix)
 	}
 	var failovers v1alpha1.FailoverList
 	if err := c.API.List(ctx, &failovers, client.InNamespace(c.Namespace)); err != nil {
@@ -155,7 +154,7 @@ func (c *checker) explainNotClosed(ctx context.Context) error {
 			return &fault{cause: "The severer has closed the connection, but its reset didn't reach the client.", fix: "Check whether a firewall or the network plugin drops TCP resets between pods."}
 		}
 		if severing := conditionIf(failovers.Items[i].Status.Conditions, v1alpha1.ConditionSevering, metav1.ConditionFalse); severing != nil {
-			return faultFromMessage(severing.Message, fix)
+			return &fault{cause: severing.Message, fix: fix}
 		}
 	}
 	return &fault{cause: "No severer has closed the client's connection.", fix: fix}
@@ -175,11 +174,12 @@ func (c *checker) printNodeFailover(ctx context.Context) {
 	switch reason := p.Status.Reason; {
 	case len(p.Status.NotAlive) > 0:
 		first := p.Status.NotAlive[0]
-		c.printFault(markWarning, name, faultFromMessage(fmt.Sprintf("%d of %d nodes are alive. Node %s is %s: %s", p.Status.Counts.Alive, p.Status.Counts.Members, first.Name, first.State, first.Message), describe))
+		cause := fmt.Sprintf("%d of %d nodes are alive. Node %s is %s: %s", p.Status.Counts.Alive, p.Status.Counts.Members, first.Name, first.State, first.Message)
+		c.printFault(markWarning, name, &fault{cause: cause, fix: describe})
 	case reason == v1alpha1.ReasonModeAdvise, reason == v1alpha1.ReasonModeOff, reason == v1alpha1.ReasonObserveOnly:
 		c.printLine(markOff, name, fmt.Sprintf("all %d are alive. Rollcall wouldn't act on a failed node (%s)", p.Status.Counts.Alive, reason))
 	case reason != "" && i >= 0:
-		c.printFault(markWarning, name, faultFromMessage(p.Status.Conditions[i].Message, describe))
+		c.printFault(markWarning, name, faultOf(&p, &p.Status.Conditions[i], describe))
 	case reason != "" || p.Status.Counts.Alive == 0:
 		c.printFault(markWarning, name, &fault{cause: "Rollcall couldn't handle a failed node: " + cmp.Or(reason, "the Presence has no status") + ".", fix: describe})
 	default:
@@ -201,5 +201,5 @@ func (c *checker) explainNotHandedOver(ctx context.Context, what string) error {
 			return &fault{cause: "The client's " + what + " failed. " + message, fix: "Check that the nodes aren't overloaded, and run the check again."}
 		}
 	}
-	return faultFromMessage("The client's "+what+" failed: "+cause+".", "Compare the node with the requirements in docs/handover.md.")
+	return &fault{cause: "The client's " + what + " failed: " + cause + ".", fix: "Compare the node with the requirements in docs/handover.md."}
 }

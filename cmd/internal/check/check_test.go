@@ -176,8 +176,8 @@ func TestEachFaultIsNamedWithItsFix(t *testing.T) {
 		"the webhook is unreachable": {func(f *fakeCluster) { f.marks = false }, []string{"ok detected", "FAIL diverted", "webhook on port 10250", "- closed not tried"}},
 		"failover is stopped": {func(f *fakeCluster) {
 			f.annotates, f.marks = false, false
-			f.after = withCondition(f.after, v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonPaused, "Rollcall is paused. Run rollcall resume.")
-		}, []string{"FAIL diverted Rollcall is paused. fix: Run rollcall resume."}},
+			f.after = withCondition(f.after, v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonPaused, "Rollcall is paused.")
+		}, []string{"FAIL diverted Rollcall is paused. fix: Run rollcall resume in"}},
 		"there is no severer": {func(f *fakeCluster) { f.severers = nil }, []string{"ok diverted", "FAIL closed The severer isn't installed", "agent.sever.enabled=true"}},
 		"Pod Security refuses the severer": {func(f *fakeCluster) {
 			f.severers.Status, f.clientResult = appsv1.DaemonSetStatus{DesiredNumberScheduled: 3}, testapp.Result{HasHung: true}

@@ -1,14 +1,18 @@
 package check
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // The marks at the beginning of a line.
@@ -48,16 +52,10 @@ func asFault(err error) *fault {
 	return f
 }
 
-// advicePattern finds the sentence with which the advice in a message of Rollcall begins.
-var advicePattern = regexp.MustCompile(`\. (Set|Run|Add|Check|Change|Open|Before|To) `)
-
-// faultFromMessage splits a message of a condition into the cause and the fix. If it gives no advice, the fix is
-// otherwise.
-func faultFromMessage(message, otherwise string) *fault {
-	if at := advicePattern.FindStringIndex(message); at != nil {
-		return &fault{cause: message[:at[0]+1], fix: message[at[0]+2:]}
-	}
-	return &fault{cause: message, fix: otherwise}
+// faultOf returns the problem that a condition of a Presence reports. If that has no fix, the fix is otherwise.
+func faultOf(p *v1alpha1.Presence, c *metav1.Condition, otherwise string) *fault {
+	found := problem.OfCondition(&p.Status, c)
+	return &fault{cause: found.Cause, fix: cmp.Or(found.Fix, otherwise)}
 }
 
 // printLine prints one line. text may come from the cluster, so it loses its control characters.

@@ -12,6 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 const (
@@ -96,13 +97,16 @@ func (a *admissionTester) handleResult(now time.Time, test effect.TestAdmission,
 	}
 }
 
-// failureMessage explains why endpoints can't be taken out of service. It is empty if no problem is known.
-func (a *admissionTester) failureMessage() string {
+// problem explains why endpoints can't be taken out of service, if the tests have shown that.
+func (a *admissionTester) problem() problem.Problem {
 	switch {
 	case a.consecutiveFailures < admissionFailureThreshold:
-		return ""
+		return problem.Problem{}
 	case a.lastError != "":
-		return "the API server refuses the controller's change of an EndpointSlice (" + a.lastError + "). Change the role or the policy that forbids it"
+		return problem.Newf(v1alpha1.ReasonNoAdmission, "The API server refuses the controller's change of an EndpointSlice (%s).", a.lastError).
+			WithFix("Change the role or the policy that forbids it.")
 	}
-	return "the API server doesn't apply Rollcall's admission policy or webhook to EndpointSlice " + a.testedSlice.String() + ". " + cluster.WebhookHint
+	return problem.Newf(v1alpha1.ReasonNoAdmission, "The API server doesn't apply Rollcall's admission policy or webhook to EndpointSlice %s.", a.testedSlice).
+		WithFix("Check that the firewall lets the API server reach the controllers' pods, on the port in the Helm value endpointSlices.webhookPort. " +
+			"If the control plane reaches no pods, as on EKS with an overlay network, set failover.divert to Label, and run kubectl presence adopt.")
 }

@@ -88,7 +88,7 @@ func compareResults(got, want *assess.Result, wantSame func(what string, got, wa
 	for key := range want.Groups {
 		group := func(r *assess.Result) []any {
 			g := r.Groups[key]
-			return []any{g.RejectMessage, g.Pods, g.Members, g.Diversion, g.Judgement, g.Evidence, g.PlanDecision, g.PlanServerStates, g.ActiveFailovers,
+			return []any{g.RejectCause, g.Pods, g.Members, g.Diversion, g.Judgement, g.Evidence, g.PlanDecision, g.PlanServerStates, g.ActiveFailovers,
 				g.AnswerTimeBaseline, g.StuckServers, g.Hangs, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
 		}
 		wanted := group(want)

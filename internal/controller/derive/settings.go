@@ -49,13 +49,13 @@ func settingsOf(servers *v1alpha1.ServersSpec, s *corev1.Service, specs []*podSp
 func serviceProblem(name string, s *corev1.Service) string {
 	switch {
 	case s == nil:
-		return fmt.Sprintf("There is no Service %s in this namespace. Create it, or correct servers.service.", name)
+		return fmt.Sprintf("There is no Service %s in this namespace.", name)
 	case s.Spec.Type == corev1.ServiceTypeExternalName:
-		return fmt.Sprintf("The Service %s has the type ExternalName, so it has no pods. Set servers.service to a Service with a selector.", name)
+		return fmt.Sprintf("The Service %s has the type ExternalName, so it has no pods.", name)
 	case !hasPods(s):
-		return fmt.Sprintf("The Service %s has no selector that finds its pods. Set servers.selector and servers.port instead of servers.service.", name)
+		return fmt.Sprintf("The Service %s has no selector that finds its pods.", name)
 	case len(tcpPorts(s)) == 0:
-		return fmt.Sprintf("The Service %s has no TCP port, and Rollcall watches only those. Add one, or set servers.selector and servers.port instead of servers.service.", name)
+		return fmt.Sprintf("The Service %s has no TCP port, and Rollcall watches only those.", name)
 	}
 	return ""
 }

@@ -332,7 +332,7 @@ func (d *Decision) planFailovers(now time.Time, p Policy, brake verdict.Brake, f
 		}
 		if trial := d.History.Trial; trial.IsUndone(now) && stillAnswers(&s.Verdict) {
 			stuck, d.BlockedByCapacity = true, true
-			d.addBlockedReason("%s stays in service, because the other servers became worse when the last one left. Add pods", s.Name)
+			d.addBlockedReason("%s stays in service, because the other servers became worse when the last one left", s.Name)
 			d.recheckAt(trial.UndoneUntil)
 			continue
 		}

@@ -89,6 +89,6 @@ func (l loadForecast) overloadMessage(maxLoad int) string {
 	if after <= maxLoad {
 		return ""
 	}
-	return fmt.Sprintf("the load of the other servers is %d %% and would rise to %d %%, above the limit of %d %%. "+
-		"Add pods, or raise servers.failover.maxLoad", l.percentSum/l.servers, after, maxLoad)
+	return fmt.Sprintf("the load of the other servers is %d %% and would rise to %d %%, above the limit of %d %%",
+		l.percentSum/l.servers, after, maxLoad)
 }

@@ -22,8 +22,8 @@ const (
 // Obstacle is why Rollcall wouldn't handle the hang of a server. The zero value means that it would.
 type Obstacle struct {
 	Reason string
-	// Message names the cause and the fix. It continues a sentence.
-	Message string
+	// Cause continues a sentence. Fix is empty if the usual fix for the reason applies.
+	Cause, Fix string
 }
 
 // Outlook says what would happen in the mode Automatic if a server hung.
@@ -72,13 +72,13 @@ func (f *fleetState) restartObstacle(now time.Time, p Policy, staying []*ServerS
 	for _, s := range staying {
 		switch {
 		case p.RestartOverloadedAfter > 0 && s.WhyNotReplaced != "":
-			return Obstacle{ObstacleNotRestartable, fmt.Sprintf("only a restart could help %s, but %s. Run it in a Deployment or a StatefulSet, or use a liveness probe.", s.Name, s.WhyNotReplaced)}
+			return Obstacle{Reason: ObstacleNotRestartable, Cause: fmt.Sprintf("only a restart could help %s, but %s", s.Name, s.WhyNotReplaced)}
 		case p.RestartOverloadedAfter <= 0 && !s.ServiceLacksAcceptingLabel && f.mustStayInService(s):
-			return Obstacle{ObstacleOnlyServer, fmt.Sprintf("no other pod could take the clients of %s. Add a replica to each of its Services, or set servers.failover.restart.", s.Name)}
+			return Obstacle{Reason: ObstacleOnlyServer, Cause: "no other pod could take the clients of " + s.Name}
 		}
 	}
 	if until := p.restartsUsedUpUntil(now); p.RestartOverloadedAfter > 0 && !until.IsZero() {
-		return Obstacle{ObstacleRestartsUsedUp, fmt.Sprintf("it has reached its limit of restarts, %d per hour, until %s. Check why the pods hang, or raise servers.failover.restart.maxPerHour.",
+		return Obstacle{Reason: ObstacleRestartsUsedUp, Cause: fmt.Sprintf("it has reached its limit of restarts, %d per hour, until %s",
 			p.maxRestarts(), until.UTC().Format("15:04:05 MST"))}
 	}
 	return Obstacle{}
@@ -87,25 +87,36 @@ func (f *fleetState) restartObstacle(now time.Time, p Policy, staying []*ServerS
 // limitObstacle returns the setting that would keep Rollcall from acting on the first failure.
 func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 	if n := f.count(isRunning); n > 1 && p.MinHealthy != nil && n-1 < p.MinHealthy(n) {
-		return Obstacle{ObstacleTooFewHealthy, fmt.Sprintf("%d of %d servers would be left, and failover stops below %d. Add pods, or lower servers.failover.minHealthy.", n-1, n, p.MinHealthy(n))}
+		return Obstacle{
+			Reason: ObstacleTooFewHealthy,
+			Cause:  fmt.Sprintf("%d of %d servers would be left, and failover stops below %d", n-1, n, p.MinHealthy(n)),
+			Fix:    "Add pods, or lower servers.failover.minHealthy.",
+		}
 	}
 	if i := slices.IndexFunc(f.servers, func(s *ServerState) bool { return isRunning(s) && s.ExemptFromFailover }); i >= 0 {
-		return Obstacle{ObstaclePaused, fmt.Sprintf("%s is paused. Remove its annotation rollcall.dev/paused.", f.servers[i].Name)}
+		return Obstacle{Reason: ObstaclePaused, Cause: f.servers[i].Name + " is paused", Fix: "Remove its annotation rollcall.dev/paused."}
 	}
 	if !slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && !f.mustStayInService(s) }) {
 		return Obstacle{} // the remaining limits apply only to moves
 	}
 	if allowed := p.maxOutOfService(len(f.servers)); p.MaxOutOfService != nil && f.outOfServiceCount >= allowed {
-		return Obstacle{ObstacleNoHeadroom, fmt.Sprintf("%d of at most %d servers are out of service already. Remove the Failover of a drain, or raise servers.failover.maxServers.", f.outOfServiceCount, allowed)}
+		return Obstacle{
+			Reason: ObstacleNoHeadroom,
+			Cause:  fmt.Sprintf("%d of at most %d servers are out of service already", f.outOfServiceCount, allowed),
+			Fix:    "Remove the Failover of a drain, or raise servers.failover.maxServers.",
+		}
 	}
 	if since := p.History.AnswersSlowSince; !since.IsZero() && now.Sub(since) >= verdict.AnswerTimeSettlePeriod && f.areAnswersSlow() {
-		return Obstacle{ObstacleSlowAnswers, fmt.Sprintf("the other servers take %v or more to answer, so they would receive no clients. Set a longer servers.overload.answerTime.", f.slowAnswerThreshold)}
+		return Obstacle{
+			Reason: ObstacleSlowAnswers,
+			Cause:  fmt.Sprintf("the other servers take %v or more to answer, so they would receive no clients", f.slowAnswerThreshold),
+		}
 	}
 	if p.MaxLoadPercent == 0 || p.RestartOverloadedAfter > 0 {
 		return Obstacle{}
 	}
 	if why := f.overloadAfterAnyFailure(p); why != "" {
-		return Obstacle{ObstacleNoHeadroom, why + "."}
+		return Obstacle{Reason: ObstacleNoHeadroom, Cause: why}
 	}
 	return Obstacle{}
 }

@@ -57,7 +57,7 @@ func TestForecastNamesWhatWouldLeaveAHangUnhandled(t *testing.T) {
 				servers = append(servers, *j.servers[name])
 			}
 			j.policy.History = plan.Decide(epoch, j.policy, verdict.Brake{}, servers, nil).History
-			if got := plan.Forecast(epoch.Add(time.Minute), j.policy, servers).Obstacle; got.Reason != c.want || (got.Message == "") != (c.want == "") {
+			if got := plan.Forecast(epoch.Add(time.Minute), j.policy, servers).Obstacle; got.Reason != c.want || (got.Cause == "") != (c.want == "") {
 				t.Errorf("got %+v, want the reason %q", got, c.want)
 			}
 		})

@@ -157,7 +157,7 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 	switch ready, isReady := d.trackImbalance(now, p, MinRebalanceInterval<<min(d.History.RebalanceAttempts, MaxBackoffDoublings)); {
 	case isReady && p.ConnectionRebalance.Mode == ModeAdvise:
 		d.Balance = BalanceStatus{ReasonRebalanceAdvised, fmt.Sprintf(
-			"%s Rollcall would close up to %d connections, and the clients would reconnect through their Service. To allow this, set servers.rebalance.mode to Automatic.", load, clientsToMove(moves))}
+			"%s Rollcall would close up to %d connections, and the clients would reconnect through their Service.", load, clientsToMove(moves))}
 	case isReady:
 		d.startRound(now, p, busy, moves)
 		d.History.RebalanceAttempts, d.History.LastImbalance = d.History.RebalanceAttempts+1, imbalance

@@ -28,7 +28,7 @@ func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState)
 	}
 	if d.History.Trial = trial.Next(now, e); e.CanUndo && d.History.Trial.IsUndone(now) {
 		d.FailedServersToKeepServing, d.BlockedByCapacity = answering, true
-		d.addBlockedReason("%s is back in service, because the other servers became worse without it. Add pods", strings.Join(answering, ", "))
+		d.addBlockedReason("%s is back in service, because the other servers became worse without it", strings.Join(answering, ", "))
 		d.recheckAt(d.History.Trial.UndoneUntil)
 	}
 }

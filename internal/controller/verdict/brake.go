@@ -85,7 +85,7 @@ func (s ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Tim
 	}
 	switch {
 	case s.FailoverPaused:
-		b.Reason, b.Message = BrakePaused, "Rollcall is paused. Run rollcall resume, or remove the annotation rollcall.dev/paused."
+		b.Reason, b.Message = BrakePaused, "Rollcall is paused."
 	case s.StoreUnavailableFor >= StoreOutageLimit:
 		b.Reason, b.Message = BrakeStoreUnavailable, fmt.Sprintf("Rollcall's etcd hasn't answered for %v.", StoreOutageLimit)
 	case !s.areStoreRecordsReliable():

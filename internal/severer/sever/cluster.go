@@ -26,6 +26,7 @@ import (
 	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 )
 
@@ -163,20 +164,20 @@ func exclusiveAddresses(all []corev1.Pod) map[netip.Addr]bool {
 func targetForPod(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node string) (severTarget, error) {
 	t := severTarget{Pod: podconns.Pod{Observers: map[netip.Addr]bool{}}}
 	if !exists || pod.UID != order.PodUID || pod.Spec.NodeName != node {
-		return t, cannotSeverError{v1alpha1.ReasonNoSuchPod, "The pod is no longer on this node."}
+		return t, cannotSever(v1alpha1.ReasonNoSuchPod, "The pod is no longer on this node.")
 	}
 	if pod.Spec.HostNetwork {
-		return t, cannotSeverError{v1alpha1.ReasonHostNetwork,
-			"The pod uses its node's network, so the severer can't tell its connections from others. Remove hostNetwork from the pod, or set failover.sever.mode to Off."}
+		return t, cannotSever(v1alpha1.ReasonHostNetwork,
+			"The pod uses its node's network, so the severer can't tell its connections from others.")
 	}
 	port, ok := pods.PortOf(pod, order.Port)
 	if !ok {
-		return t, cannotSeverError{v1alpha1.ReasonNoSuchPort, fmt.Sprintf("No container of the pod has a port called %q.", order.Port.String())}
+		return t, cannotSever(v1alpha1.ReasonNoSuchPort, fmt.Sprintf("No container of the pod has a port called %q.", order.Port.String()))
 	}
 	t.Port, t.OtherPorts, t.Addresses = port, pods.PortsExcept(order.OtherPorts, port), pods.AddressesOf(pod)
 	t.NodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if len(t.Addresses) == 0 {
-		return t, cannotSeverError{v1alpha1.ReasonNoSuchPod, "The pod has no address."}
+		return t, cannotSever(v1alpha1.ReasonNoSuchPod, "The pod has no address.")
 	}
 	return t, nil
 }
@@ -187,11 +188,11 @@ func checkOutOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
 	case v1alpha1.DivertEndpointSlice: // this mode changes nothing in the pod, so there is nothing to check
 	case v1alpha1.DivertReadinessGate:
 		if v1alpha1.GateOf(pod) != corev1.ConditionFalse {
-			return cannotSeverError{v1alpha1.ReasonNotDiverted, "The pod's condition " + v1alpha1.AcceptingGate + " isn't False yet, so clients would reconnect to the pod."}
+			return cannotSever(v1alpha1.ReasonNotDiverted, "The pod's condition "+v1alpha1.AcceptingGate+" isn't False yet, so clients would reconnect to the pod.")
 		}
 	default:
 		if pod.Labels[v1alpha1.AcceptingLabel] != "false" {
-			return cannotSeverError{v1alpha1.ReasonNotDiverted, "The pod's label " + v1alpha1.AcceptingLabel + ` isn't "false" yet, so clients would reconnect to the pod.`}
+			return cannotSever(v1alpha1.ReasonNotDiverted, "The pod's label "+v1alpha1.AcceptingLabel+` isn't "false" yet, so clients would reconnect to the pod.`)
 		}
 	}
 	return nil
@@ -209,17 +210,17 @@ func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1
 	serviceNames := servicesThatExcludePod(pod, services, mode)
 	if len(serviceNames) == 0 {
 		if usesReadyCondition(mode) {
-			return cannotSeverError{v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it."}
+			return cannotSever(v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it.")
 		}
-		return cannotSeverError{v1alpha1.ReasonNotDiverted, "No Service of the pod selects " + v1alpha1.AcceptingLabel +
-			", so clients would reconnect to the pod. Run for the Service that they use: kubectl presence adopt SERVICE -n " + pod.Namespace}
+		p := problem.Newf(v1alpha1.ReasonNotDiverted, "No Service of the pod selects %s, so clients would reconnect to the pod.", v1alpha1.AcceptingLabel)
+		return cannotSeverError{p.WithFix("Run for the Service that they use: kubectl presence adopt SERVICE -n " + pod.Namespace)}
 	}
 	for _, name := range serviceNames {
 		switch routes, err := k.serviceRoutesToPod(ctx, name, pod, mode); {
 		case err != nil:
 			return err
 		case routes:
-			return cannotSeverError{v1alpha1.ReasonNotDiverted, "Service " + pod.Namespace + "/" + name + " still routes to the pod."}
+			return cannotSever(v1alpha1.ReasonNotDiverted, "Service "+pod.Namespace+"/"+name+" still routes to the pod.")
 		}
 	}
 	return nil

@@ -71,8 +71,8 @@ func TestOnlyPodsOutOfServiceAreSevered(t *testing.T) {
 				err = checkOutOfService(pod, order)
 			}
 			var r cannotSeverError
-			if errors.As(err, &r); r.reason != c.reason || c.reason != "" && r.message == "" {
-				t.Fatalf("got the refusal %q (%v), want %q", r.reason, err, c.reason)
+			if errors.As(err, &r); r.Reason != c.reason || c.reason != "" && r.Message() == "" {
+				t.Fatalf("got the refusal %q (%v), want %q", r.Reason, err, c.reason)
 			}
 			if c.reason == "" && (got.Port != c.port || len(got.Addresses) != 2) {
 				t.Errorf("got %+v, want port %d and two addresses", got, c.port)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -53,9 +54,14 @@ var errFailoverEnded = errors.New("the Failover is over")
 
 // cannotSeverError explains why no connections may be closed. Its reason and message go into the Failover's
 // Severing condition.
-type cannotSeverError struct{ reason, message string }
+type cannotSeverError struct{ problem.Problem }
 
-func (r cannotSeverError) Error() string { return r.message }
+func (r cannotSeverError) Error() string { return r.Cause }
+
+// cannotSever returns a cannotSeverError with the usual fix for its reason.
+func cannotSever(reason, cause string) cannotSeverError {
+	return cannotSeverError{problem.New(reason, cause)}
+}
 
 // severCondition is the content of the condition Severing.
 type severCondition struct {
@@ -362,21 +368,21 @@ func (j *severJob) handleError(ctx context.Context, err error, now time.Time) ti
 	wait := podCheckInterval
 	switch {
 	case errors.As(err, &r):
-		if r.reason == v1alpha1.ReasonNotDiverted {
+		if r.Reason == v1alpha1.ReasonNotDiverted {
 			wait = serviceRoutingCheckInterval
 		}
 	case errors.Is(err, sockets.ErrNoNamespace), errors.Is(err, sockets.ErrAmbiguousNamespace):
-		r = cannotSeverError{v1alpha1.ReasonNoNamespace, err.Error()}
+		r = cannotSever(v1alpha1.ReasonNoNamespace, err.Error())
 	case errors.Is(err, sockets.ErrNotPermitted):
-		r, wait = cannotSeverError{v1alpha1.ReasonNotPermitted, err.Error()}, kernelRefusalRetryDelay
+		r, wait = cannotSever(v1alpha1.ReasonNotPermitted, err.Error()), kernelRefusalRetryDelay
 	case errors.Is(err, sockets.ErrUnsupported):
-		r, wait = cannotSeverError{v1alpha1.ReasonNotSupported, err.Error()}, kernelRefusalRetryDelay
+		r, wait = cannotSever(v1alpha1.ReasonNotSupported, err.Error()), kernelRefusalRetryDelay
 	default:
-		r = cannotSeverError{v1alpha1.ReasonSeveringFailed, err.Error()}
+		r = cannotSever(v1alpha1.ReasonSeveringFailed, err.Error())
 	}
-	if j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, r.reason, r.message}) {
-		j.severer.metrics.countRefusal(r.reason)
-		j.log.Warn("Not closing connections", "reason", r.reason, "error", err)
+	if j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, r.Reason, r.Message()}) {
+		j.severer.metrics.countRefusal(r.Reason)
+		j.log.Warn("Not closing connections", "reason", r.Reason, "error", err)
 	}
 	j.closeNamespace()
 	j.retryAt = now.Add(wait)

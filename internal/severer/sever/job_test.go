@@ -307,8 +307,8 @@ func TestOnlyClientsOfOrderedPortAreDisconnected(t *testing.T) {
 
 func TestFailedSeveringIsReportedAndRetried(t *testing.T) {
 	for reason, c := range map[string]struct{ targetErr, destroyErr error }{
-		v1alpha1.ReasonHostNetwork:    {targetErr: cannotSeverError{v1alpha1.ReasonHostNetwork, "it shares its node's network"}},
-		v1alpha1.ReasonNotDiverted:    {targetErr: cannotSeverError{v1alpha1.ReasonNotDiverted, "a Service still leads there"}},
+		v1alpha1.ReasonHostNetwork:    {targetErr: cannotSever(v1alpha1.ReasonHostNetwork, "it shares its node's network")},
+		v1alpha1.ReasonNotDiverted:    {targetErr: cannotSever(v1alpha1.ReasonNotDiverted, "a Service still leads there")},
 		v1alpha1.ReasonNoNamespace:    {targetErr: fmt.Errorf("looking: %w", sockets.ErrNoNamespace)},
 		v1alpha1.ReasonNotPermitted:   {destroyErr: fmt.Errorf("ending: %w", sockets.ErrNotPermitted)},
 		v1alpha1.ReasonNotSupported:   {destroyErr: sockets.ErrUnsupported},

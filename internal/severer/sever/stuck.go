@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -32,7 +33,8 @@ type stuckConnState struct {
 // connections.
 func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
 	if j.severer.findProcesses == nil || order.StuckAfter == nil {
-		return cannotSeverError{v1alpha1.ReasonNotPermitted, "The severer can't read the processes of its node. Set the Helm value agent.sever.processes=/proc."}
+		p := problem.New(v1alpha1.ReasonNotPermitted, "The severer can't read the processes of its node.")
+		return cannotSeverError{p.WithFix("Set the Helm value agent.sever.processes=/proc.")}
 	}
 	if now.Before(j.stuck.nextCheckAt) {
 		return nil

@@ -42,6 +42,8 @@ type PresenceStatusApplyConfiguration struct {
 	FromService *ServiceSettingsApplyConfiguration `json:"fromService,omitempty"`
 	// The last 16 hangs of servers, the oldest first.
 	Hangs []HangApplyConfiguration `json:"hangs,omitempty"`
+	// The problems that the conditions report, each with its cause and its fix.
+	Problems []ProblemApplyConfiguration `json:"problems,omitempty"`
 	// The conditions of the Presence.
 	Conditions []v1.ConditionApplyConfiguration `json:"conditions,omitempty"`
 }
@@ -179,6 +181,19 @@ func (b *PresenceStatusApplyConfiguration) WithHangs(values ...*HangApplyConfigu
 			panic("nil value passed to WithHangs")
 		}
 		b.Hangs = append(b.Hangs, *values[i])
+	}
+	return b
+}
+
+// WithProblems adds the given value to the Problems field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the Problems field.
+func (b *PresenceStatusApplyConfiguration) WithProblems(values ...*ProblemApplyConfiguration) *PresenceStatusApplyConfiguration {
+	for i := range values {
+		if values[i] == nil {
+			panic("nil value passed to WithProblems")
+		}
+		b.Problems = append(b.Problems, *values[i])
 	}
 	return b
 }

@@ -1990,6 +1990,40 @@ spec:
                 maxItems: 128
                 type: array
                 x-kubernetes-list-type: atomic
+              problems:
+                description: The problems that the conditions report, each with its
+                  cause and its fix.
+                items:
+                  description: Problem is something that a user can fix. The message
+                    of its condition is its cause, followed by its fix.
+                  properties:
+                    cause:
+                      description: What is wrong, and what follows from it.
+                      maxLength: 1024
+                      type: string
+                    condition:
+                      description: The type of the condition that reports the problem.
+                      maxLength: 64
+                      type: string
+                    fix:
+                      description: What you can do about it. It may end in a command.
+                      maxLength: 1024
+                      type: string
+                    reason:
+                      description: |-
+                        The reason of the condition. For Frozen, it can also say why Rollcall wouldn't handle a hang although
+                        failover isn't stopped, as OnlyServer does.
+                      maxLength: 64
+                      type: string
+                  required:
+                  - cause
+                  - condition
+                  - fix
+                  - reason
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-type: atomic
               reason:
                 description: The most urgent problem, or else why Rollcall wouldn't
                   act on a failure. Absent if there is neither.

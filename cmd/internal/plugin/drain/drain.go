@@ -75,7 +75,7 @@ func drainBlockedReason(presence *v1alpha1.Presence, s *cluster.ServerObjects) s
 		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, status.UndrainCommand(fo))
 	}
 	if c := status.BlockingDivertCondition(presence, pod); c != nil {
-		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, status.TrimDivertedMessagePrefix(c.Message))
+		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, c.Message)
 	}
 	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {
 		return fmt.Sprintf("its Presence is paused. To resume: kubectl presence resume %s -n %s", presence.Name, presence.Namespace)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -33,7 +32,8 @@ type ProgressPrinter struct {
 	lastRowChangeAt time.Time
 	lastRow         []string
 	// lastNote is the last message printed to stderr.
-	lastNote string
+	lastNote         string
+	isAPIUnavailable bool
 }
 
 // Follow prints a line each time a Failover changes, until the Failover ends. It polls
@@ -83,26 +83,18 @@ func (v *ProgressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err e
 	}
 	switch {
 	case !status.IsFailoverInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
-		fmt.Fprintln(v.Stdout, output.Sentence(processing.Message+undrainHint(fo, processing.Message)))
+		fmt.Fprintln(v.Stdout, output.Sentence(processing.Message))
 		return true, nil
 	case status.FailoverState(fo) == v1alpha1.ReasonNotCounted:
-		return true, exit.Failuref("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message+undrainHint(fo, processing.Message))
+		return true, exit.Failuref("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message)
 	case !status.IsFailoverInProgress(fo) && processing.Reason == v1alpha1.ReasonCancelled:
 		return true, exit.Failuref("the drain was cancelled: %s", processing.Message)
 	case !status.IsFailoverInProgress(fo):
-		return true, exit.Failuref("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message+undrainHint(fo, processing.Message))
+		return true, exit.Failuref("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message)
 	case processing == nil && v.Now().Sub(v.lastRowChangeAt) >= v.NoProgressHintDelay:
 		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.SystemNamespace))
 	}
 	return false, nil
-}
-
-// undrainHint returns instructions for putting the server back in service, or "" if message already has them.
-func undrainHint(fo *v1alpha1.Failover, message string) string {
-	if strings.Contains(message, "kubectl delete failover") {
-		return ""
-	}
-	return " The server stays out of service. To put it back: " + status.UndrainCommand(fo)
 }
 
 // printRow prints a row of the table, and the header before the first row.
@@ -123,15 +115,14 @@ func (v *ProgressPrinter) printNote(note string) {
 	}
 }
 
-const apiUnavailableNotePrefix = "the drain continues, and this command retries: "
-
 func (v *ProgressPrinter) printAPIUnavailableNote(err error) {
-	v.printNote(apiUnavailableNotePrefix + err.Error())
+	v.isAPIUnavailable = true
+	v.printNote("the drain continues, and this command retries: " + err.Error())
 }
 
 func (v *ProgressPrinter) printAPIRecoveredNote() {
-	if strings.HasPrefix(v.lastNote, apiUnavailableNotePrefix) {
-		v.lastNote = ""
-		fmt.Fprintln(v.Stderr, "note: the Kubernetes API answers again")
+	if v.isAPIUnavailable {
+		v.isAPIUnavailable = false
+		v.printNote("the Kubernetes API answers again")
 	}
 }

@@ -28,6 +28,7 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 		}
 		return s
 	}
+	const undrain = " The server stays out of service. To put it back: kubectl delete failover server-2-x7k4q -n im"
 	waiting := v1alpha1.FailoverStatus{}
 	noHeadroom := newStatus(0, 16021, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, "server-1 and server-3 have less than 20 % of their capacity left")
 	first := newStatus(802, 15219, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
@@ -42,7 +43,7 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 			{500 * time.Millisecond, first},
 			{time.Second, first},
 			{1500 * time.Millisecond, second},
-			{33 * time.Second, newStatus(16021, 0, metav1.ConditionFalse, v1alpha1.ReasonMoved, "All 16021 clients are elsewhere, or gone.")},
+			{33 * time.Second, newStatus(16021, 0, metav1.ConditionFalse, v1alpha1.ReasonMoved, "All 16021 clients are elsewhere, or gone."+undrain)},
 		}, false},
 		{"no-room-then-cancelled", []timedStatus{
 			{0, noHeadroom},
@@ -51,7 +52,7 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 		}, true},
 		{"not-counted", []timedStatus{
 			{0, newStatus(0, 0, metav1.ConditionTrue, v1alpha1.ReasonMoving, "Clients are being moved.")},
-			{10 * time.Second, newStatus(0, 0, metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "The server gets no new connections. How many it still has is unknown.")},
+			{10 * time.Second, newStatus(0, 0, metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "The server gets no new connections. How many it still has is unknown."+undrain)},
 		}, true},
 		{"nobody-takes-it-up", []timedStatus{{0, waiting}, {9 * time.Second, waiting}, {11 * time.Second, waiting}, {20 * time.Second, waiting}}, false},
 	} {

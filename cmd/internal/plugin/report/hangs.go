@@ -11,6 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/hangs"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // Hangs is the output of kubectl presence hangs. The web page shows it, too.
@@ -63,15 +64,15 @@ var actionByOutcome = map[string]string{
 	hangs.OutcomeRestarted:   "restarted the pod",
 }
 
-// adviceByOutcome explains why Rollcall moved no clients, and would have moved none in the mode Automatic.
-var adviceByOutcome = map[string]string{
-	v1alpha1.ReasonOnlyServer:    "No other pod could take the clients. Add a replica.",
-	v1alpha1.ReasonTooManyLost:   "Too many pods failed at once. Look for a common cause.",
-	v1alpha1.ReasonTooFewHealthy: "Too few other pods were healthy. Look for overload, or a common cause.",
-	v1alpha1.ReasonNoHeadroom:    "The other pods couldn't take more clients. Add pods.",
-	v1alpha1.ReasonSharedPeer:    "The pod waited for a peer that the other pods use too. Check that peer.",
+// causeByOutcome explains why Rollcall moved no clients, and would have moved none in the mode Automatic.
+var causeByOutcome = map[string]string{
+	v1alpha1.ReasonOnlyServer:    "No other pod could take the clients.",
+	v1alpha1.ReasonTooManyLost:   "Too many pods failed at once.",
+	v1alpha1.ReasonTooFewHealthy: "Too few other pods were healthy.",
+	v1alpha1.ReasonNoHeadroom:    "The other pods couldn't take more clients.",
+	v1alpha1.ReasonSharedPeer:    "The pod waited for a peer that the other pods use too.",
 	v1alpha1.ReasonPaused:        "Rollcall was paused for the pod, for the Presence or for the cluster.",
-	v1alpha1.ReasonModeOff:       "The mode was Off. In the mode Advise, Rollcall says what it would do.",
+	v1alpha1.ReasonModeOff:       "The mode was Off.",
 	v1alpha1.ReasonStoreAway:     "Rollcall's etcd had only just recovered.",
 	v1alpha1.ReasonCannotClose:   "The severer on the pod's node can't close connections.",
 	hangs.OutcomeDrained:         "A user had taken the pod out of service already.",
@@ -169,11 +170,7 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 		if actionByOutcome[h.Outcome] != "" {
 			continue
 		}
-		describe := fmt.Sprintf("For the reason, see: kubectl describe presence %s -n %s", presence.Name, presence.Namespace)
-		if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionDiverted); c != nil && c.Reason == h.Outcome {
-			describe = status.TrimDivertedMessagePrefix(c.Message)
-		}
-		if note := h.Outcome + ": " + cmp.Or(adviceByOutcome[h.Outcome], describe); !slices.Contains(p.Notes, note) {
+		if note := h.Outcome + ": " + explainOutcome(presence, h.Outcome); !slices.Contains(p.Notes, note) {
 			p.Notes = append(p.Notes, note)
 		}
 	}
@@ -187,6 +184,17 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 	case p.count(func(h hangRow) bool { return actionByOutcome[h.Outcome] != "" || h.Outcome == v1alpha1.ReasonModeOff }) == 0:
 		p.Notes = append(p.Notes, "The mode Automatic wouldn't have moved any clients.")
 	}
+}
+
+// explainOutcome says why Rollcall moved no clients in a hang, and how to change that.
+func explainOutcome(presence *v1alpha1.Presence, outcome string) string {
+	if cause := causeByOutcome[outcome]; cause != "" {
+		return problem.New(outcome, cause).Message()
+	}
+	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionDiverted); c != nil && c.Reason == outcome {
+		return c.Message
+	}
+	return fmt.Sprintf("For the reason, see: kubectl describe presence %s -n %s", presence.Name, presence.Namespace)
 }
 
 // countOf returns a number and its noun, such as "1 pod" or "3 pods".

@@ -21,7 +21,7 @@ func TestTheHangReportSaysWhatHelpsAndWhatItLacks(t *testing.T) {
 	uninstalled := plugintest.ServicePresence("web", v1alpha1.ModeAutomatic, plugintest.HangAgo("web-1", time.Hour, 0, v1alpha1.ReasonMoved))
 	uninstalled.Status.Conditions, uninstalled.Status.Reason = nil, v1alpha1.ReasonNotRunning
 	undiverted := plugintest.ServicePresence("web", v1alpha1.ModeAdvise, plugintest.HangAgo("web-1", time.Hour, time.Minute, v1alpha1.ReasonNotFollowing))
-	undiverted.Status.Conditions = append(undiverted.Status.Conditions, plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "Not moving clients: Service web strays."))
+	undiverted.Status.Conditions = append(undiverted.Status.Conditions, plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "Service web strays."))
 	for _, c := range []struct {
 		name         string
 		presence     *v1alpha1.Presence

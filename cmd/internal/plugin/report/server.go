@@ -20,6 +20,7 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // maxFinishedFailovers limits how many finished Failovers a report lists.
@@ -216,11 +217,11 @@ func serverStateFromPresence(presence *v1alpha1.Presence, pod string) *reportedS
 func PresenceWarnings(p *v1alpha1.Presence) (all []conditionSummary) {
 	for _, c := range p.Status.Conditions {
 		if c.Type == v1alpha1.ConditionProbeAccepted && c.Status == metav1.ConditionFalse || c.Reason == v1alpha1.ReasonStuckConnections || presence.IsPartlyDiverted(c.Reason) {
-			all = append(all, conditionSummary{Reason: c.Reason, Message: c.Message})
+			all = append(all, conditionSummary{Reason: c.Reason, Message: problem.OfCondition(&p.Status, &c).Message()})
 		}
 	}
-	if problem, nextStep := status.StatusReasonAdvice(p, p.Status.Reason); problem != "" {
-		all = append(all, conditionSummary{Reason: p.Status.Reason, Message: problem + " " + nextStep})
+	if reason := p.Status.Reason; status.HasNoCondition(reason) {
+		all = append(all, conditionSummary{Reason: reason, Message: problem.OfReason(&p.Status, reason).Message()})
 	}
 	return all
 }

@@ -140,7 +140,7 @@ func (r *Server) DescribeActions(now time.Time) []string {
 		sentences = append(sentences, "Whether failover is stopped is unknown.")
 	}
 	if r.DivertBlockedReason != nil {
-		sentences = append(sentences, output.Sentence(fmt.Sprintf("Rollcall can't move clients off this server (%s): %s", r.DivertBlockedReason.Reason, status.TrimDivertedMessagePrefix(r.DivertBlockedReason.Message))))
+		sentences = append(sentences, output.Sentence(fmt.Sprintf("Rollcall can't move clients off this server (%s): %s", r.DivertBlockedReason.Reason, r.DivertBlockedReason.Message)))
 	}
 	if r.UnbalancedReason != nil {
 		sentences = append(sentences, output.Sentence(fmt.Sprintf("The connections aren't balanced (%s): %s", r.UnbalancedReason.Reason, r.UnbalancedReason.Message)))

@@ -6,25 +6,13 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// StatusReasonAdvice returns the problem and the next step for a status.reason that no condition explains.
-// Both are empty for other reasons.
-func StatusReasonAdvice(p *v1alpha1.Presence, reason string) (problem, nextStep string) {
-	edit := fmt.Sprintf("kubectl edit presence %s -n %s", p.Name, p.Namespace)
+// HasNoCondition reports whether a status.reason names a problem that is the reason of no condition.
+func HasNoCondition(reason string) bool {
 	switch reason {
-	case v1alpha1.ReasonMayNotTaint:
-		return "The controller isn't allowed to patch nodes, so it can't taint dead ones.", "Set the Helm value controller.taintNodes=true."
-	case v1alpha1.ReasonMayNotEvict:
-		return "The controller isn't allowed to evict pods, so it can't restart hung ones.", "Set the Helm value controller.evictServers=true."
-	case v1alpha1.ReasonOnlyServer:
-		return "No other pod could take the clients of a hung pod.", "Add a replica, or set servers.failover.restart: " + edit
-	case v1alpha1.ReasonNotRestartable:
-		return "Only a restart could help, but no workload would replace the pod, or a disruption budget forbids its eviction.",
-			"Run the pod in a workload, such as a Deployment, and check the budgets: kubectl get poddisruptionbudgets -n " + p.Namespace
-	case v1alpha1.ReasonRestartsUsedUp:
-		return "Only a restart could help, but Rollcall has used up its restarts for this hour.",
-			"Find out why the pods hang. To allow more restarts, raise servers.failover.restart.maxPerHour: " + edit
+	case v1alpha1.ReasonMayNotTaint, v1alpha1.ReasonMayNotEvict, v1alpha1.ReasonOnlyServer, v1alpha1.ReasonNotRestartable, v1alpha1.ReasonRestartsUsedUp:
+		return true
 	}
-	return "", ""
+	return false
 }
 
 // AutomaticModeStep says how to switch a Presence of servers to the mode Automatic. The controller would undo

@@ -1,27 +1,17 @@
 package status
 
 import (
-	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// adviceByCause tells the user what to do about each cause of a hang.
-var adviceByCause = map[v1alpha1.CauseReason]string{
-	v1alpha1.CauseBurnsCPU:     "Take a CPU profile to find the loop, and then restart the pod.",
-	v1alpha1.CauseThrottled:    "Raise its CPU limit, or add pods.",
-	v1alpha1.CauseMemoryLimit:  "Raise its memory limit, or look for a leak.",
-	v1alpha1.CauseIdle:         "Take a thread dump to see where it stands, and then restart the pod.",
-	v1alpha1.CauseWaitsForPeer: "Check that server, and the network to it.",
-}
-
-// DescribeCause returns the sentence of a cause, followed by advice.
+// DescribeCause returns the sentence of a cause, followed by its fix.
 func DescribeCause(c *v1alpha1.HangCause) string {
-	return output.Sentence(c.Message) + " " + cmp.Or(adviceByCause[c.Reason], "Look at the pod's logs. If this lasts, restart the pod.")
+	return output.SingleLine(problem.OfHang(c).Message())
 }
 
 // NewestWithCause returns the newest Failover that has a cause and matches, or nil.
@@ -50,14 +40,12 @@ func CauseOfFailure(p *v1alpha1.Presence, failed []v1alpha1.MemberStatus, failov
 	return DescribeCause(fo.Status.Cause)
 }
 
-// CauseOfStuckProcess explains why the process hangs that the condition Healthy describes, or returns "".
-func CauseOfStuckProcess(p *v1alpha1.Presence, healthyMessage string, failovers []v1alpha1.Failover) string {
-	fo := NewestWithCause(failovers, func(fo *v1alpha1.Failover) bool {
-		process, _, _ := strings.Cut(fo.Spec.Evidence, ". Connections")
-		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && process != "" && strings.HasPrefix(healthyMessage, process)
-	})
-	if fo == nil {
-		return ""
+// CauseOfStuckProcess explains why a process of one of the pods hangs now, or returns "".
+func CauseOfStuckProcess(p *v1alpha1.Presence) string {
+	for _, h := range slices.Backward(p.Status.Hangs) {
+		if h.EndedAt == nil && h.Cause != nil {
+			return h.Server + ": " + DescribeCause(h.Cause)
+		}
 	}
-	return DescribeCause(fo.Status.Cause)
+	return ""
 }

@@ -3,7 +3,6 @@ package status
 
 import (
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -67,12 +66,6 @@ func BlockingDivertCondition(presence *v1alpha1.Presence, pod *corev1.Pod) *meta
 		return nil
 	}
 	return c
-}
-
-// TrimDivertedMessagePrefix removes the prefix "Not moving clients: " from a message of the Diverted
-// condition, so that only the cause remains.
-func TrimDivertedMessagePrefix(message string) string {
-	return strings.TrimPrefix(message, "Not moving clients: ")
 }
 
 // DerivedFrom returns the Service of a derived Presence, and "" for other Presences.

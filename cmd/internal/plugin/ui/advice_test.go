@@ -15,8 +15,8 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
+// The statuses are those of an older controller, which writes no status.problems.
 func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
-	const command = "kubectl presence network-policy web -n shop"
 	alive := plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "")
 	for _, tt := range []struct {
 		reason                    string
@@ -24,18 +24,18 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 		wantProblem, wantNextStep string
 	}{
 		{v1alpha1.ReasonOnlyServer, []metav1.Condition{alive}, "No other pod", "Add a replica"},
-		{v1alpha1.ReasonNotRestartable, []metav1.Condition{alive}, "no workload would replace", "kubectl get poddisruptionbudgets -n shop"},
+		{v1alpha1.ReasonNotRestartable, []metav1.Condition{alive}, "no workload would replace", "budget"},
 		{v1alpha1.ReasonRestartsUsedUp, []metav1.Condition{alive}, "used up its restarts", "maxPerHour"},
 		{v1alpha1.ReasonOtherPortNotDiverted, []metav1.Condition{
-			alive, plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonOtherPortNotDiverted, "Service admin would go on routing to it. Run: kubectl presence adopt admin -n shop"),
-		}, "Service admin", "adopt admin"},
+			alive, plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonOtherPortNotDiverted, "Service admin would go on routing to it."),
+		}, "Service admin", "kubectl presence adopt"},
 		{v1alpha1.ReasonStuckConnections, []metav1.Condition{
 			plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonStuckConnections, "7 connections wait for a hung process of web-1."),
 		}, "7 connections wait", "restart the pod"},
 		{v1alpha1.ReasonProbeBlocked, []metav1.Condition{
 			plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonSuspect, ""),
-			plugintest.NewCondition(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeBlocked, "The likely cause is a NetworkPolicy. To print the policy: "+command),
-		}, "NetworkPolicy", command},
+			plugintest.NewCondition(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeBlocked, "The likely cause is a NetworkPolicy."),
+		}, "NetworkPolicy", "kubectl presence network-policy"},
 	} {
 		t.Run(tt.reason, func(t *testing.T) {
 			p := v1alpha1.Presence{
@@ -100,5 +100,17 @@ func TestPageShowsTheCauseOfThePresentHang(t *testing.T) {
 		if got := unhealthyIssue(p, &metav1.Condition{Reason: "Overloaded"}, c.inactive, []v1alpha1.Failover{c.failover}).NextStep; got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
+	}
+}
+
+func TestPageShowsWhyAProcessHangs(t *testing.T) {
+	p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}}
+	p.Status.Hangs = []v1alpha1.Hang{
+		{Server: "web-0", Cause: &v1alpha1.HangCause{Reason: v1alpha1.CauseThrottled, Message: "The process is throttled."}},
+		{Server: "web-1", Cause: &v1alpha1.HangCause{Reason: v1alpha1.CauseIdle}, EndedAt: &metav1.MicroTime{}},
+	}
+	got := unhealthyIssue(p, &metav1.Condition{Reason: v1alpha1.ReasonStuckConnections}, nil, nil).NextStep
+	if want := "web-0: The process is throttled. Raise its CPU limit, or add pods."; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

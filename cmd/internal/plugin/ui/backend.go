@@ -177,7 +177,6 @@ func (d *Backend) ReadSnapshot(ctx context.Context) (*Snapshot, error) {
 		}
 	}
 	s.Issues = findIssues(s.Presences, s.Failovers, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
-	s.adaptToDerivedPresences()
 	s.replaceHangsByCount()
 	s.AllMembersAlive = s.AreAllMembersAlive()
 	return s, nil

@@ -1,33 +1,13 @@
 package ui
 
 import (
-	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
-
-// adaptToDerivedPresences changes the advice in the issues of the Presences that Rollcall has created for
-// Services.
-func (s *Snapshot) adaptToDerivedPresences() {
-	derived := map[string]*v1alpha1.Presence{}
-	for i := range s.Presences {
-		if p := &s.Presences[i]; status.DerivedFrom(p) != "" {
-			derived[p.Namespace+"/"+p.Name] = p
-		}
-	}
-	for i := range s.Issues {
-		if c := &s.Issues[i]; derived[c.PresenceName] != nil {
-			c.NextStep = nextStepForDerived(derived[c.PresenceName], c.NextStep)
-		}
-	}
-}
 
 // isUsualForDerived reports whether a Presence is derived, and works as well as its user can expect. A cluster
 // has hundreds of them, which must not fill the list of issues. In the mode Advise, one only has to notice
@@ -51,18 +31,12 @@ func isDerivedWithoutPods(p *v1alpha1.Presence) bool {
 		healthy != nil && healthy.Reason == v1alpha1.ReasonNoMembers
 }
 
-// nextStepForDerived rewrites advice to edit a Presence. The controller would undo a change of the mode, and
-// other changes would be lost with the Presence.
-func nextStepForDerived(p *v1alpha1.Presence, nextStep string) string {
-	switch {
-	case strings.Contains(nextStep, "servers.failover.mode to Automatic") && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
-		return "To have Rollcall act, label the Service: " + status.AutomaticModeCommand(p)
-	case specFieldPattern.MatchString(nextStep):
-		advice, _, _ := strings.Cut(nextStep, ": kubectl edit presence ")
-		return fmt.Sprintf("%s Rollcall manages this Presence. To change a setting, write your own with servers.service: %s.", output.Sentence(advice), p.Spec.Servers.Service)
+// derivedSettingsNote says how to follow a fix that names a setting, if the Presence is derived. An edit of such a
+// Presence would be lost with it. The note begins with a space.
+func derivedSettingsNote(p *v1alpha1.Presence) string {
+	service := status.DerivedFrom(p)
+	if service == "" || p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
+		return ""
 	}
-	return nextStep
+	return " Rollcall manages this Presence. To change a setting, write your own with servers.service: " + service + "."
 }
-
-// specFieldPattern matches the name of a field in the spec of a Presence of servers.
-var specFieldPattern = regexp.MustCompile(`\bservers\.(failover|overload|port|probe|rebalance)\b`)

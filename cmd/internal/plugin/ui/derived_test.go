@@ -20,15 +20,13 @@ func TestThePageNeverAdvisesToEditADerivedPresence(t *testing.T) {
 		name, reason string
 		mode         v1alpha1.FailoverMode
 		condition    metav1.Condition
-		wantNextStep string // empty: no issue
+		wantAdvice   string // empty: no issue
 		wantAlive    bool
 	}{
 		{"the mode Advise is no issue", v1alpha1.ReasonModeAdvise, v1alpha1.ModeAdvise, alive, "", true},
 		{"a single pod is no issue in the mode Advise", v1alpha1.ReasonOnlyServer, v1alpha1.ModeAdvise, alive, "", true},
 		{"a Service without pods is no issue", v1alpha1.ReasonNoMembers, v1alpha1.ModeAdvise, healthy(metav1.ConditionUnknown, v1alpha1.ReasonNoMembers, ""), "", true},
 		{"a hung pod leads to the label", v1alpha1.ReasonOverloaded, v1alpha1.ModeAdvise, healthy(metav1.ConditionFalse, v1alpha1.ReasonOverloaded, ""), "label the Service: kubectl label", false},
-		{"a hung process leads to the label", v1alpha1.ReasonStuckConnections, v1alpha1.ModeAdvise,
-			healthy(metav1.ConditionFalse, v1alpha1.ReasonStuckConnections, "To have them closed, set servers.failover.mode to Automatic."), "label the Service: kubectl label", false},
 		{"a setting needs a Presence of the user", v1alpha1.ReasonOnlyServer, v1alpha1.ModeAutomatic, alive, "write your own with servers.service: web", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -37,13 +35,12 @@ func TestThePageNeverAdvisesToEditADerivedPresence(t *testing.T) {
 			meta.SetStatusCondition(&p.Status.Conditions, c.condition)
 			s := Snapshot{Presences: []v1alpha1.Presence{*p}}
 			s.Issues = findIssues(s.Presences, nil, func(*v1alpha1.Presence) bool { return false })
-			s.adaptToDerivedPresences()
-			if (len(s.Issues) > 0) != (c.wantNextStep != "") || s.AreAllMembersAlive() != c.wantAlive {
+			if (len(s.Issues) > 0) != (c.wantAdvice != "") || s.AreAllMembersAlive() != c.wantAlive {
 				t.Fatalf("got the issues %+v, and alive is %t", s.Issues, s.AreAllMembersAlive())
 			}
 			for _, issue := range s.Issues {
-				if !strings.Contains(issue.NextStep, c.wantNextStep) || strings.Contains(issue.NextStep, "kubectl edit") {
-					t.Errorf("got %q, want %q", issue.NextStep, c.wantNextStep)
+				if !strings.Contains(issue.RollcallAction+issue.NextStep, c.wantAdvice) || strings.Contains(issue.NextStep, "kubectl edit") {
+					t.Errorf("got %+v, want %q", issue, c.wantAdvice)
 				}
 			}
 		})

@@ -3,7 +3,6 @@ package ui
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // Severities of a presenceIssue, the most urgent first.
@@ -54,6 +54,7 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 			}
 			issues = append(issues, unhealthyIssue(p, healthy, inactive, failovers))
 		case inactive != nil && !isUsualForDerived(p):
+			inactive.RollcallAction = strings.TrimSpace(inactive.RollcallAction + derivedSettingsNote(p))
 			issues = append(issues, *inactive)
 		}
 	}
@@ -77,8 +78,8 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		c.Problem, c.NextStep = "Rollcall doesn't watch it yet.", checkControllerHint
 		return c
 	}
-	if obstacle := presence.ObstacleMessage(others); obstacle != "" && (reason == "" || reason != p.Status.Reason) {
-		c.Problem, c.NextStep = splitProblemAndNextStep(obstacle)
+	if obstacle := problem.Obstacle(&p.Status); obstacle.Exists() && (reason == "" || reason != p.Status.Reason) {
+		c.show(obstacle)
 		return c
 	}
 	enableHint := "To have it act, " + status.AutomaticModeStep(p.Namespace, p.Name, status.DerivedFrom(p))
@@ -88,43 +89,42 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 	if p.Status.Reason == v1alpha1.ReasonObserveOnly {
 		reason = p.Status.Reason // the spec doesn't show it
 	}
-	switch r := cmp.Or(reason, remainingReason(p)); r {
-	case "":
+	reason = cmp.Or(reason, remainingReason(p))
+	if reason == "" {
 		return nil
+	}
+	c.show(problem.OfReason(&p.Status, reason))
+	const onlySays = "Rollcall would only say what it would do about a failure."
+	switch reason {
 	case v1alpha1.ReasonObserveOnly:
-		c.Problem, c.RollcallAction, c.NextStep = "Rollcall is installed to observe only.", "Rollcall would only say what it would do about a failure.", "Set the Helm value observeOnly=false."
+		c.RollcallAction = onlySays
 	case v1alpha1.ReasonModeAdvise:
-		c.Problem, c.RollcallAction, c.NextStep = "The mode is Advise.", "Rollcall would only say what it would do about a failure.", enableHint
+		c.RollcallAction, c.NextStep = onlySays, enableHint
 	case v1alpha1.ReasonModeOff:
-		c.Problem, c.RollcallAction, c.NextStep = "The mode is Off.", "Rollcall only reports states.", enableHint
+		c.RollcallAction, c.NextStep = "Rollcall only reports states.", enableHint
 	case v1alpha1.ReasonPaused:
 		c.Problem, c.NextStep = "All of Rollcall is paused.", `To resume, run "rollcall resume" in a controller pod.`
 		if _, ok := p.Annotations[v1alpha1.PausedAnnotation]; ok {
 			c.Problem, c.NextStep = "Rollcall is paused for this Presence.", fmt.Sprintf("To resume: kubectl presence resume %s -n %s", p.Name, p.Namespace)
 		}
-	default:
-		i := slices.IndexFunc(others, func(c metav1.Condition) bool { return c.Reason == r })
-		if i < 0 {
-			c.Problem, c.NextStep = status.StatusReasonAdvice(p, r)
-			c.Problem = cmp.Or(c.Problem, "Rollcall reports "+r+".")
-			break
-		}
-		c.Problem, c.NextStep = splitProblemAndNextStep(others[i].Message)
-		c.NextStep = cmp.Or(c.NextStep, nextStepByReason[r])
-		if presence.IsPartlyDiverted(r) {
-			c.RollcallAction = "Rollcall would move the other clients."
-		}
+	}
+	if presence.IsPartlyDiverted(reason) {
+		c.RollcallAction = "Rollcall would move the other clients."
+	}
+	if i := slices.IndexFunc(others, func(c metav1.Condition) bool { return c.Reason == reason }); i >= 0 {
 		switch others[i].Type {
 		case v1alpha1.ConditionHealthy, v1alpha1.ConditionKernelAsked, v1alpha1.ConditionBalanced, v1alpha1.ConditionProbeAccepted:
-			c.RollcallAction = "" // failover still works; the message names the affected feature
+			c.RollcallAction = "" // failover still works; the cause names the affected feature
 		}
 	}
 	return c
 }
 
+func (c *presenceIssue) show(p problem.Problem) { c.Problem, c.NextStep = p.Cause, p.Fix }
+
 // remainingReason returns a reason that the user should know of although the conditions allow failover, or "".
 func remainingReason(p *v1alpha1.Presence) string {
-	if problem, _ := status.StatusReasonAdvice(p, p.Status.Reason); problem != "" {
+	if status.HasNoCondition(p.Status.Reason) {
 		return p.Status.Reason
 	}
 	if c := status.PartlyDivertedCondition(p); c != nil {
@@ -135,41 +135,8 @@ func remainingReason(p *v1alpha1.Presence) string {
 
 const checkControllerHint = "Check that a controller runs: kubectl get pods -A -l " + cluster.RollcallSelector
 
-// nextStepByReason maps the reason of a condition to advice for the user. It is for conditions whose message
-// contains no instruction.
-var nextStepByReason = map[string]string{
-	v1alpha1.ReasonTooManyLost:   "Look for a common cause, such as a zone, a switch or a rollout.",
-	v1alpha1.ReasonTooFewHealthy: "Look for overload, or for something that all servers need.",
-	v1alpha1.ReasonSharedPeer:    "Check the server that the pod waits for.",
-	v1alpha1.ReasonNoHeadroom:    "Add servers.",
-	v1alpha1.ReasonStoreAway:     "Look at Rollcall's etcd: kubectl get pods -A -l " + cluster.RollcallSelector,
-	v1alpha1.ReasonWarmingUp:     "Wait a few seconds.",
-
-	v1alpha1.ReasonStuckConnections:     "Find out why the process hangs. If this lasts, restart the pod.",
-	v1alpha1.ReasonOtherPortNotDiverted: "Run kubectl presence adopt for that Service.",
-}
-
-// nodeNextStepByReason holds advice for the user about nodes that are running, but that Rollcall doesn't
-// count as alive. The keys are reasons of the condition Healthy.
-var nodeNextStepByReason = map[string]string{
-	v1alpha1.ReasonAgentDown: "Look at the agent's pod: kubectl get pods -A -o wide -l " + cluster.RollcallSelector + "," + cluster.ComponentLabel + "=agent",
-	v1alpha1.ReasonIsolated:  "Open port 7946 between the nodes, for UDP and TCP.",
-	v1alpha1.ReasonSilent:    "Check the pod network on the node.",
-}
-
-// nextStepPattern matches the part of a condition's message that tells the user what to do. A condition has no
-// separate field for this, so an instruction is recognized by its first word.
-// TestInstructionsInMessagesAreRecognized finds first words that are missing here.
-var nextStepPattern = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|Delete|List|Look|Recreate|Remove|Restart|Run|Set|To)\b.*)$`)
-
-// splitProblemAndNextStep splits a condition's message into the problem and the instruction for the user.
-func splitProblemAndNextStep(message string) (problem, nextStep string) {
-	m := nextStepPattern.FindStringSubmatchIndex(message)
-	if m == nil {
-		return message, ""
-	}
-	return strings.TrimSpace(message[:m[2]]), message[m[2]:]
-}
+// runningNodeReasons are the reasons of the condition Healthy for nodes that run, but don't count as alive.
+var runningNodeReasons = []string{v1alpha1.ReasonAgentDown, v1alpha1.ReasonIsolated, v1alpha1.ReasonSilent}
 
 // unhealthyIssue returns the issue for a Presence that has members that aren't alive.
 func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) presenceIssue {
@@ -189,7 +156,7 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 		}
 	case healthy.Reason == v1alpha1.ReasonNoEndpoints, healthy.Reason == v1alpha1.ReasonOrphaned:
 		c.Severity = severityFailed
-		c.Problem, c.NextStep = splitProblemAndNextStep(healthy.Message)
+		c.show(problem.OfCondition(&p.Status, healthy))
 	case healthy.Reason == v1alpha1.ReasonStuckConnections:
 		c.fillFromStuckConnections(p, healthy, inactive, failovers)
 		return c
@@ -200,8 +167,8 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 	}
 	if fo := activeNodeFailover(p, failovers); fo != nil {
 		c.fillFromNodeFailover(p, fo)
-	} else if nextStep, ok := nodeNextStepByReason[healthy.Reason]; ok {
-		c.RollcallAction, c.NextStep = "Nothing. Rollcall acts only on nodes that are dead, frozen or cut off.", nextStep
+	} else if slices.Contains(runningNodeReasons, healthy.Reason) {
+		c.RollcallAction, c.NextStep = "Nothing. Rollcall acts only on nodes that are dead, frozen or cut off.", problem.UsualFix(healthy.Reason)
 	} else {
 		c.setActionAndNextStep(p, failedMembers, inactive, failovers)
 	}
@@ -212,8 +179,12 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 // of a pod.
 func (c *presenceIssue) fillFromStuckConnections(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) {
 	c.Severity = severityFailed
-	c.Problem, c.NextStep = splitProblemAndNextStep(healthy.Message)
-	c.NextStep = cmp.Or(strings.TrimSpace(status.CauseOfStuckProcess(p, healthy.Message, failovers)+" "+c.NextStep), nextStepByReason[healthy.Reason])
+	c.show(problem.OfCondition(&p.Status, healthy))
+	if cause := status.CauseOfStuckProcess(p); cause != "" && c.NextStep == problem.UsualFix(healthy.Reason) {
+		c.NextStep = cause
+	} else if cause != "" {
+		c.NextStep = cause + " " + c.NextStep
+	}
 	isClosing := slices.ContainsFunc(failovers, func(fo v1alpha1.Failover) bool {
 		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && status.IsFailoverInProgress(&fo)
 	})
@@ -242,16 +213,26 @@ func activeNodeFailover(p *v1alpha1.Presence, failovers []v1alpha1.Failover) *v1
 func (c *presenceIssue) fillFromNodeFailover(p *v1alpha1.Presence, fo *v1alpha1.Failover) {
 	c.Severity = severityFailed
 	if len(c.NotAliveMembers) == 1 {
-		cause, _, _ := strings.Cut(fo.Spec.Evidence, ":")
-		c.Problem = strings.Replace(cause, "The node", "Node "+fo.Spec.Server, 1)
+		c.Problem = fmt.Sprintf("Node %s is %s", fo.Spec.Server, outageCause(fo, c.NotAliveMembers[0]))
 	}
 	if processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); processing != nil {
-		c.RollcallAction, c.NextStep = splitProblemAndNextStep(processing.Message)
+		c.RollcallAction = processing.Message
 	}
 	if p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint {
 		c.RollcallAction += " " + describeTaintPolicy(p)
 	}
 	c.NextStep = cmp.Or(c.NextStep, "Repair or replace node "+fo.Spec.Server+". Its pods return to their Services when it works again.")
+}
+
+// outageCause says how the node of a Failover has failed.
+func outageCause(fo *v1alpha1.Failover, node v1alpha1.MemberStatus) verdict.OutageCause {
+	switch {
+	case fo.Spec.Reason == v1alpha1.FailoverOverloaded:
+		return verdict.OutageFrozen
+	case verdict.State(node.State) == verdict.Dead:
+		return verdict.OutageDead
+	}
+	return verdict.OutageCutOff
 }
 
 func describeTaintPolicy(p *v1alpha1.Presence) string {
@@ -301,13 +282,14 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	case moved > 0 && moved >= len(failedMembers):
 		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Once %s can answer again, new clients can go there.", output.Capitalize(possessive), noun)
 		nextStep = cmp.Or(cause, fmt.Sprintf("Find out why %s failed. If this lasts, restart the pod.", noun))
-	case presence.RestartMessage(p.Status.Conditions) != "":
-		c.RollcallAction = presence.RestartMessage(p.Status.Conditions)
+	case problem.DueRestart(&p.Status).Exists():
+		c.RollcallAction = problem.DueRestart(&p.Status).Cause
 	case inactive != nil:
 		c.RollcallAction, nextStep = "Nothing.", strings.TrimSpace(cause+" "+inactive.NextStep)
 		if inactive.Problem != c.Problem {
 			c.RollcallAction += " " + inactive.Problem
 		}
+		c.RollcallAction += derivedSettingsNote(p)
 	case c.Severity == severitySuspect:
 		c.RollcallAction = "Nothing yet, because the evidence isn't enough to act."
 	case p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:

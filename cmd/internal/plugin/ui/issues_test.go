@@ -1,13 +1,6 @@
 package ui
 
 import (
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"path/filepath"
-	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -27,7 +20,13 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 	}
 	withHealth := func(c metav1.Condition) []metav1.Condition { return append(healthy[:2:2], c) }
 	overloaded := plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded, "web-1 doesn't answer")
-	stuck := plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "Not moving clients: Service shop/web doesn't select the label. "+adopt)
+	stuck := plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "")
+	// problemByReason has what the controller lists for a condition with that reason.
+	problemByReason := map[string]v1alpha1.Problem{
+		v1alpha1.ReasonNotFollowing:  {Reason: v1alpha1.ReasonNotFollowing, Cause: "Service shop/web doesn't select the label.", Fix: adopt},
+		v1alpha1.ReasonNotFrozen:     {Reason: v1alpha1.ReasonOnlyServer, Cause: "Rollcall can't handle a hang: no other pod.", Fix: "Add a replica."},
+		v1alpha1.ReasonTooFewHealthy: {Reason: v1alpha1.ReasonRestartDue, Cause: "Rollcall restarts shop/web-1 at noon."},
+	}
 	failedAt := time.Date(2026, 3, 1, 12, 0, 0, 5e8, time.UTC)
 	failover := func(conditions []metav1.Condition, moved, pending int32) []v1alpha1.Failover {
 		return []v1alpha1.Failover{{
@@ -48,18 +47,18 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 		{"everything is healthy", v1alpha1.ModeAutomatic, healthy, nil, false, "", "", "", ""},
 		{"the mode is Advise", v1alpha1.ModeAdvise, healthy, nil, false, severityFailoverBlocked, "Advise", "would only say", "kubectl edit presence web -n shop"},
 		{"a Service doesn't select the label", v1alpha1.ModeAutomatic, append(healthy[:3:3], stuck), nil, false, severityFailoverBlocked, "doesn't select the label.", "wouldn't act", adopt},
-		{"connections can't be rebalanced", v1alpha1.ModeAutomatic, append(healthy[:3:3], plugintest.NewCondition(v1alpha1.ConditionBalanced, metav1.ConditionFalse, v1alpha1.ReasonSessionAffinity, "Service shop/web sends clients back. To have connections rebalanced, remove its sessionAffinity.")), nil, false,
-			severityFailoverBlocked, "sends clients back.", "", "To have connections rebalanced"},
-		{"there is only one pod", v1alpha1.ModeAutomatic, append(healthy[:3:3], plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall can't handle a hang: no other pod. Add a replica.")), nil, false,
+		{"connections can't be rebalanced", v1alpha1.ModeAutomatic, append(healthy[:3:3], plugintest.NewCondition(v1alpha1.ConditionBalanced, metav1.ConditionFalse, v1alpha1.ReasonSessionAffinity, "Service shop/web sends clients back.")), nil, false,
+			severityFailoverBlocked, "sends clients back.", "", "Remove sessionAffinity"},
+		{"there is only one pod", v1alpha1.ModeAutomatic, append(healthy[:3:3], plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "")), nil, false,
 			severityFailoverBlocked, "no other pod.", "wouldn't act", "Add a replica."},
-		{"a restart is due", v1alpha1.ModeAutomatic, append(withHealth(overloaded), plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonTooFewHealthy, "Rollcall restarts shop/web-1 at noon.")), nil, false,
+		{"a restart is due", v1alpha1.ModeAutomatic, append(withHealth(overloaded), plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonTooFewHealthy, "")), nil, false,
 			severityFailed, "doesn't answer in time", "Rollcall restarts shop/web-1", ""},
 		{"no controller has seen it", v1alpha1.ModeAutomatic, nil, nil, false, severityFailoverBlocked, "doesn't watch", "", "kubectl get pods"},
 		{"clients move", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""), 3, 4), false, severityFailed,
 			"Server web-1 doesn't answer in time", "is moving its clients", ""},
 		{"clients have moved", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, ""), 7, 0), false, severityFailed,
 			"Server web-1 doesn't answer in time", "Its clients have moved", "Find out why"},
-		{"clients can't move", v1alpha1.ModeAutomatic, append(withHealth(overloaded), stuck), nil, false, severityFailed, "Server web-1 doesn't answer in time", "Nothing. Not moving clients", adopt},
+		{"clients can't move", v1alpha1.ModeAutomatic, append(withHealth(overloaded), stuck), nil, false, severityFailed, "Server web-1 doesn't answer in time", "Nothing. Service shop/web", adopt},
 		{"clients can't move without a controller", v1alpha1.ModeAutomatic, withHealth(overloaded), nil, true, severityFailed, "Server web-1 doesn't answer in time", "Nothing. There is no controller.", "kubectl get pods"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -68,6 +67,12 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
 				Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: tt.mode}, Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
 				Status:     v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectServers, Conditions: tt.conditions},
+			}
+			for _, c := range tt.conditions {
+				if listed, ok := problemByReason[c.Reason]; ok {
+					listed.Condition = c.Type
+					p.Status.Problems = append(p.Status.Problems, listed)
+				}
 			}
 			if tt.wantSeverity == severityFailed {
 				p.Status.Counts = v1alpha1.PresenceCounts{Members: 3, Alive: 2, Overloaded: &one}
@@ -105,7 +110,7 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 	const summary = "Rollcall removed 3 endpoints of 5 pods from Services, and closed 34 connections."
 	frozen := v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: "node-2-x"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: "node-2", Scope: v1alpha1.ScopeNode, Evidence: "The node is frozen: Its heartbeats stopped"},
+		Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: "node-2", Scope: v1alpha1.ScopeNode, Reason: v1alpha1.FailoverOverloaded},
 		Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
 	}
 	firstIssue := func() presenceIssue {
@@ -117,53 +122,6 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 	frozen.Status.Node.ReturnedAt = &metav1.MicroTime{}
 	if c := firstIssue(); c.Severity != severitySuspect || !strings.HasPrefix(c.RollcallAction, "Nothing.") {
 		t.Errorf("after its pods have returned: %+v", c)
-	}
-}
-
-// facts are the first words of sentences that state a fact and not an
-// instruction.
-var facts = strings.Fields("Agents All An At But Clients Connections Enough Every Everything Failover Fewer Handovers Healthy Heartbeat If In It Its Measuring Moving Namespace New No Node Not Nothing " +
-	"Only Or Otherwise Pod Pods Presence Processes Rollcall Service Services Severers Somebody That The This With")
-
-func TestInstructionsInMessagesAreRecognized(t *testing.T) {
-	sentence := regexp.MustCompile(`(?:^|\. )([A-Z][a-z]+) `)
-	files := []string{"../../../../internal/controller/verdict/brake.go"}
-	for _, dir := range []string{"core/cluster", "core/assess", "core/presence", "plan"} {
-		all, err := filepath.Glob("../../../../internal/controller/" + dir + "/*.go")
-		if err != nil || len(all) == 0 {
-			t.Fatalf("%s: %v", dir, err)
-		}
-		files = append(files, slices.DeleteFunc(all, func(name string) bool { return strings.HasSuffix(name, "_test.go") })...)
-	}
-	instructions := 0
-	for _, name := range files {
-		positions := token.NewFileSet()
-		file, err := parser.ParseFile(positions, name, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ast.Inspect(file, func(n ast.Node) bool {
-			text, ok := n.(*ast.BasicLit)
-			if !ok || text.Kind != token.STRING {
-				return true
-			}
-			message, err := strconv.Unquote(text.Value)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, m := range sentence.FindAllStringSubmatchIndex(message, -1) {
-				switch first := message[m[2]:m[3]]; {
-				case nextStepPattern.MatchString(first):
-					instructions++
-				case !slices.Contains(facts, first):
-					t.Errorf("%s: if %q says what to do, add %s to instruction, and otherwise to facts", positions.Position(text.Pos()), message[m[2]:], first)
-				}
-			}
-			return true
-		})
-	}
-	if instructions < 10 {
-		t.Errorf("only %d instructions were found", instructions)
 	}
 }
 

@@ -25,11 +25,11 @@ func (g *MemberGroup) rebalancePolicy() plan.ConnectionRebalancePolicy {
 	switch {
 	case len(g.Diversion.SessionAffinityServices) > 0:
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
-			"Service %s has sessionAffinity, so clients would reconnect to the same pod. To have their connections rebalanced, remove it from the Service.",
+			"Service %s has sessionAffinity, so clients would reconnect to the same pod.",
 			g.Presence.Namespace+"/"+g.Diversion.SessionAffinityServices[0])}
 	case g.Diversion.TopologyAwareService != "":
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
-			"Service %s keeps clients in their zone or on their node, so they would reconnect to the same pods. To have their connections rebalanced, remove its trafficDistribution or topology-mode.",
+			"Service %s keeps clients in their zone or on their node, so they would reconnect to the same pods.",
 			g.Presence.Namespace+"/"+g.Diversion.TopologyAwareService)}
 	case s.TemporaryBlocker.Reason == "": // check the severers only outside a rollout, because they take a moment to count the connections of a new pod
 		s.PermanentBlocker = g.rebalanceBlockedBySeverer()
@@ -67,9 +67,9 @@ func (g *MemberGroup) rebalanceBlockedBySeverer() plan.BalanceStatus {
 		switch {
 		case pod.Terminating:
 		case !k.ObserverOnline || k.Result == "":
-			why = "No severer reports the connections of %s, so Rollcall can't rebalance them. Run the severer on its node (Helm value agent.sever.enabled=true)."
+			why = "No severer reports the connections of %s, so Rollcall can't rebalance them."
 		case k.Result == string(wire.ProbeSocketsUnreadable):
-			why = "The severer can't read the connections of %s, so Rollcall can't rebalance them. The condition KernelAsked says why."
+			why = "The severer can't read the connections of %s, so Rollcall can't rebalance them."
 		case k.CannotCloseConnections:
 			why = "The kernel of the node of %s can't close connections, so Rollcall can't rebalance them."
 		}

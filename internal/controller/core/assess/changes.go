@@ -12,6 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -44,7 +45,7 @@ type groupConditions struct {
 	nodeBrake                         verdict.Brake
 	hasLostMinority                   bool
 	isLeader, podStatusWriteForbidden bool
-	admissionProblem                  string
+	admissionProblem                  problem.Problem
 }
 
 // changes says which quiet members Evaluate must judge again.

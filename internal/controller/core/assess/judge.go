@@ -21,6 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -101,9 +102,8 @@ type Input struct {
 	SkipsNothing bool
 	// PodStatusWriteForbidden is true if the controller may not write the status of pods.
 	PodStatusWriteForbidden bool
-	// AdmissionProblem explains why EndpointSlices can't take pods out of service. It is empty if no problem
-	// is known.
-	AdmissionProblem string
+	// AdmissionProblem explains why EndpointSlices can't take pods out of service, if that is known.
+	AdmissionProblem problem.Problem
 	// WorkloadsRequiringLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
 	WorkloadsRequiringLabel map[types.UID]bool
 	// RecentRestarts has MemberGroup.RecentRestarts, by the UID of the Presence.

@@ -1,7 +1,6 @@
 package assess
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // checkForSharedPeer sets IsPeerShared and IsUndecided of a server's hang. It returns when to check again.
@@ -64,23 +64,21 @@ func (g *MemberGroup) countPeerUsers(server string, h *Hang) (users, looked, wat
 // holdsClients reports whether the clients of a hung server must stay, and the server must not be restarted.
 func (h Hang) holdsClients() bool { return h.IsPeerShared || h.IsUndecided }
 
-// sharedPeerMessage explains why the clients of a server stay. It is empty unless its peer is shared.
-func (g *MemberGroup) sharedPeerMessage(server string) string {
-	h := g.Hangs[server]
-	if !h.IsPeerShared {
-		return ""
-	}
-	return fmt.Sprintf("The pod %s waits for %s, which other pods use too, so Rollcall doesn't move its clients. Check %[2]s.", server, h.Peer.Name)
+// sharedPeerProblem explains why the clients of a server that waits for a shared peer stay.
+func (g *MemberGroup) sharedPeerProblem(server string) problem.Problem {
+	name := g.Hangs[server].Peer.Name
+	return problem.Newf(v1alpha1.ReasonSharedPeer, "The pod %s waits for %s, which other pods use too, so Rollcall doesn't move its clients.", server, name).
+		WithFix("Check " + name + ".")
 }
 
-// SharedPeerMessage returns the message for the reason SharedPeer, or "" if no server waits for a shared peer.
-func (g *MemberGroup) SharedPeerMessage() string {
+// SharedPeerProblem returns the problem of the first server that waits for a shared peer, if one does.
+func (g *MemberGroup) SharedPeerProblem() problem.Problem {
 	for _, server := range slices.Sorted(maps.Keys(g.Hangs)) {
-		if message := g.sharedPeerMessage(server); message != "" {
-			return message
+		if g.Hangs[server].IsPeerShared {
+			return g.sharedPeerProblem(server)
 		}
 	}
-	return ""
+	return problem.Problem{}
 }
 
 // readmitServersWithSharedPeer puts the servers back in service that a finished Failover has taken out before

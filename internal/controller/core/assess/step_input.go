@@ -81,13 +81,14 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 	case !exists && !isMoving:
 		in.CancelReason = "The Presence selects no pod of this name."
 	case failover.IsForHang(fo) && group.Hangs[server].IsPeerShared:
-		in.CancelReason = group.sharedPeerMessage(server)
+		in.CancelReason = group.sharedPeerProblem(server).Message()
 	case fo.Trims() && in.Connections == nil:
 		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
 		in.CancelReason = "The Presence no longer has servers.rebalance.mode Automatic."
 	case !canDivert && !isMoving && !fo.Trims() && !fo.ClosesStuckConnections():
-		_, _, in.CancelReason = group.Diversion.DivertedCondition()
+		_, undiverted := group.Diversion.DivertedCondition()
+		in.CancelReason = "Rollcall moves no clients. " + undiverted.Message()
 	case failover.DrainsServer(fo) && !isMoving:
 		if o := earlierDrainName(r.Failovers, fo); o != "" {
 			in.CancelReason = "Failover " + o + " is moving the clients of this server already."

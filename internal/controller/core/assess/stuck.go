@@ -8,7 +8,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -46,7 +45,7 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 	slices.SortStableFunc(g.StuckServers, func(a, b StuckServer) int { return b.Count - a.Count })
 	switch brake, limit := g.FailoverBrake(r), g.maxStuckServers(); {
 	case brake.FailoverStopped:
-		g.StuckBlockedReason = stoppedMessage(brake)
+		g.StuckBlockedReason = failover.StoppedProblem(brake).Cause
 	case closable > limit:
 		g.StuckBlockedReason = fmt.Sprintf("Processes hang in %d of %d pods, and the limit is %d (servers.failover.maxFailed). Look for a common cause, such as a database.", closable, len(g.Pods), limit)
 	}
@@ -99,13 +98,9 @@ func (g *MemberGroup) stuckConnections(r *Result, server string) failover.StuckC
 		in.Count = k.Stuck.Count
 	}
 	if brake := g.FailoverBrake(r); brake.FailoverStopped {
-		in.BlockedReason = stoppedMessage(brake)
+		in.BlockedReason = failover.StoppedProblem(brake).Cause
 	}
 	return in
-}
-
-func stoppedMessage(b verdict.Brake) string {
-	return "Failover is stopped (" + b.Reason + "): " + b.Message
 }
 
 // splitStuckFailovers separates the Failovers with the reason Stuck from the others. They take no server out

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // Diversion describes how Rollcall takes the pods of a Presence out of service, so that new clients reach
@@ -69,7 +70,7 @@ type Diversion struct {
 	ModeUnavailable bool
 	// AdmissionProblem explains why the last tests of admission for EndpointSlices have failed. Rollcall
 	// still tries to take pods out of service.
-	AdmissionProblem string
+	AdmissionProblem problem.Problem
 	// PodsWithPinnedLabel are the pods ("namespace/pod") whose label must not change, because the selector of
 	// their workload requires it. The value is the name of the workload, such as "Deployment web".
 	PodsWithPinnedLabel map[string]string

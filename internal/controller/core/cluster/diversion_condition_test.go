@@ -64,11 +64,16 @@ func TestClientsStayIfWorkloadSelectsAcceptingLabel(t *testing.T) {
 			if moved := d.CanDivertFrom(Pod{Name: "shop/web-0", HasAcceptingLabel: true, HasReadinessGate: true}); moved != c.moved {
 				t.Errorf("clients can be moved off the pod: got %v", moved)
 			}
-			if _, reason, message := d.DivertedCondition(); reason != c.reason {
+			if _, reason, message := divertedCondition(d); reason != c.reason {
 				t.Errorf("%s: %s", reason, message)
 			}
 		})
 	}
+}
+
+func divertedCondition(d Diversion) (canDivert bool, reason, message string) {
+	canDivert, p := d.DivertedCondition()
+	return canDivert, p.Reason, p.Message()
 }
 
 func TestMessageNamesDeploymentOfReplicaSet(t *testing.T) {
@@ -78,7 +83,7 @@ func TestMessageNamesDeploymentOfReplicaSet(t *testing.T) {
 	}
 	d := diversionForMode("", pointersTo(pods), pointersTo([]corev1.Service{newService("web", true)}), intstr.FromInt32(80))
 	d.SetPodsWithPinnedLabel(map[types.UID]bool{"1": true})
-	if _, _, message := d.DivertedCondition(); !strings.HasPrefix(message, "Not moving clients off pods of Deployment web: ") || !strings.HasSuffix(message, "kubectl presence adopt web -n shop") {
+	if _, _, message := divertedCondition(d); !strings.Contains(message, "of Deployment web,") || !strings.HasSuffix(message, "kubectl presence adopt web -n shop") {
 		t.Error(message)
 	}
 }
@@ -104,13 +109,13 @@ func TestMessageNamesServiceProblemAndCommand(t *testing.T) {
 	}{
 		{unlabelled, []corev1.Service{newService("web", true), newService("old", false)}, "Service shop/web has no endpoints among these 2 pods: it selects the label rollcall.dev/accepting, and the pods don't have it. Clients can't connect. Run: kubectl presence adopt web -n shop"},
 		{unlabelled, []corev1.Service{newService("web", true), newService("api", true)}, "Services shop/api, shop/web have no endpoints among these 2 pods: they select the label rollcall.dev/accepting, and the pods don't have it. Clients can't connect. Run: kubectl presence adopt api -n shop; kubectl presence adopt web -n shop"},
-		{workloadWithTwoPods(""), []corev1.Service{newService("web", false)}, "Not moving clients: Service shop/web doesn't select rollcall.dev/accepting, so clients would reconnect to the failed pod. Run: kubectl presence adopt web -n shop"},
+		{workloadWithTwoPods(""), []corev1.Service{newService("web", false)}, "Service shop/web doesn't select rollcall.dev/accepting, so clients would reconnect to the failed pod. Run: kubectl presence adopt web -n shop"},
 		{half, []corev1.Service{newService("web", true)}, "1 of 2 pods don't have the label rollcall.dev/accepting, for example web-1. No client reaches them, and none are moved off them. Run: kubectl presence adopt web -n shop"},
 		{workloadWithTwoPods(""), []corev1.Service{newService("web", true), headless}, "Moving clients of Service shop/web. But headless Service shop/pods doesn't select rollcall.dev/accepting, so its clients reconnect to a failed pod, and wait longer. Run: kubectl presence adopt pods -n shop"},
 		{named, []corev1.Service{newService("web", true), headless}, "Service shop/web doesn't route to a pod that is out of service."},
-		{workloadWithTwoPods(""), nil, "Not moving clients: no Service that selects rollcall.dev/accepting routes to servers.port of these pods. Run for the Service that clients use: kubectl presence adopt SERVICE -n shop"},
+		{workloadWithTwoPods(""), nil, "No Service that selects rollcall.dev/accepting routes to servers.port of these pods. Run for the Service that clients use: kubectl presence adopt SERVICE -n shop"},
 	} {
-		_, reason, message := diversionForMode("", pointersTo(c.pods), pointersTo(c.services), intstr.FromInt32(80)).DivertedCondition()
+		_, reason, message := divertedCondition(diversionForMode("", pointersTo(c.pods), pointersTo(c.services), intstr.FromInt32(80)))
 		if message != c.wantMessage {
 			t.Errorf("%s:\n%s\nwant:\n%s", reason, message, c.wantMessage)
 		}
@@ -139,7 +144,7 @@ func TestMessageHasCommandThatAddsReadinessGate(t *testing.T) {
 				pods[i].Labels[c.label] = "6c9bdf9978"
 			}
 		}
-		_, reason, message := chooseOutOfServiceMethod(spec, AdmissionFeatures{InjectsReadinessGate: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})).DivertedCondition()
+		_, reason, message := divertedCondition(chooseOutOfServiceMethod(spec, AdmissionFeatures{InjectsReadinessGate: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})))
 		if reason != v1alpha1.ReasonNotGated || !strings.HasSuffix(message, c.wantMessage) {
 			t.Errorf("got %s: %s, want it to end with %s", reason, message, c.wantMessage)
 		}

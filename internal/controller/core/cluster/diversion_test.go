@@ -71,7 +71,7 @@ func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := diversionForMode(v1alpha1.DivertLabel, pointersTo(c.pods), pointersTo(c.services), web)
-			if _, reason, message := d.DivertedCondition(); d.CanDivert() != c.canDivert || reason != c.reason || message == "" {
+			if _, reason, message := divertedCondition(d); d.CanDivert() != c.canDivert || reason != c.reason || message == "" {
 				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.canDivert, c.reason)
 			}
 			if c.reason == v1alpha1.ReasonNotLabelled && !slices.Equal(d.PodsMissingLabelOrGate, []string{"web-1"}) {
@@ -155,7 +155,7 @@ func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			d := diversionForMode(c.mode, pointersTo(c.pods), pointersTo(c.services), intstr.FromString("web"))
 			d.ModeUnavailable = c.forbidden
-			diverted, reason, message := d.DivertedCondition()
+			diverted, reason, message := divertedCondition(d)
 			if d.CanDivert() != c.canDivert || reason != c.reason || message == "" || diverted != (reason == v1alpha1.ReasonDiverted || reason == v1alpha1.ReasonHeadlessService || reason == v1alpha1.ReasonOtherPortNotDiverted) {
 				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.canDivert, c.reason)
 			}
@@ -176,7 +176,7 @@ func TestMessageNamesPortThatNoPodHas(t *testing.T) {
 	named := corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}}}}
 	for _, mode := range []v1alpha1.DivertMode{"", v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate} {
 		for port, wantNamed := range map[string]bool{"web": false, "wbe": true} {
-			_, reason, message := diversionForMode(mode, []*corev1.Pod{&named, {}}, nil, intstr.FromString(port)).DivertedCondition()
+			_, reason, message := divertedCondition(diversionForMode(mode, []*corev1.Pod{&named, {}}, nil, intstr.FromString(port)))
 			if (reason == v1alpha1.ReasonNoPort) != wantNamed || strings.Contains(message, strconv.Quote(port)) != wantNamed {
 				t.Errorf("mode %s, port %s: got %s: %s", mode, port, reason, message)
 			}

@@ -50,13 +50,13 @@ func (inv *Inventory) DiffersOnlyInStatuses(other *Inventory) bool {
 type PresenceSelection struct {
 	Presence   *v1alpha1.Presence
 	MemberKind string // the value of status.subject
-	// RejectReason and RejectMessage are the reason and the message of Accepted=False. Both are empty if
+	// RejectReason and RejectCause are the reason and the cause of Accepted=False. Both are empty if
 	// Rollcall applies the Presence.
-	RejectReason  string
-	RejectMessage string
-	Pods          []Pod    // for a Presence of servers, sorted by name
-	Nodes         []string // for a Presence of nodes, sorted by name
-	Diversion     Diversion
+	RejectReason string
+	RejectCause  string
+	Pods         []Pod    // for a Presence of servers, sorted by name
+	Nodes        []string // for a Presence of nodes, sorted by name
+	Diversion    Diversion
 
 	// original is the selection from which this one was copied. It identifies one version of the selection.
 	original *PresenceSelection `snapshot:"-"`
@@ -90,7 +90,7 @@ func BuildInventory(o *ObjectCache, installation v1alpha1.Installation, admissio
 func beyondLimit(p *v1alpha1.Presence) PresenceSelection {
 	return PresenceSelection{
 		Presence: p, MemberKind: v1alpha1.SubjectServers, RejectReason: v1alpha1.ReasonTooManyPresences,
-		RejectMessage: fmt.Sprintf("An installation watches at most %d Presences of servers. Delete others, or give this one to a second installation.", v1alpha1.MaxServerPresences),
+		RejectCause: fmt.Sprintf("An installation watches at most %d Presences of servers.", v1alpha1.MaxServerPresences),
 	}
 }
 
@@ -99,7 +99,7 @@ func (b *InventoryBuilder) selectNodes(inv *Inventory, p *v1alpha1.Presence) Pre
 	s := PresenceSelection{Presence: p, MemberKind: v1alpha1.SubjectNodes}
 	if p.Namespace != b.installation.Namespace {
 		s.RejectReason = v1alpha1.ReasonForeign
-		s.RejectMessage = fmt.Sprintf("spec.nodes works only in Rollcall's own namespace. Create this Presence in namespace %s.", b.installation.Namespace)
+		s.RejectCause = fmt.Sprintf("spec.nodes works only in Rollcall's own namespace, %s.", b.installation.Namespace)
 		return s
 	}
 	selector := s.parseSelector(&p.Spec.Nodes.Selector)
@@ -117,8 +117,8 @@ func (b *InventoryBuilder) selectNodes(inv *Inventory, p *v1alpha1.Presence) Pre
 func (b *InventoryBuilder) selectServers(e *presenceEntry) PresenceSelection {
 	p := e.presence
 	s := PresenceSelection{Presence: p, MemberKind: v1alpha1.SubjectServers}
-	if problem := p.ServiceProblem(); problem != "" {
-		s.RejectReason, s.RejectMessage = v1alpha1.ReasonServiceUnusable, problem
+	if cause := p.ServiceProblem(); cause != "" {
+		s.RejectReason, s.RejectCause = v1alpha1.ReasonServiceUnusable, cause
 		return s
 	}
 	if selector := s.parseSelector(&p.Spec.Servers.Selector); e.selector == nil {
@@ -143,11 +143,11 @@ func (b *InventoryBuilder) selectServers(e *presenceEntry) PresenceSelection {
 	return s
 }
 
-// conflictMessage explains that an older Presence has claimed one of the pods. It returns "" if none has.
-func (inv *Inventory) conflictMessage(selected []Pod) string {
+// conflictCause explains that an older Presence has claimed one of the pods. It returns "" if none has.
+func (inv *Inventory) conflictCause(selected []Pod) string {
 	for i := range selected {
 		if owner := inv.PresenceByPod[selected[i].Name]; owner != "" {
-			return fmt.Sprintf("Presence %s is older and selects the same servers, for example %s. Change one of the selectors.", owner, selected[i].Name)
+			return fmt.Sprintf("Presence %s is older and selects the same servers, for example %s.", owner, selected[i].Name)
 		}
 	}
 	return ""
@@ -157,7 +157,7 @@ func (inv *Inventory) conflictMessage(selected []Pod) string {
 func (s *PresenceSelection) parseSelector(spec *metav1.LabelSelector) labels.Selector {
 	selector, err := metav1.LabelSelectorAsSelector(spec)
 	if err != nil {
-		s.RejectReason, s.RejectMessage = v1alpha1.ReasonInvalidSelector, err.Error()
+		s.RejectReason, s.RejectCause = v1alpha1.ReasonInvalidSelector, err.Error()
 		return labels.Nothing()
 	}
 	return selector

@@ -178,10 +178,10 @@ func (b *InventoryBuilder) updateSelections(inv *Inventory) {
 func (b *InventoryBuilder) claimPods(inv *Inventory, entries []*presenceEntry) {
 	for _, e := range entries {
 		s := e.uncontested
-		if message := inv.conflictMessage(s.Pods); message != "" {
-			s = PresenceSelection{Presence: s.Presence, MemberKind: s.MemberKind, RejectReason: v1alpha1.ReasonConflict, RejectMessage: message}
+		if message := inv.conflictCause(s.Pods); message != "" {
+			s = PresenceSelection{Presence: s.Presence, MemberKind: s.MemberKind, RejectReason: v1alpha1.ReasonConflict, RejectCause: message}
 		}
-		if e.selection == nil || e.selection.RejectMessage != s.RejectMessage {
+		if e.selection == nil || e.selection.RejectCause != s.RejectCause {
 			e.publish(s)
 		}
 		key, isOwned := s.Key().String(), b.installation.Owns(e.presence)

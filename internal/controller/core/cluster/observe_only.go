@@ -9,9 +9,6 @@ import (
 // observedOnlyAnnotation marks the results of ObserveOnly. It exists only in the controller's memory.
 const observedOnlyAnnotation = "rollcall.dev/observed-only"
 
-// ObserveOnlyMessage says why Rollcall doesn't act on a result of ObserveOnly, and how to change that.
-const ObserveOnlyMessage = "Rollcall is installed to observe only. To let it act, set the Helm value observeOnly=false."
-
 // ObserveOnly returns a Presence as an installation that only observes applies it: a mode that would act only
 // advises. Rollcall's own heartbeat servers keep their mode, because its agents depend on them.
 func ObserveOnly(p *v1alpha1.Presence, installation string) *v1alpha1.Presence {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // addOtherPorts records the ports besides the main one that a Service routes to on a pod. It ignores headless
@@ -38,12 +38,12 @@ func insertSorted[T int32 | string](list []T, v T) []T {
 	return list
 }
 
-// otherPortsMessage explains that Services for other ports keep routing to a pod that is out of service.
-func (d Diversion) otherPortsMessage() string {
+// otherPortsProblem explains that Services for other ports keep routing to a pod that is out of service.
+func (d Diversion) otherPortsProblem() problem.Problem {
 	fix := "Remove publishNotReadyAddresses and internalTrafficPolicy Local from " + pluralize(d.UndivertableOtherServices, "it.", "them.")
 	if d.UsesAcceptingLabel() {
 		fix = d.adoptCommandHint(d.UndivertableOtherServices)
 	}
-	return fmt.Sprintf("Moving clients of %s. But %s routing to another port of a failed pod, so the clients of that port wait. %s",
-		d.describeServices(d.DivertableServices, "", ""), d.describeServices(d.UndivertableOtherServices, "keeps", "keep"), fix)
+	return problem.Newf(v1alpha1.ReasonOtherPortNotDiverted, "Moving clients of %s. But %s routing to another port of a failed pod, so the clients of that port wait.",
+		d.describeServices(d.DivertableServices, "", ""), d.describeServices(d.UndivertableOtherServices, "keeps", "keep")).WithFix(fix)
 }

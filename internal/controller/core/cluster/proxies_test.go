@@ -61,7 +61,7 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 				pods = append(pods, slimPod(pod))
 			}
 			d := chooseOutOfServiceMethod(&v1alpha1.ServersSpec{Port: intstr.FromInt32(80)}, AdmissionFeatures{HasEndpointSliceAdmission: true, InjectsReadinessGate: true}, pods, []*corev1.Service{slimService(&service)})
-			canDivert, reason, message := d.DivertedCondition()
+			canDivert, reason, message := divertedCondition(d)
 			if d.DivertMode != c.mode || reason != c.reason || !strings.Contains(message, c.wantMessage) || canDivert != d.CanDivert() {
 				t.Errorf("got %s, %s, %t: %s; want %s, %s, and %q", d.DivertMode, reason, canDivert, message, c.mode, c.reason, c.wantMessage)
 			}
@@ -72,7 +72,7 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 func TestEndpointSlicesNeedAdmission(t *testing.T) {
 	spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: v1alpha1.DivertEndpointSlice}}
 	d := chooseOutOfServiceMethod(spec, AdmissionFeatures{}, pointersTo(workloadWithTwoPods("")), pointersTo([]corev1.Service{newService("web", false)}))
-	if _, reason, message := d.DivertedCondition(); d.CanDivert() || reason != v1alpha1.ReasonNoAdmission || !strings.Contains(message, "endpointSlices.admission") {
+	if _, reason, message := divertedCondition(d); d.CanDivert() || reason != v1alpha1.ReasonNoAdmission || !strings.Contains(message, "endpointSlices.admission") {
 		t.Errorf("got %s: %s", reason, message)
 	}
 }

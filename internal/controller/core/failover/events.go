@@ -7,9 +7,10 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/derive"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // maxEventNoteLength is how much of a message an Event quotes, in characters.
@@ -43,10 +44,15 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 	return e
 }
 
+// StoppedProblem says why failover is stopped, in the words of a Failover that must wait.
+func StoppedProblem(b verdict.Brake) problem.Problem {
+	return problem.Newf(b.Reason, "Failover is stopped (%s): %s", b.Reason, b.Message)
+}
+
 // advisedMessageOf says why a Failover has moved no clients, and how to change that.
 func advisedMessageOf(fo *v1alpha1.Failover, in StepInput) string {
 	if in.IsObservedOnly {
-		return "No clients were moved. " + cluster.ObserveOnlyMessage
+		return "No clients were moved. " + problem.Usual(v1alpha1.ReasonObserveOnly).Message()
 	}
 	if derive.IsDerivedName(fo.Spec.Presence) {
 		return "The mode of the Presence is Advise, so Rollcall moved no clients. To have them moved, give the Service the label " + v1alpha1.ModeLabel + "=Automatic."

@@ -13,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -135,7 +136,7 @@ func (s *nodeStep) advance() {
 	case !IsMovingClients(s.failover) && len(s.Pods) == 0:
 		s.finish(v1alpha1.ReasonAdvised, fmt.Sprintf("The node is %s. Rollcall would move the clients of %s. %s", s.Outage.Cause, formatCount(s.AdviseModePodCount, "pod"), s.automaticModeHint()))
 	case !IsMovingClients(s.failover) && s.Brake.FailoverStopped:
-		s.setState(v1alpha1.ReasonPending, "Failover is stopped ("+s.Brake.Reason+"): "+s.Brake.Message)
+		s.setState(v1alpha1.ReasonPending, StoppedProblem(s.Brake).Message())
 	default:
 		s.moveClients()
 	}
@@ -147,7 +148,7 @@ func (s *nodeStep) advance() {
 // automaticModeHint says how to have the clients of all pods moved.
 func (s *nodeStep) automaticModeHint() string {
 	if s.IsObservedOnly {
-		return cluster.ObserveOnlyMessage
+		return problem.Usual(v1alpha1.ReasonObserveOnly).Message()
 	}
 	return "To have them moved, set nodes.failover.mode of the Presence to Automatic."
 }
@@ -161,7 +162,7 @@ func (s *nodeStep) moveClients() {
 	s.sweep.setPods(s.Pods)
 	switch {
 	case s.Brake.FailoverStopped:
-		s.suspendSweep("Rollcall closes no connections while failover is stopped (" + s.Brake.Reason + "): " + s.Brake.Message)
+		s.suspendSweep("Rollcall closes no connections now. " + StoppedProblem(s.Brake).Message())
 	case !s.Outage.Proven:
 		s.suspendSweep("Rollcall closes no connections, because the node may be back.")
 	case s.runSweep(severable):

@@ -247,7 +247,7 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
 	case in.isBlockedByBrake(fo):
-		return s.waitToStart(fo, in, v1alpha1.ReasonPending, "Failover is stopped ("+brake.Reason+"): "+brake.Message)
+		return s.waitToStart(fo, in, v1alpha1.ReasonPending, StoppedProblem(brake).Message())
 	case len(in.Receivers.Targets) == 0:
 		return s.waitToStart(fo, in, v1alpha1.ReasonNoHeadroom, in.Receivers.BlockedReason)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -116,7 +117,7 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.", closed, left))
 	case in.SurplusConnections.ClientsReturnToSameServer:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf(
-			"The severer closed %d connections, but the clients reconnected to the same servers. Look for affinity in a proxy or in the clients.", closed))
+			"The severer closed %d connections, but the clients reconnected to the same servers. %s", closed, problem.UsualFix(v1alpha1.ReasonClientsReturn)))
 	case in.Now.Before(deadline):
 	case !in.SurplusConnections.AllSeverersReady:
 		return s.finish(fo, in, v1alpha1.ReasonNotCounted, fmt.Sprintf(

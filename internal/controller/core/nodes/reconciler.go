@@ -1,7 +1,6 @@
 package nodes
 
 import (
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -243,10 +243,9 @@ func managedPods(pods iter.Seq[*corev1.Pod]) []ManagedPod {
 	return all
 }
 
-// EvacuationStatus returns the entries of status.evacuations for the tainted nodes of a Presence. If
-// something prevents dead nodes from being tainted, reason and blocked are the reason and the message that
-// explain it.
-func (rec *Reconciler) EvacuationStatus(now time.Time, presence types.NamespacedName) (all []v1alpha1.Evacuation, reason, blocked string) {
+// EvacuationStatus returns the entries of status.evacuations for the tainted nodes of a Presence. blocked
+// says what prevents dead nodes from being tainted.
+func (rec *Reconciler) EvacuationStatus(now time.Time, presence types.NamespacedName) (all []v1alpha1.Evacuation, blocked problem.Problem) {
 	for _, e := range rec.evacuations {
 		if e.presence.Namespace != presence.Namespace || e.presence.Name != presence.Name {
 			continue
@@ -262,13 +261,13 @@ func (rec *Reconciler) EvacuationStatus(now time.Time, presence types.Namespaced
 	slices.SortFunc(all, func(a, b v1alpha1.Evacuation) int { return strings.Compare(a.Node, b.Node) })
 	switch {
 	case !rec.taintEnabled[presence]:
-		return all, "", ""
+		return all, problem.Problem{}
 	case rec.taintPermissionDenied:
-		return all, v1alpha1.ReasonMayNotTaint, "Dead nodes aren't tainted, because the controller isn't allowed to patch nodes. Set the Helm value controller.taintNodes=true."
+		return all, problem.Usual(v1alpha1.ReasonMayNotTaint)
 	case len(rec.nodesOverTaintLimit) > 0:
-		return all, verdict.BrakeTooManyLost, fmt.Sprintf("%s isn't tainted, because too many nodes have failed or are tainted already.", strings.Join(rec.nodesOverTaintLimit[:min(len(rec.nodesOverTaintLimit), 5)], ", "))
+		return all, problem.Newf(v1alpha1.ReasonTooManyLost, "%s isn't tainted, because too many nodes have failed or are tainted already.", strings.Join(rec.nodesOverTaintLimit[:min(len(rec.nodesOverTaintLimit), 5)], ", "))
 	}
-	return all, "", ""
+	return all, problem.Problem{}
 }
 
 // truncate cuts a text so that it fits into a status or an Event.

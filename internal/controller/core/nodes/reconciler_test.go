@@ -77,8 +77,8 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 			t.Errorf("%s: got taint changes %v, want %v", c.what, got, c.wantOps)
 		}
 		for mode, want := range map[v1alpha1.OnDeadMode]bool{taint: c.blocked, advise: false} {
-			if _, _, blocked := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(mode)}); (blocked != "") != want {
-				t.Errorf("%s: the Presence with mode %s got the message %q", c.what, mode, blocked)
+			if _, blocked := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(mode)}); blocked.Exists() != want {
+				t.Errorf("%s: the Presence with mode %s got the problem %+v", c.what, mode, blocked)
 			}
 		}
 	}
@@ -123,7 +123,7 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 	if _, next := decide(time.Second + activePodCountInterval/2); next != time.Second+activePodCountInterval || counted != 1 {
 		t.Errorf("between two counts: pods were counted %d times, next after %v", counted, next)
 	}
-	all, _, _ := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(v1alpha1.OnDeadTaint)})
+	all, _ := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(v1alpha1.OnDeadTaint)})
 	if len(all) != 1 || all[0].Pods != 1 || all[0].Message == "" || len(all[0].Message) > 1024 { // the API limits the message to 1024 characters
 		t.Errorf("got evacuations %+v, want one of 1 pod, with a message of at most 1024 bytes", all)
 	}

@@ -1,6 +1,7 @@
 package presence
 
 import (
+	"strings"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -30,10 +31,10 @@ func TestBalancedConditionHasReasonOfPlan(t *testing.T) {
 		v1alpha1.ReasonConnectionsUnknown: {v1alpha1.ReasonConnectionsUnknown, "False", v1alpha1.ReasonConnectionsUnknown},
 	} {
 		p := serverGroup(verdict.Alive, verdict.Alive)
-		p.PlanDecision.Balance = plan.BalanceStatus{Reason: reason, Message: "why"}
+		p.PlanDecision.Balance = plan.BalanceStatus{Reason: reason, Message: "Why."}
 		s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
 		c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionBalanced)
-		if c == nil || c.Reason != want.api || string(c.Status) != want.status || c.Message != "why" || s.Reason != want.column {
+		if c == nil || c.Reason != want.api || string(c.Status) != want.status || !strings.HasPrefix(c.Message, "Why.") || s.Reason != want.column {
 			t.Errorf("%s: got condition %+v and reason %s", reason, c, s.Reason)
 		}
 		p.PlanDecision.Balance = plan.BalanceStatus{}

@@ -1,12 +1,11 @@
 package presence
 
 import (
-	"strings"
-
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // isKernelOnly reports whether the servers of a Presence get no probes.
@@ -14,15 +13,14 @@ func isKernelOnly(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Resolved().Spec.Servers.Probe.Kernel != nil
 }
 
-// setKernelOnlyCondition sets the ProbeAccepted condition of servers that get no probes.
-func setKernelOnlyCondition(p *v1alpha1.Presence, set conditionSetter) {
-	why := ""
+// kernelOnlyProblem says which hangs Rollcall misses in servers that get no probes.
+func kernelOnlyProblem(p *v1alpha1.Presence) problem.Problem {
+	cause := "The servers get no probes, so Rollcall notices a pod only if its clients wait or give up on servers.port. " +
+		"It misses a pod that answers late or with errors, or has no clients."
 	if from := p.Status.FromService; from != nil && from.Probe.Kernel != nil && from.Message != "" {
-		why = strings.TrimSuffix(from.Message, ".") + ". "
+		cause += " " + from.Message
 	}
-	set(v1alpha1.ConditionProbeAccepted, metav1.ConditionTrue, v1alpha1.ReasonKernelOnly, truncateMessage(
-		"The servers get no probes, so Rollcall notices a pod only if its clients wait or give up on servers.port. "+
-			"It misses a pod that answers late or with errors, or has no clients. "+why+"Set servers.probe to notice these, too."))
+	return problem.New(v1alpha1.ReasonKernelOnly, cause)
 }
 
 // missingKernelReason returns why servers that get no probes have no evidence at all, or "".

@@ -40,17 +40,10 @@ func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
 		{"a port without a listening process", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbePortClosed, 0), "s/b": kernelReport(wire.ProbeOK, 2)}, "True", v1alpha1.ReasonPortClosed, "example s/a", 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			var s v1alpha1.PresenceStatus
-			var status metav1.ConditionStatus
-			var reason, message string
-			setKernelAskedCondition(&s, tt.all, true, func(kind string, st metav1.ConditionStatus, r, m string) {
-				if kind != v1alpha1.ConditionKernelAsked {
-					t.Errorf("got the unexpected condition %s", kind)
-				}
-				status, reason, message = st, r, m
-			})
-			if status != tt.status || reason != tt.reason || !strings.Contains(message, tt.message) {
-				t.Errorf("got %s with the reason %s: %s", status, reason, message)
+			s := readyStatus()
+			s.setKernelAskedCondition(serviceGroup(tt.all))
+			if c := s.condition(v1alpha1.ConditionKernelAsked); c.Status != tt.status || c.Reason != tt.reason || !strings.Contains(c.Message, tt.message) {
+				t.Errorf("got %+v", c)
 			}
 			n := -1
 			if s.Counts.Connections != nil {

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"slices"
 
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // hasAutomaticNodeFailover reports whether a Presence of nodes makes Rollcall move the clients of failed nodes.
@@ -28,18 +28,18 @@ func nodesModeColumn(p *v1alpha1.Presence) string {
 
 // setNodeFailoverConditions sets the conditions Diverted and KernelAsked of a Presence of nodes. They show
 // before an incident whether the clients of a failed node could be moved.
-func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, group *assess.MemberGroup, set conditionSetter) {
-	switch {
+func (s statusEditor) setNodeFailoverConditions(group *assess.MemberGroup) {
+	switch admission := group.Diversion.AdmissionProblem; {
 	case !hasAutomaticNodeFailover(group.Presence):
-		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
+		s.remove(v1alpha1.ConditionDiverted)
 	case group.Diversion.ModeUnavailable:
-		set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
-			"The pods of a failed node stay in their Services, because Rollcall may not change EndpointSlices. Set the Helm value endpointSlices.admission=auto.")
-	case group.Diversion.AdmissionProblem != "":
-		set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
-			truncateMessage("The pods of a failed node would stay in their Services: "+group.Diversion.AdmissionProblem+"."))
+		s.set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
+			"The pods of a failed node stay in their Services, because Rollcall may not change EndpointSlices.")
+	case admission.Exists():
+		admission.Cause += " The pods of a failed node would stay in their Services."
+		s.report(v1alpha1.ConditionDiverted, metav1.ConditionFalse, admission)
 	default:
-		set(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonDiverted, "Services stop routing to the pods of a failed node.")
+		s.set(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonDiverted, "Services stop routing to the pods of a failed node.")
 	}
 
 	const consequence = "If another node fails, clients there wait for their own timeout."
@@ -47,24 +47,24 @@ func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, group *assess.MemberG
 	switch reporting := slices.IndexFunc(impaired, func(s failover.SevererReport) bool { return s.IsReporting }); {
 	case reporting >= 0:
 		first := impaired[reporting]
-		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, reasonForSevererProblem(first.SweepFailureReason),
-			truncateMessage(fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(impaired), nodes, consequence, first.Node, first.Detail)))
+		s.set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, reasonForSevererProblem(first.SweepFailureReason),
+			fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(impaired), nodes, consequence, first.Node, first.Detail))
 	case !hasAutomaticNodeFailover(group.Presence): // without failover of nodes, the severer is optional
-		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
+		s.remove(v1alpha1.ConditionKernelAsked)
 	case len(impaired) > 0:
-		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer,
-			fmt.Sprintf("No severer is reporting from %d of %d nodes, for example %s. %s Set the Helm values agent.sever.enabled=true and agent.sever.askKernel=true.", len(impaired), nodes, impaired[0].Node, consequence))
+		p := problem.Newf(v1alpha1.ReasonNoSeverer, "No severer is reporting from %d of %d nodes, for example %s. %s", len(impaired), nodes, impaired[0].Node, consequence)
+		s.report(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, p.WithFix("Set the Helm values agent.sever.enabled=true and agent.sever.askKernel=true."))
 	default:
-		set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonKernelAsked, "The severer on every node can close the connections to a failed node.")
+		s.set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonKernelAsked, "The severer on every node can close the connections to a failed node.")
 	}
 }
 
 // reasonForSevererProblem converts the problem that a severer reports to a condition reason. It replaces
 // unknown problems with a generic reason, because the API server would reject a status with an invalid
 // reason.
-func reasonForSevererProblem(problem string) string {
-	if problem == v1alpha1.ReasonNoConntrack || problem == v1alpha1.ReasonCannotClose {
-		return problem
+func reasonForSevererProblem(reported string) string {
+	if reported == v1alpha1.ReasonNoConntrack || reported == v1alpha1.ReasonCannotClose {
+		return reported
 	}
 	return v1alpha1.ReasonKernelBlind
 }

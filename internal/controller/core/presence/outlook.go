@@ -1,8 +1,8 @@
 package presence
 
 import (
+	"cmp"
 	"fmt"
-	"strings"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -10,36 +10,14 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
-
-// The message of the condition Frozen begins with these words if it names an obstacle or announces a restart.
-const (
-	obstaclePrefix = "Rollcall can't handle a hang: "
-	restartPrefix  = "Rollcall restarts "
-)
-
-// ObstacleMessage returns why Rollcall wouldn't handle a hang although failover isn't stopped, or "".
-func ObstacleMessage(conditions []metav1.Condition) string {
-	return frozenMessageWithPrefix(conditions, obstaclePrefix)
-}
-
-// RestartMessage returns when Rollcall restarts a hung pod that it can't take out of service, or "".
-func RestartMessage(conditions []metav1.Condition) string {
-	return frozenMessageWithPrefix(conditions, restartPrefix)
-}
-
-func frozenMessageWithPrefix(conditions []metav1.Condition, prefix string) string {
-	if c := meta.FindStatusCondition(conditions, v1alpha1.ConditionFrozen); c != nil && strings.HasPrefix(c.Message, prefix) {
-		return c.Message
-	}
-	return ""
-}
 
 // addOutlook makes the status of an application's servers say what Rollcall would do about a hang. It sets
 // the reason, and the message of the condition Frozen.
-func addOutlook(s *v1alpha1.PresenceStatus, in Input, group *assess.MemberGroup) {
+func (s statusEditor) addOutlook(in Input, group *assess.MemberGroup) {
 	frozen := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen)
-	if frozen == nil || group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() || !isModeEnabled(group.Presence) {
+	if frozen == nil || !arePodsOfServices(group) || !isModeEnabled(group.Presence) {
 		return
 	}
 	o := group.Outlook(in.Result.Controller.Now)
@@ -52,12 +30,15 @@ func addOutlook(s *v1alpha1.PresenceStatus, in Input, group *assess.MemberGroup)
 	restart, policy := group.PlanDecision.InServiceRestart, group.Presence.Spec.Servers.Failover
 	switch {
 	case o.Obstacle.Reason != "":
-		frozen.Message = truncateMessage(obstaclePrefix + o.Obstacle.Message)
+		p := problem.New(o.Obstacle.Reason, "Rollcall can't handle a hang: "+o.Obstacle.Cause)
+		s.explain(frozen, p.WithFix(cmp.Or(o.Obstacle.Fix, p.Fix)))
 		s.Reason = summaryReason(group.Presence, s.Conditions, o)
 	case restart.WaitsFor != "":
-		frozen.Message = fmt.Sprintf("%s%s once %s has started or ended. It can't take the pod out of service.", restartPrefix, restart.Server, restart.WaitsFor)
+		s.explain(frozen, problem.Newf(v1alpha1.ReasonRestartDue,
+			"Rollcall restarts %s once %s has started or ended. It can't take the pod out of service.", restart.Server, restart.WaitsFor))
 	case restart.Server != "":
-		frozen.Message = fmt.Sprintf("%s%s at %s if it still hangs. It can't take the pod out of service.", restartPrefix, restart.Server, restart.DueAt.UTC().Format("15:04:05 MST"))
+		s.explain(frozen, problem.Newf(v1alpha1.ReasonRestartDue,
+			"Rollcall restarts %s at %s if it still hangs. It can't take the pod out of service.", restart.Server, restart.DueAt.UTC().Format("15:04:05 MST")))
 	case o.NeedsRestart == "" || frozen.Status == metav1.ConditionTrue || policy.Mode != v1alpha1.ModeAutomatic:
 	case policy.Restart == nil:
 		frozen.Message += " To have a hung pod restarted instead, set servers.failover.restart."
@@ -80,11 +61,14 @@ func evictionObstacle(in Input, group *assess.MemberGroup, o plan.Outlook) plan.
 	switch {
 	case group.Presence.Spec.Servers.Failover.Restart == nil || o.Obstacle.Reason == plan.ObstacleNotRestartable:
 	case o.NeedsRestart != "" && in.EvictionPermissionDenied:
-		return plan.Obstacle{Reason: v1alpha1.ReasonMayNotEvict, Message: "only a restart could help, but the controller isn't allowed to evict pods. Set the Helm value controller.evictServers=true."}
+		return plan.Obstacle{Reason: v1alpha1.ReasonMayNotEvict, Cause: "only a restart could help, but the controller isn't allowed to evict pods"}
 	case refusal != "" && (o.NeedsRestart != "" || group.PlanDecision.ServerToRestart != ""):
-		return plan.Obstacle{Reason: v1alpha1.ReasonNotRestartable, Message: fmt.Sprintf(
-			"the API server refuses to evict the pod (%.500s). Change the PodDisruptionBudget or the policy that forbids it, or use a liveness probe. "+
-				"The budget needs maxUnavailable: 1 and unhealthyPodEvictionPolicy: AlwaysAllow.", refusal)}
+		return plan.Obstacle{
+			Reason: v1alpha1.ReasonNotRestartable,
+			Cause:  fmt.Sprintf("the API server refuses to evict the pod (%.500s)", refusal),
+			Fix: "Change the PodDisruptionBudget or the policy that forbids it, or use a liveness probe. " +
+				"The budget needs maxUnavailable: 1 and unhealthyPodEvictionPolicy: AlwaysAllow.",
+		}
 	}
 	return plan.Obstacle{}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // maxListedReasons is the maximum number of distinct probe errors that a condition message lists.
@@ -37,42 +38,49 @@ func probeProblemsOf(group *assess.MemberGroup) probeProblems {
 	}
 }
 
-// setProbeCondition sets the ProbeAccepted condition.
-func setProbeCondition(s *v1alpha1.PresenceStatus, p probeProblems, set conditionSetter) {
-	printPolicy := fmt.Sprintf("To print the policy that lets them in: kubectl presence network-policy %s -n %s", p.presence.Name, p.presence.Namespace)
-	hint := ""
-	if p.areMetricsRefused {
-		hint = " If that port is right, a NetworkPolicy may reject the agents. " + printPolicy
-	}
+// setProbeCondition sets the ProbeAccepted condition. Other Presences than those of Services' pods have it only if
+// they have the probe for heartbeat servers, but select other pods.
+func (s statusEditor) setProbeCondition(group *assess.MemberGroup) {
+	const kind = v1alpha1.ConditionProbeAccepted
 	switch {
+	case arePodsOfServices(group) && isKernelOnly(group.Presence):
+		s.report(kind, metav1.ConditionTrue, kernelOnlyProblem(group.Presence))
 	case !meta.IsStatusConditionTrue(s.Conditions, v1alpha1.ConditionReady): // keep the last known condition
-	case len(p.blocked) > 0:
-		set(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeBlocked, fmt.Sprintf(
-			"Agents can't connect to a probed port of %d of %d running servers, for example %s, so Rollcall notices only the hangs that their kernels show. The likely cause is a NetworkPolicy that blocks the agents. %s",
-			len(p.blocked), p.members, p.blocked[0], printPolicy))
-	case len(p.refusals) > 0:
-		set(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeRefused, truncateMessage(fmt.Sprintf(
-			"%d of %d servers refuse the probe, so Rollcall only acts if they stop answering at all. %s%s", len(p.refusals), p.members, formatExamples(p.refusals), hint)))
-	case len(p.unmeasured) > 0:
-		set(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProgressUnknown, truncateMessage(fmt.Sprintf(
-			"Rollcall can't tell whether %d of %d servers get work done, so only their health check counts. %s%s", len(p.unmeasured), p.members, formatExamples(p.unmeasured), hint)))
+	case arePodsOfServices(group):
+		if p := probeProblemsOf(group).worst(); p.Exists() {
+			s.report(kind, metav1.ConditionFalse, p)
+		} else {
+			s.set(kind, metav1.ConditionTrue, v1alpha1.ReasonProbeAccepted, "No server refuses the probe.")
+		}
+	case group.LacksProbe():
+		p := problem.New(v1alpha1.ReasonProbeRefused,
+			"The probe is mqtt, which is the default, and only works for Rollcall's own heartbeat servers. Rollcall can't move the clients of these pods.")
+		s.report(kind, metav1.ConditionFalse, p.WithFix("Set servers.probe to http, grpc, tcp or progress, such as servers.probe: {http: {path: /healthz}}"))
 	default:
-		set(v1alpha1.ConditionProbeAccepted, metav1.ConditionTrue, v1alpha1.ReasonProbeAccepted, "No server refuses the probe.")
+		s.remove(kind)
 	}
 }
 
-// setHeartbeatProbeCondition sets the ProbeAccepted condition if a Presence has the probe for heartbeat
-// servers, but selects other pods. Otherwise it removes the condition.
-func setHeartbeatProbeCondition(s *v1alpha1.PresenceStatus, group *assess.MemberGroup, set conditionSetter) {
+// worst returns the problem that limits the probes most.
+func (p probeProblems) worst() problem.Problem {
+	printPolicy := fmt.Sprintf("To print the policy that lets them in: kubectl presence network-policy %s -n %s", p.presence.Name, p.presence.Namespace)
+	var worst problem.Problem
 	switch {
-	case !meta.IsStatusConditionTrue(s.Conditions, v1alpha1.ConditionReady): // the records in etcd aren't known
-	case group.LacksProbe():
-		set(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeRefused,
-			"The probe is mqtt, which is the default, and only works for Rollcall's own heartbeat servers. Rollcall can't move the clients of these pods. "+
-				"Set servers.probe to http, grpc, tcp or progress, such as servers.probe: {http: {path: /healthz}}")
-	default:
-		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionProbeAccepted)
+	case len(p.blocked) > 0:
+		return problem.Newf(v1alpha1.ReasonProbeBlocked, "Agents can't connect to a probed port of %d of %d running servers, for example %s, "+
+			"so Rollcall notices only the hangs that their kernels show. The likely cause is a NetworkPolicy that blocks the agents.",
+			len(p.blocked), p.members, p.blocked[0]).WithFix(printPolicy)
+	case len(p.refusals) > 0:
+		worst = problem.Newf(v1alpha1.ReasonProbeRefused, "%d of %d servers refuse the probe, so Rollcall only acts if they stop answering at all. %s",
+			len(p.refusals), p.members, formatExamples(p.refusals))
+	case len(p.unmeasured) > 0:
+		worst = problem.Newf(v1alpha1.ReasonProgressUnknown, "Rollcall can't tell whether %d of %d servers get work done, so only their health check counts. %s",
+			len(p.unmeasured), p.members, formatExamples(p.unmeasured))
 	}
+	if worst.Exists() && p.areMetricsRefused {
+		worst.Fix += " If the port is right, a NetworkPolicy may reject the agents. " + printPolicy
+	}
+	return worst
 }
 
 // formatExamples lists the first distinct reasons, each with one server as an example.

@@ -20,27 +20,19 @@ func TestProbeAcceptedConditionExplainsRefusedProbe(t *testing.T) {
 	for _, tt := range []struct {
 		name                 string
 		refusals, unmeasured map[string]string
-		status               metav1.ConditionStatus
-		message              string
+		cause                string
 	}{
-		{"no server refuses the probe", nil, nil, metav1.ConditionTrue, "No server refuses the probe."},
-		{"one server refuses the probe", map[string]string{"im/b": limited}, nil, metav1.ConditionFalse, "1 of 3 servers refuse the probe, so Rollcall only acts if they stop answering at all. im/b: " + limited + "."},
-		{"three servers refuse the probe for two reasons", map[string]string{"im/a": limited, "im/b": limited, "im/c": closed}, nil, metav1.ConditionFalse,
+		{"no server refuses the probe", nil, nil, ""},
+		{"one server refuses the probe", map[string]string{"im/b": limited}, nil, "1 of 3 servers refuse the probe, so Rollcall only acts if they stop answering at all. im/b: " + limited + "."},
+		{"three servers refuse the probe for two reasons", map[string]string{"im/a": limited, "im/b": limited, "im/c": closed}, nil,
 			"im/a: " + limited + ". im/c: " + closed + "."},
-		{"the metrics of one server don't show its progress", nil, map[string]string{"im/a": "its metrics have no queue"}, metav1.ConditionFalse,
+		{"the metrics of one server don't show its progress", nil, map[string]string{"im/a": "its metrics have no queue"},
 			"Rollcall can't tell whether 1 of 3 servers get work done, so only their health check counts. im/a: its metrics have no queue."},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := v1alpha1.PresenceStatus{Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue}}}
-			calls := 0
-			setProbeCondition(&s, probeProblems{refusals: tt.refusals, unmeasured: tt.unmeasured, members: 3}, func(kind string, status metav1.ConditionStatus, _, message string) {
-				calls++
-				if kind != v1alpha1.ConditionProbeAccepted || status != tt.status || !strings.HasSuffix(message, tt.message) {
-					t.Errorf("%s=%s: %s", kind, status, message)
-				}
-			})
-			if calls != 1 {
-				t.Errorf("the condition was set %d times, want once", calls)
+			p := probeProblems{refusals: tt.refusals, unmeasured: tt.unmeasured, members: 3}.worst()
+			if p.Exists() != (tt.cause != "") || !strings.HasSuffix(p.Cause, tt.cause) {
+				t.Errorf("got %+v", p)
 			}
 		})
 	}
@@ -76,12 +68,10 @@ func TestStatusNamesWhyServersCannotBeProbed(t *testing.T) {
 				Evidence:  map[string]verdict.ServerEvidence{"shop/a": tt.evidence},
 				Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"shop/a": tt.verdict, "shop/b": {State: verdict.Alive}}},
 			}
-			s := v1alpha1.PresenceStatus{Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue}}}
-			set := func(kind string, status metav1.ConditionStatus, reason, message string) {
-				meta.SetStatusCondition(&s.Conditions, metav1.Condition{Type: kind, Status: status, Reason: reason, Message: message})
-			}
-			setDivertedCondition(&s, group, set)
-			setHealthStatus(&s, group, set)
+			s := readyStatus()
+			s.setProbeCondition(group)
+			s.setDivertedCondition(group)
+			s.setHealth(group)
 			c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionProbeAccepted)
 			if got := SummaryReason(p, s.Conditions); got != tt.wantReason || c == nil || !strings.Contains(c.Message, tt.wantMessage) {
 				t.Errorf("got the reason %s and %+v, want %s and %q", got, c, tt.wantReason, tt.wantMessage)

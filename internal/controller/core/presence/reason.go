@@ -2,13 +2,11 @@ package presence
 
 import (
 	"cmp"
-	"fmt"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 )
@@ -130,62 +128,4 @@ func isModeEnabled(p *v1alpha1.Presence) bool {
 // clients.
 func isAutomaticMode(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || hasAutomaticNodeFailover(p)
-}
-
-// checkAgentsHint is the advice that is appended to condition messages about missing agents.
-const checkAgentsHint = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
-
-// setObserversCondition sets the condition FewObservers.
-func setObserversCondition(group *assess.MemberGroup, coverage assess.ObserverCoverage, set conditionSetter) {
-	if group.MemberKind != v1alpha1.SubjectServers {
-		return
-	}
-	switch {
-	case isKernelOnly(group.Presence):
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, "The servers get no probes, so they need no agents.")
-	case len(coverage.ServersLackingEvidence) > 0 && coverage.AgentsOnExampleServer == 0:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
-			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(coverage.ServersLackingEvidence), len(group.Members), coverage.ServersLackingEvidence[0], checkAgentsHint))
-	case len(coverage.ServersLackingEvidence) > 0:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
-			"Only one agent observes %d of %d servers, for example %s. Rollcall needs a second source of evidence before it moves clients. Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes.",
-			len(coverage.ServersLackingEvidence), len(group.Members), coverage.ServersLackingEvidence[0]))
-	case len(coverage.ServersWithTooFewAgents) > 0 && coverage.WantedObservers > coverage.NodeCount && coverage.AgentsOnExampleServer >= coverage.NodeCount-1:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
-			"%d of %d wanted agents can observe %s: the cluster has %d nodes. That is enough for failover. Set servers.overload.observers to %d, or add nodes.",
-			coverage.AgentsOnExampleServer, coverage.WantedObservers, coverage.ServersWithTooFewAgents[0], coverage.NodeCount, coverage.NodeCount))
-	case len(coverage.ServersWithTooFewAgents) > 0:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
-			"%d of %d wanted agents can observe %s, though the cluster has %d nodes. This affects %d of %d servers. %s",
-			coverage.AgentsOnExampleServer, coverage.WantedObservers, coverage.ServersWithTooFewAgents[0], coverage.NodeCount, len(coverage.ServersWithTooFewAgents), len(group.Members), checkAgentsHint))
-	case coverage.LimitedByClusterSize && coverage.NodeCount == 1 && group.Presence.Spec.Servers.Probe.Heartbeats():
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
-			"The cluster has one node, so the heartbeat servers and the controller observe each server. With its record in etcd, that is enough for failover.")
-	case coverage.LimitedByClusterSize && coverage.NodeCount == 1:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
-			"The cluster has one node, so its agent and its severer observe each server. That is enough for failover.")
-	case coverage.LimitedByClusterSize && coverage.NodeCount == 2 && !group.Presence.Spec.Servers.Probe.Heartbeats():
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
-			"The agents on both nodes observe each server. That is enough for failover.")
-	case coverage.LimitedByClusterSize && coverage.FallbacksReplaceAllMissing:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
-			"Agents on all other nodes observe each server, and heartbeat servers or the controller fill the places up to %d. With more than %d nodes, agents could fill them all.", coverage.WantedObservers, coverage.WantedObservers))
-	case coverage.LimitedByClusterSize:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
-			"Agents on all other nodes observe each server. That is enough for failover. With more than %d nodes, each server would have %d observers, and failover would also work while an agent is down.", coverage.WantedObservers, coverage.WantedObservers))
-	default:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf("%d agents observe each server.", coverage.WantedObservers))
-	}
-}
-
-// noMembersMessage explains why a Presence has no members.
-func noMembersMessage(group *assess.MemberGroup) string {
-	if group.MemberKind == v1alpha1.SubjectNodes {
-		return "No node has the labels of nodes.selector, so Rollcall watches none. List the labels: kubectl get nodes --show-labels"
-	}
-	if service := group.Presence.Spec.Servers.Service; service != "" {
-		return fmt.Sprintf("No pod has the labels that the Service %s selects, so Rollcall watches none. That is normal if it is scaled to zero.", service)
-	}
-	return fmt.Sprintf("No pod in namespace %s has the labels of servers.selector, so Rollcall watches none. List the labels: kubectl get pods -n %s --show-labels",
-		group.Presence.Namespace, group.Presence.Namespace)
 }

@@ -81,11 +81,11 @@ func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
 		{"one node without an agent", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}}, metav1.ConditionTrue},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			setObserversCondition(serverGroup(), c.coverage, func(kind string, status metav1.ConditionStatus, _, message string) {
-				if kind != v1alpha1.ConditionFewObservers || status != c.wantStatus || message == "" {
-					t.Errorf("got condition %s %s: %q, want %s", kind, status, message, c.wantStatus)
-				}
-			})
+			s := readyStatus()
+			s.setObserversCondition(serverGroup(), c.coverage)
+			if got := s.condition(v1alpha1.ConditionFewObservers); got.Status != c.wantStatus || got.Message == "" {
+				t.Errorf("got %+v, want %s", got, c.wantStatus)
+			}
 		})
 	}
 }

@@ -199,12 +199,13 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *assess.MemberGroup) v1alpha1.PresenceStatus {
 	status := BuildStatus(last, in.Result, group)
 	status.Restarts = group.RecentRestarts
-	addOutlook(&status, in, group)
+	s := editStatus(&status, group.Presence, in.Result.Controller.Now)
+	s.addOutlook(in, group)
 	if group.MemberKind == v1alpha1.SubjectNodes && group.RejectReason == "" {
-		all, reason, blocked := in.Nodes.EvacuationStatus(in.Result.Controller.Now, key)
-		mergeEvacuations(&status, last.Evacuations, all, blocked, in.Result)
-		if reason != "" && meta.IsStatusConditionTrue(status.Conditions, v1alpha1.ConditionReady) {
-			status.Reason = reason
+		all, blocked := in.Nodes.EvacuationStatus(in.Result.Controller.Now, key)
+		mergeEvacuations(&status, last.Evacuations, all, blocked.Message(), in.Result)
+		if blocked.Exists() && meta.IsStatusConditionTrue(status.Conditions, v1alpha1.ConditionReady) {
+			status.Reason = blocked.Reason
 		}
 	}
 	if group.MemberKind == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil && in.EvictionPermissionDenied && status.Reason == "" {
@@ -213,7 +214,7 @@ func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v
 	if group.MemberKind == v1alpha1.SubjectClients && sw.lastStableClientCount > 0 {
 		status.Counts = subtractDoubleCounted(status.Counts, sw.lastStableClientCount, group.ClientCounts.RecentlyMoved)
 	}
-	withdrawHealthyIfUnable(&status, last.Conditions, group.Presence, cluster.APITime(in.Result.Controller.Now))
+	s.withdrawHealthyIfUnable(last.Conditions, group.Presence)
 	return status
 }
 

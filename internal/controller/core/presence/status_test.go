@@ -1,6 +1,7 @@
 package presence
 
 import (
+	"cmp"
 	"fmt"
 	"testing"
 	"time"
@@ -38,6 +39,28 @@ func serverGroup(states ...verdict.State) *assess.MemberGroup {
 		p.Judgement.Verdicts[name] = verdict.Verdict{State: s, Since: now, Message: "because"}
 	}
 	return p
+}
+
+// serviceGroup is serverGroup for the pods of a Service, with a severer's report on each.
+func serviceGroup(reports map[string]verdict.KernelObservation) *assess.MemberGroup {
+	g := serverGroup()
+	g.Presence.Spec.Servers.Probe.HTTP = &v1alpha1.HTTPProbe{}
+	g.Evidence = map[string]verdict.ServerEvidence{}
+	for name, k := range reports {
+		g.Evidence[name] = verdict.ServerEvidence{Kernel: k}
+	}
+	return g
+}
+
+func readyStatus() statusEditor {
+	return statusEditor{PresenceStatus: &v1alpha1.PresenceStatus{
+		Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue}},
+	}}
+}
+
+// condition returns the zero value if the status lacks the condition.
+func (s statusEditor) condition(kind string) metav1.Condition {
+	return *cmp.Or(meta.FindStatusCondition(s.Conditions, kind), &metav1.Condition{})
 }
 
 func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // standbyReportDelay is how long etcd must be down before a standby says so in the statuses. The former leader
@@ -46,23 +46,19 @@ func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *
 
 // storeUnavailableStatus returns the last known status, changed to show that etcd is down. changed is false
 // if the status shows that already, or if Rollcall doesn't apply the Presence.
-func storeUnavailableStatus(last v1alpha1.PresenceStatus, controller verdict.ControllerState, group *assess.MemberGroup) (s v1alpha1.PresenceStatus, changed bool) {
+func storeUnavailableStatus(last v1alpha1.PresenceStatus, controller verdict.ControllerState, group *assess.MemberGroup) (status v1alpha1.PresenceStatus, changed bool) {
 	ready := meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionReady)
 	if controller.StoreUnavailableFor < verdict.StoreOutageLimit || group.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
 		return v1alpha1.PresenceStatus{}, false
 	}
-	s = *last.DeepCopy()
+	status = *last.DeepCopy()
+	s := editStatus(&status, group.Presence, controller.Now)
 	s.Reason = v1alpha1.ReasonStoreAway
-	set := func(kind string, status metav1.ConditionStatus) {
-		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
-			Type: kind, Status: status, Reason: v1alpha1.ReasonStoreAway, Message: "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The rest of this status is the last known.",
-			ObservedGeneration: group.Presence.Generation, LastTransitionTime: cluster.APITime(controller.Now),
-		})
-	}
-	set(v1alpha1.ConditionReady, metav1.ConditionFalse)
+	away := problem.New(s.Reason, "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The rest of this status is the last known.")
+	s.report(v1alpha1.ConditionReady, metav1.ConditionFalse, away)
 	if group.MemberKind != v1alpha1.SubjectClients { // Rollcall never acts on clients
-		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue)
+		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, away)
 	}
-	withdrawHealthyIfUnable(&s, last.Conditions, group.Presence, cluster.APITime(controller.Now))
-	return s, true
+	s.withdrawHealthyIfUnable(last.Conditions, group.Presence)
+	return status, true
 }

@@ -1,13 +1,13 @@
 package presence
 
 import (
-	"cmp"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // advisoryReasons are values of status.reason with which Rollcall still handles a failure.
@@ -21,26 +21,16 @@ func asksForAction(p *v1alpha1.Presence) bool {
 // withdrawHealthyIfUnable changes Healthy from True to Unknown if status.reason says that Rollcall couldn't do
 // what the Presence asks for. It doesn't use False, which tells other programs that a member has failed. last
 // are the previous conditions.
-func withdrawHealthyIfUnable(s *v1alpha1.PresenceStatus, last []metav1.Condition, p *v1alpha1.Presence, now metav1.Time) {
+func (s statusEditor) withdrawHealthyIfUnable(last []metav1.Condition, p *v1alpha1.Presence) {
 	healthy := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionHealthy)
 	isUnable := asksForAction(p) && !slices.Contains(advisoryReasons, s.Reason) && !IsPartlyDiverted(s.Reason) && !needsUserAction(s.Reason) ||
 		s.Reason == v1alpha1.ReasonNodeAtRisk || s.Reason == v1alpha1.ReasonStoreAway
 	if healthy == nil || healthy.Status != metav1.ConditionTrue || !isUnable {
 		return
 	}
-	healthy.Status, healthy.Reason, healthy.LastTransitionTime = metav1.ConditionUnknown, v1alpha1.ReasonCannotAct, now
-	healthy.Message = truncateMessage("No member is known to have failed, but Rollcall couldn't handle a failure. " + explainReason(s))
+	healthy.Status, healthy.Reason, healthy.LastTransitionTime = metav1.ConditionUnknown, v1alpha1.ReasonCannotAct, s.now
+	healthy.Message = "No member is known to have failed, but Rollcall couldn't handle a failure. " + problem.OfReason(s.PresenceStatus, s.Reason).Message()
 	if before := meta.FindStatusCondition(last, v1alpha1.ConditionHealthy); before != nil && before.Status == metav1.ConditionUnknown {
 		healthy.LastTransitionTime = before.LastTransitionTime
 	}
-}
-
-// explainReason returns the message that belongs to status.reason.
-func explainReason(s *v1alpha1.PresenceStatus) string {
-	for _, c := range s.Conditions {
-		if c.Reason == s.Reason && c.Type != v1alpha1.ConditionCalibrating {
-			return c.Message
-		}
-	}
-	return cmp.Or(ObstacleMessage(s.Conditions), "The reason is "+s.Reason+".")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/hangs"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 const (
@@ -46,7 +47,7 @@ func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 		len(old.Conditions) != len(updated.Conditions) || len(old.NotAlive) != len(updated.NotAlive) ||
 		!equality.Semantic.DeepEqual(old.Evacuations, updated.Evacuations) || !equality.Semantic.DeepEqual(old.Sever, updated.Sever) ||
 		!equality.Semantic.DeepEqual(old.Restarts, updated.Restarts) || !slices.Equal(old.OtherPorts, updated.OtherPorts) ||
-		RestartMessage(old.Conditions) != RestartMessage(updated.Conditions) || hangs.NeedsWrite(old.Hangs, updated.Hangs) {
+		problem.DueRestart(&old) != problem.DueRestart(&updated) || hangs.NeedsWrite(old.Hangs, updated.Hangs) {
 		return true
 	}
 	for i, m := range updated.NotAlive {

@@ -10,6 +10,7 @@ var storedNames = map[string]map[string]string{
 		"UndivertableServices": "Straying", "HeadlessServices": "Headless", "SessionAffinityServices": "Affine",
 		"NodeLocalServices": "NodeLocal", "UsesIstioAmbient": "Ambient", "UsesAWSLoadBalancer": "AWS", "PodsByService": "Ready",
 		"ModeUnavailable": "Forbidden", "PodsWithPinnedLabel": "Held", "UndivertableOtherServices": "UndivertableOther",
+		"AdmissionProblem": "FailedAdmission",
 	},
 	"cluster.EndpointSlices": {"withOutOfServicePods": "annotated"},
 	"cluster.Inventory": {
@@ -24,7 +25,7 @@ var storedNames = map[string]map[string]string{
 		"HasReadinessGate": "Gated", "WasEverReady": "Begun", "HasPausedAnnotation": "Paused", "HasLongGracePeriod": "Lingers",
 		"TemplateRevision": "Revision", "CreatedUnix": "Created",
 	},
-	"cluster.PresenceSelection": {"MemberKind": "Subject", "RejectReason": "Refused", "RejectMessage": "Why"},
+	"cluster.PresenceSelection": {"MemberKind": "Subject", "RejectReason": "Refused", "RejectCause": "Why"},
 	"cluster.Workload":          {"OwnerRef": "Owner"},
 	"core.Core": {
 		"startedAt": "started", "lastDecisionAt": "decided", "nextDecisionAt": "due", "evidence": "book", "inventory": "roster",
@@ -201,6 +202,7 @@ var RemovedFields = map[string][]string{
 	"assess.Judge":         {"pauses"},
 	"assess.MemberGroup":   {"ExpectedPause"},
 	"assess.Result":        {"stalls"},
+	"cluster.Diversion":    {"AdmissionProblem"},
 	"plan.DecisionHistory": {"Busy"},
 	"verdict.Observation":  {"Load"},
 }

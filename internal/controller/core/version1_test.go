@@ -1,0 +1,94 @@
+package core
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/problem"
+)
+
+// The simulator of commit a91074b0, which defines version 1 of the format, wrote this recording. Never replace it.
+func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
+	recording, err := io.ReadAll(openRecording(t, "testdata/version1.jsonl.gz"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var lines bytes.Buffer
+	hasDecided := false // earlier statuses come from the snapshot, and must stay equal to it
+	for line := range bytes.Lines(recording) {
+		hasDecided = hasDecided || bytes.Contains(line, []byte(`"decision":`))
+		if !hasDecided || !bytes.Contains(line, []byte(`"subject":`)) {
+			lines.Write(line)
+		} else if err := json.NewEncoder(&lines).Encode(withFixes(decodeJSON(t, line))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	effects := 0
+	err = Replay(&lines, func(_ time.Time, replayed, recorded []byte) error {
+		effects += bytes.Count(recorded, []byte(`"kind"`))
+		if !reflect.DeepEqual(decodeJSON(t, replayed), decodeJSON(t, recorded)) {
+			return fmt.Errorf("the core decides\n%s\nand the recording has\n%s", replayed, recorded)
+		}
+		return nil
+	})
+	if err != nil || effects == 0 {
+		t.Errorf("compared %d effects, error: %v", effects, err)
+	}
+}
+
+func decodeJSON(t *testing.T, text []byte) (value any) {
+	t.Helper()
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	if err := decoder.Decode(&value); err != nil {
+		t.Fatal(err)
+	}
+	return value
+}
+
+// withFixes adds what version 1 lacks to each status of a Presence in a JSON value: the fixes in its messages, and
+// status.problems.
+func withFixes(value any) any {
+	switch value := value.(type) {
+	case []any:
+		for _, element := range value {
+			withFixes(element)
+		}
+	case map[string]any:
+		for _, field := range value {
+			withFixes(field)
+		}
+		if value["subject"] != nil {
+			addFixes(value)
+		}
+	}
+	return value
+}
+
+func addFixes(status map[string]any) {
+	var problems []v1alpha1.Problem
+	for _, element := range status["conditions"].([]any) {
+		c := element.(map[string]any)
+		p := problem.New(c["reason"].(string), c["message"].(string))
+		if p.Reason == v1alpha1.ReasonOneSource { // version 1 has its fix already
+			p.Fix = problem.UsualFix(v1alpha1.ReasonFewNodes)
+			p.Cause = strings.TrimSuffix(c["message"].(string), " "+p.Fix)
+		}
+		if p.Fix != "" {
+			c["message"] = p.Message()
+			problems = append(problems, v1alpha1.Problem{Condition: c["type"].(string), Reason: p.Reason, Cause: p.Cause, Fix: p.Fix})
+		}
+	}
+	slices.SortFunc(problems, func(a, b v1alpha1.Problem) int { return strings.Compare(a.Condition, b.Condition) })
+	if len(problems) > 0 {
+		status["problems"] = problems
+	}
+}
