@@ -53,6 +53,8 @@ type restartCluster struct {
 	running  []*corev1.Pod
 	created  int
 	failover *v1alpha1.Failover // the one that was written last
+	// intercept may be nil. If it returns true, the effect succeeds, and no watch shows it.
+	intercept func(effect.Effect) bool
 	// losesAnswers makes a successful eviction end with an error.
 	losesAnswers               bool
 	evictions, dryRuns, events int
@@ -190,6 +192,10 @@ func (w *restartCluster) runFor(d time.Duration) {
 
 func (w *restartCluster) execute(e effect.Effect) {
 	r := effect.Result{Request: effect.Envelope{Effect: e}, Confirmed: true}
+	if w.intercept != nil && w.intercept(e) {
+		w.core.Apply(w.now, core.EffectDone{Result: r})
+		return
+	}
 	switch e := e.(type) {
 	case effect.StateChanged:
 		return

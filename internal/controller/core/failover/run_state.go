@@ -102,13 +102,26 @@ func (run *failoverRunState) commitStep(s Step) {
 // directiveEffect returns the effect that writes or deletes the directive.
 func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 	if s.DeleteDirective {
-		return effect.DeleteDirective{Server: serverOf(fo), FailoverName: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
+		return deleteDirectiveOf(fo)
 	}
 	d := effect.PutDirective{Server: serverOf(fo), Directive: *s.PutDirective}
 	if fo.Spec.DetectedAt != nil && !s.OnlyRateOrTargetsChanged {
 		d.FailureDetectedAt = fo.Spec.DetectedAt.Time
 	}
 	return d
+}
+
+func deleteDirectiveOf(fo *v1alpha1.Failover) effect.Effect {
+	return effect.DeleteDirective{Server: serverOf(fo), FailoverName: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
+}
+
+// DeleteLateDirective returns the effect that deletes a Failover's directive, if that should have ended with the
+// Failover. Otherwise it returns nil. A Failover can end before the watch shows its directive, and then leaves it.
+func DeleteLateDirective(fo *v1alpha1.Failover) effect.Effect {
+	if IsFinished(fo) && endsDirective(fo, ProcessingReason(fo)) {
+		return deleteDirectiveOf(fo)
+	}
+	return nil
 }
 
 // HandleDirectiveResult applies the result of PutDirective or DeleteDirective. The pending step is committed

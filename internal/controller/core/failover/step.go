@@ -161,6 +161,11 @@ type Step struct {
 // DrainsServer reports whether a Failover moves all clients, and so takes its server out of service.
 func DrainsServer(fo *v1alpha1.Failover) bool { return fo.Spec.Count == nil }
 
+// endsDirective reports whether a Failover that ends with a reason leaves its server in service.
+func endsDirective(fo *v1alpha1.Failover, reason string) bool {
+	return !DrainsServer(fo) || reason == v1alpha1.ReasonCancelled
+}
+
 // IsFinished reports whether a Failover has come to its end.
 func IsFinished(fo *v1alpha1.Failover) bool {
 	return meta.IsStatusConditionFalse(fo.Status.Conditions, v1alpha1.ConditionProcessing)
@@ -425,7 +430,7 @@ func (s Step) finish(fo *v1alpha1.Failover, in StepInput, reason, message string
 	s.setState(fo, in, reason, message)
 	s.Status.CompletedAt = new(cluster.APIMicroTime(in.Now))
 	s.Status.Sever = nil
-	s.DeleteDirective = in.hasDirectiveOf(fo) && (!DrainsServer(fo) || reason == v1alpha1.ReasonCancelled)
+	s.DeleteDirective = in.hasDirectiveOf(fo) && endsDirective(fo, reason)
 	s.RequeueAfter = 0
 	return s
 }

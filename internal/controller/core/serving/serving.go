@@ -228,7 +228,7 @@ func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) boo
 }
 
 // deleteStaleDirectives returns effects that delete the directives whose pod or whose Failover no longer
-// exists. This is how deleting a Failover cancels it.
+// exists, and those that have outlived their Failover. This is how deleting a Failover cancels it.
 func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 	for server, d := range in.Directives {
 		if d.RefuseNewClients {
@@ -248,6 +248,10 @@ func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 			// gate can't become ready while the directive exists. In EndpointSlice mode, a replacement is in
 			// service from the start, so the directive is obsolete.
 			effects = append(effects, effect.DeleteDirective{Server: server, FailoverName: d.Failover, Reason: "its pod is gone"})
+		default:
+			if late := failover.DeleteLateDirective(fo); late != nil {
+				effects = append(effects, late)
+			}
 		}
 	}
 	return effects
