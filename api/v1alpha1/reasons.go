@@ -127,7 +127,7 @@ const (
 	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no server has capacity left, or the
 	// load would be above servers.failover.maxLoad, so clients stay.
 	ReasonNoHeadroom = "NoHeadroom"
-	// ReasonSharedPeer (Frozen=True): a hung pod waits for a peer, such as a database, that the other pods use too.
+	// ReasonSharedPeer (Frozen=True): a hung pod waits for a dependency, such as a database, that the other pods use too.
 	ReasonSharedPeer = "SharedPeer"
 )
 

@@ -9,29 +9,29 @@ import "time"
 //   - A stall doesn't count while the server has no client, unless it may work without clients.
 //   - It counts at once if clients are connected when agents report it, or if the connections aren't counted.
 //     If clients come later, it counts once they have been connected for stalledAfter in total.
-//   - A server that is out of service gets no request, so it returns on trial. A hung server makes some clients
-//     wait during each trial, so the time between two trials grows quickly.
+//   - A server that is out of service gets no request, so it returns on probation. A hung server makes some clients
+//     wait during each probation, so the time between two probations grows quickly.
 const (
-	// firstTrialFactor times stalledAfter is how long a server stays out before its first trial. That is
+	// firstProbationFactor times stalledAfter is how long a server stays out before its first probation. That is
 	// usually longer than failover.restart.after, and a restart helps in both cases.
-	firstTrialFactor = 10
-	// trialBackoffFactor is how much longer a server stays out after each failed trial, up to maxTimeUntilTrial.
-	trialBackoffFactor = 6
-	maxTimeUntilTrial  = 24 * time.Hour
+	firstProbationFactor = 10
+	// probationBackoffFactor is how much longer a server stays out after each failed probation, up to maxTimeUntilProbation.
+	probationBackoffFactor = 6
+	maxTimeUntilProbation  = 24 * time.Hour
 	// MaxMonitoringConnections is how many connections to a server that is out of service may come from
-	// monitoring. With more, clients still wait for the server, and a trial has nothing to add.
+	// monitoring. With more, clients still wait for the server, and a probation has nothing to add.
 	MaxMonitoringConnections = 2
 )
 
 // DoubtfulStall is the history of a stall that only gauges show, which may be stale. It ends when the server
 // does work. The zero value means that there is no such stall.
 type DoubtfulStall struct {
-	// IsIgnored is true while the server counts as idle. Otherwise the stall counts, and NextTrialAt is when the
+	// IsIgnored is true while the server counts as idle. Otherwise the stall counts, and NextProbationAt is when the
 	// server returns to service, if it is out.
-	IsIgnored   bool      `json:"Ignored"`
-	NextTrialAt time.Time `json:"NextTrial"`
-	// TrialCount is how often the server has returned on trial.
-	TrialCount int `json:"Trials"`
+	IsIgnored       bool      `json:"Ignored"`
+	NextProbationAt time.Time `json:"NextTrial"`
+	// ProbationCount is how often the server has returned on probation.
+	ProbationCount int `json:"Trials"`
 	// MonitoringConnections is how many connections the server had while it was out of service. They don't
 	// count as clients.
 	MonitoringConnections int `json:"Monitoring"`
@@ -57,20 +57,20 @@ type GaugeEvidence struct {
 func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.Time) {
 	switch {
 	case s.IsIgnored:
-	case s.NextTrialAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !e.HasFailed:
+	case s.NextProbationAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !e.HasFailed:
 		s.IsIgnored = true
-	case s.NextTrialAt.IsZero():
+	case s.NextProbationAt.IsZero():
 		s.count(now, e.StalledAfter)
-	case !now.Before(s.NextTrialAt) && e.ClientsMoved && e.Connections <= MaxMonitoringConnections:
-		*s = DoubtfulStall{IsIgnored: true, TrialCount: s.TrialCount + 1, MonitoringConnections: max(0, e.Connections)}
+	case !now.Before(s.NextProbationAt) && e.ClientsMoved && e.Connections <= MaxMonitoringConnections:
+		*s = DoubtfulStall{IsIgnored: true, ProbationCount: s.ProbationCount + 1, MonitoringConnections: max(0, e.Connections)}
 	}
 	if s.IsIgnored {
 		// If no count can tell, assume that work comes as soon as the server is back in service.
 		hasClients := e.Connections > s.MonitoringConnections || (e.Connections < 0 || e.MayWorkWithoutClients) && !e.ClientsMoved
 		recheckAt = s.trackClients(now, hasClients, e.StalledAfter)
 	}
-	if now.Before(s.NextTrialAt) {
-		return s.NextTrialAt
+	if now.Before(s.NextProbationAt) {
+		return s.NextProbationAt
 	}
 	return recheckAt
 }
@@ -95,11 +95,11 @@ func (s *DoubtfulStall) trackClients(now time.Time, hasClients bool, stalledAfte
 	return time.Time{}
 }
 
-// count lets the stall count as a failure, and schedules the next trial.
+// count lets the stall count as a failure, and schedules the next probation.
 func (s *DoubtfulStall) count(now time.Time, stalledAfter time.Duration) {
-	wait := firstTrialFactor * stalledAfter
-	for range s.TrialCount {
-		wait = min(wait*trialBackoffFactor, maxTimeUntilTrial)
+	wait := firstProbationFactor * stalledAfter
+	for range s.ProbationCount {
+		wait = min(wait*probationBackoffFactor, maxTimeUntilProbation)
 	}
-	*s = DoubtfulStall{NextTrialAt: now.Add(wait), TrialCount: s.TrialCount}
+	*s = DoubtfulStall{NextProbationAt: now.Add(wait), ProbationCount: s.ProbationCount}
 }

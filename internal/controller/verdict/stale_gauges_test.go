@@ -85,23 +85,23 @@ func TestStaleGaugesAreToldFromAHang(t *testing.T) {
 		"an idle engine with idle connections returns, and stays": {
 			stalledEngine{connections: whileInService(func(at time.Duration) bool { return at < m })}, []time.Duration{0, 10*m + recovery}},
 		"an idle engine that monitoring stays connected to returns, and stays": {stalledEngine{connections: always(1)}, []time.Duration{0, 10*m + recovery}},
-		"without a count, an engine that gets a request on trial stays": {
+		"without a count, an engine that gets a request on probation stays": {
 			stalledEngine{connections: always(-1), worksAt: s}, []time.Duration{0, 10*m + recovery}},
-		"without a count, a trial ends after stalledAfter": {
+		"without a count, a probation ends after stalledAfter": {
 			stalledEngine{connections: always(-1)}, []time.Duration{0, 10*m + recovery, 11*m + 6*s, 71*m + 11*s, 72*m + 12*s}},
-		"a hung engine fails at once, and its trials become rare": {
+		"a hung engine fails at once, and its probations become rare": {
 			stalledEngine{connections: whileInService(func(time.Duration) bool { return true })}, []time.Duration{0, 10*m + recovery, 11*m + 6*s, 71*m + 11*s, 72*m + 12*s}},
 		"a hung engine fails although each client gives up early": {
 			stalledEngine{connections: whileInService(func(at time.Duration) bool { return at%m >= 35*s }), isOnlyPod: true}, []time.Duration{2*m + 45*s}},
-		"an engine that clients still wait for gets no trial": {stalledEngine{connections: always(19)}, []time.Duration{0}},
-		"the only pod gets no trial":                          {stalledEngine{connections: always(1), isOnlyPod: true}, []time.Duration{0}},
-		"a worker fails without any client":                   {stalledEngine{connections: always(0), isWorker: true}, []time.Duration{0}},
-		"a server with exact gauges gets no trial":            {stalledEngine{connections: always(0), hasExactGauges: true}, []time.Duration{0}},
-		"a worker with a Service for its metrics fails, and fails its trials": {
+		"an engine that clients still wait for gets no probation": {stalledEngine{connections: always(19)}, []time.Duration{0}},
+		"the only pod gets no probation":                          {stalledEngine{connections: always(1), isOnlyPod: true}, []time.Duration{0}},
+		"a worker fails without any client":                       {stalledEngine{connections: always(0), isWorker: true}, []time.Duration{0}},
+		"a server with exact gauges gets no probation":            {stalledEngine{connections: always(0), hasExactGauges: true}, []time.Duration{0}},
+		"a worker with a Service for its metrics fails, and fails its probations": {
 			stalledEngine{connections: always(0), hasOwnGauges: true}, []time.Duration{0, 10*m + recovery, 11*m + 6*s, 71*m + 11*s, 72*m + 12*s}},
-		"an idle pod with its own stale gauge stays once it gets work on trial": {
+		"an idle pod with its own stale gauge stays once it gets work on probation": {
 			stalledEngine{connections: always(0), hasOwnGauges: true, worksAt: s}, []time.Duration{0, 10*m + recovery}},
-		"a new controller leaves a pod out until its trial": {
+		"a new controller leaves a pod out until its probation": {
 			stalledEngine{connections: always(0), isAlreadyOut: true}, []time.Duration{0, 10*m + recovery}},
 	} {
 		if got := c.engine.stateChanges(t); !slices.Equal(got, c.want) {

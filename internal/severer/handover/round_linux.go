@@ -55,7 +55,7 @@ func prove(flows *httpflow.Table, s sockets.Socket) (request, Prospect) {
 	b, isFollowed := flows.Boundary(keyOf(s))
 	r, c := request{s, b}, podconns.Counters(s)
 	switch {
-	case !isFollowed, s.TCPInfo == nil, c.HasPeerLeft, c.Read != b.Read, c.Written != b.Written, c.Unread > maxUnreadBytes/2:
+	case !isFollowed, s.TCPInfo == nil, c.HasCallerLeft, c.Read != b.Read, c.Written != b.Written, c.Unread > maxUnreadBytes/2:
 	case b.Next.Kind == 0 && (b.Read > 0 && c.Unread == 0 || min(time.Since(b.Since), time.Since(b.ReceivedAt)) < firstRequestWait):
 		return r, Idle
 	case c.SinceReceive+clockSlack < time.Since(b.ReceivedAt): // packets were missed, so this may be a later connection

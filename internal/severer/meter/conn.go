@@ -17,16 +17,17 @@ const (
 	maxKubeletWait = 3 * time.Second
 )
 
-// Conn is a connection to a server, as the server's kernel shows it.
+// Conn is a connection to a server, as the server's kernel shows it. Its caller is the program that has dialed it: a
+// client, an agent or the kubelet.
 type Conn struct {
 	ID uint64
-	// IsProbe is true if the peer is an agent, or a program in the pod. IsFromNode is true if it may be the kubelet.
+	// IsProbe is true if the caller is an agent, or a program in the pod. IsFromNode is true if it may be the kubelet.
 	IsProbe, IsFromNode bool
 	// A sidecar splits a connection in two. The one that EndsAtProxy shows the client, and the one that IsFromProxy
 	// shows the server.
 	EndsAtProxy, IsFromProxy bool
-	// IsQueued is true in the accept queue. HasPeerLeft is true if the peer has closed its side.
-	IsQueued, HasPeerLeft, IsRetransmitting bool
+	// IsQueued is true in the accept queue. HasCallerLeft is true if the caller has closed its side.
+	IsQueued, HasCallerLeft, IsRetransmitting bool
 	// Read and Written count the server's bytes. Unread and Unacknowledged are still in the kernel.
 	Read, Written          uint64
 	Unread, Unacknowledged uint32
@@ -75,7 +76,7 @@ func (c Conn) State() State {
 	return Unclear
 }
 
-// Waits reports whether the peer waits for the server.
+// Waits reports whether the caller waits for the server.
 func (s State) Waits() bool { return s == Unread || s == Running }
 
 // isBegun reports whether the server has begun a request, and not finished it.
@@ -91,7 +92,7 @@ func (c Conn) HasInput() bool { return c.IsQueued || c.Unread > 0 }
 
 func (c Conn) isOneWay() bool { return c.SegmentsIn/oneWayRatio > c.SegmentsOut }
 
-// lacksOneAnswer reports whether the peer has sent last, and once more than the server.
+// lacksOneAnswer reports whether the caller has sent last, and once more than the server.
 func (c Conn) lacksOneAnswer() bool {
 	return c.SegmentsIn == c.SegmentsOut+1 && c.SinceSend >= c.SinceReceive
 }
@@ -99,9 +100,9 @@ func (c Conn) lacksOneAnswer() bool {
 // isUpload is also true if the server has read only a part of the first request.
 func (c Conn) isUpload() bool { return c.Read > 0 && (c.isOneWay() || c.Unread > 0 && c.Written == 0) }
 
-// isClient reports whether the peer is a real client. Clients of a NodePort can have the node's address, too.
+// isClient reports whether the caller is a real client. Clients of a NodePort can have the node's address, too.
 func (c Conn) isClient() bool {
-	mayBeKubelet := c.IsFromNode && c.SegmentsIn <= 1 && (c.SinceReceive < maxKubeletWait || c.HasPeerLeft)
+	mayBeKubelet := c.IsFromNode && c.SegmentsIn <= 1 && (c.SinceReceive < maxKubeletWait || c.HasCallerLeft)
 	return !c.IsProbe && !c.IsFromProxy && !mayBeKubelet
 }
 

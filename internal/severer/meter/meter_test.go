@@ -42,7 +42,7 @@ func TestClientsThatExpectNothingDoNotWait(t *testing.T) {
 		"a pong":             func(c *testConn) { c.write(2).send().read() },
 		"a shipper of logs":  func(c *testConn) { c.send().read().SegmentsIn = 1000 },
 		"a probe":            func(c *testConn) { c.send().IsProbe = true },
-		"a client that left": func(c *testConn) { c.send().HasPeerLeft = true },
+		"a client that left": func(c *testConn) { c.send().HasCallerLeft = true },
 	} {
 		s := newTestServer(2)
 		use(s.conns[0])

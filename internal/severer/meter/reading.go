@@ -87,7 +87,7 @@ func (m *Meter) provesNotReading(r Reading) bool {
 		case m.ignoredFor(c) < r.Timeout || !c.isClient() && !c.IsFromProxy:
 		case c.IsQueued || m.port.IsStopped:
 			queued++
-		case c.Unread < minUploadSize && !c.HasPeerLeft && !r.HasProcessPerConn && (c.state == Unread || c.isOneWay()):
+		case c.Unread < minUploadSize && !c.HasCallerLeft && !r.HasProcessPerConn && (c.state == Unread || c.isOneWay()):
 			accepted++
 		}
 	}

@@ -39,7 +39,7 @@ func (m *Meter) Waits(r Reading) Waits {
 	for _, c := range m.conns {
 		hasClients = hasClients || c.isClient()
 		hasNewInput = hasNewInput || c.HasInput() && c.since.After(m.reader.activeAt)
-		if wait := m.now.Sub(c.since); c.isClient() && c.state == Unread && !c.HasPeerLeft && wait >= policy.MinWait {
+		if wait := m.now.Sub(c.since); c.isClient() && c.state == Unread && !c.HasCallerLeft && wait >= policy.MinWait {
 			w.Unread, w.Longest = w.Unread+1, max(w.Longest, wait)
 		}
 	}
@@ -50,7 +50,7 @@ func (m *Meter) Waits(r Reading) Waits {
 
 func (m *Meter) followBacklog() {
 	for _, c := range m.conns {
-		waitsForTurn := (c.IsProbe || c.IsQueued) && c.state.Waits() && !c.HasPeerLeft && m.now.Sub(c.since) <= policy.MaxWait
+		waitsForTurn := (c.IsProbe || c.IsQueued) && c.state.Waits() && !c.HasCallerLeft && m.now.Sub(c.since) <= policy.MaxWait
 		if waitsForTurn && m.servedAt.Sub(c.since) >= minBacklogWait {
 			m.backloggedAt = m.servedAt
 			return

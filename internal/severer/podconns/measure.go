@@ -19,13 +19,13 @@ func (p Pod) Measure(c Conn) meter.Conn {
 
 // Counters is Measure for a socket with an unknown peer.
 func Counters(s sockets.Socket) meter.Conn {
-	c := meter.Conn{ID: s.Cookie, IsQueued: s.Inode == 0, HasPeerLeft: s.State == sockets.CloseWait, IsRetransmitting: s.RetransmitTimeouts > 0}
+	c := meter.Conn{ID: s.Cookie, IsQueued: s.Inode == 0, HasCallerLeft: s.State == sockets.CloseWait, IsRetransmitting: s.RetransmitTimeouts > 0}
 	info := s.TCPInfo
 	if info == nil {
 		return c
 	}
 	received := info.BytesReceived
-	if c.Unread = s.ReadQueue; c.HasPeerLeft { // the kernel counts a FIN as one byte
+	if c.Unread = s.ReadQueue; c.HasCallerLeft { // the kernel counts a FIN as one byte
 		received, c.Unread = received-min(received, 1), c.Unread-min(c.Unread, 1)
 	}
 	c.Read, c.Written, c.Unacknowledged = received-min(received, uint64(c.Unread)), info.BytesAcked+uint64(s.WriteQueue), s.WriteQueue

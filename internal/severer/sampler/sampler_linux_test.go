@@ -222,7 +222,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 			q := sockets.Query{LocalPort: 8080, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 			if err := ns.List(t.Context(), q, func(s sockets.Socket) error {
 				c := podconns.Counters(s)
-				all = append(all, meter.Conn{Read: c.Read, Unread: c.Unread, IsQueued: c.IsQueued, HasPeerLeft: c.HasPeerLeft})
+				all = append(all, meter.Conn{Read: c.Read, Unread: c.Unread, IsQueued: c.IsQueued, HasCallerLeft: c.HasCallerLeft})
 				return nil
 			}); err != nil {
 				t.Fatal(err)
@@ -240,17 +240,17 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	if err := client.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("the client has closed its side", meter.Conn{Unread: 3, IsQueued: true, HasPeerLeft: true})
+	waitUntil("the client has closed its side", meter.Conn{Unread: 3, IsQueued: true, HasCallerLeft: true})
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	waitUntil("the connection is accepted", meter.Conn{Unread: 3, HasPeerLeft: true})
+	waitUntil("the connection is accepted", meter.Conn{Unread: 3, HasCallerLeft: true})
 	if _, err := io.ReadAll(c); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("everything was read, up to the end", meter.Conn{Read: 3, HasPeerLeft: true})
+	waitUntil("everything was read, up to the end", meter.Conn{Read: 3, HasCallerLeft: true})
 }
 
 // BenchmarkNode measures the CPU time for half a minute on a node with 100 healthy pods of 90

@@ -17,8 +17,8 @@ const (
 	requestSize, answerSize, eventSize = 150, 200, 40
 )
 
-// peer is the program that has dialed a connection. Its methods are called from events of their own.
-type peer interface {
+// caller is the program that has dialed a connection. Its methods are called from events of their own.
+type caller interface {
 	onConnected(*conn)
 	// onAnswer is also called for each event of a stream.
 	onAnswer(*conn, *request)
@@ -29,7 +29,7 @@ type peer interface {
 // conn is a TCP connection to a pod, with the counters of the pod's kernel.
 type conn struct {
 	pod        *pod
-	peer       peer
+	caller     caller
 	number     int
 	remote     netip.AddrPort
 	dialedAt   time.Duration
@@ -40,8 +40,8 @@ type conn struct {
 	// isOpen is true while the pod's kernel lists the socket, at indexInPod.
 	isOpen     bool
 	indexInPod int
-	// hasFIN is true after the peer has ended its side. hasPeerLeft is true if it no longer listens either.
-	hasFIN, hasPeerLeft bool
+	// hasFIN is true after the caller has ended its side. hasCallerLeft is true if it no longer listens either.
+	hasFIN, hasCallerLeft bool
 	// wasStalled is true if the connection was reset while a fault kept its server from serving it.
 	wasStalled         bool
 	isClosedByRollcall bool
@@ -58,13 +58,13 @@ type conn struct {
 }
 
 // dial starts to connect to a pod.
-func (s *simulation) dial(from netip.Addr, to *pod, p peer) *conn {
+func (s *simulation) dial(from netip.Addr, to *pod, p caller) *conn {
 	return s.dialAfter(0, from, to, p)
 }
 
-func (s *simulation) dialAfter(delay time.Duration, from netip.Addr, to *pod, p peer) *conn {
+func (s *simulation) dialAfter(delay time.Duration, from netip.Addr, to *pod, p caller) *conn {
 	n := len(s.conns)
-	c := &conn{pod: to, peer: p, number: n, remote: netip.AddrPortFrom(from, uint16(32768+n%28000)), dialedAt: s.now, route: mix(uint64(n))}
+	c := &conn{pod: to, caller: p, number: n, remote: netip.AddrPortFrom(from, uint16(32768+n%28000)), dialedAt: s.now, route: mix(uint64(n))}
 	s.conns = append(s.conns, c)
 	s.after(delay+roundTrip, c.handshake)
 	return c
@@ -73,9 +73,9 @@ func (s *simulation) dialAfter(delay time.Duration, from netip.Addr, to *pod, p 
 func (c *conn) handshake() {
 	p, s := c.pod, c.pod.sim
 	switch isFull := len(p.acceptQueue) > s.world.Server.Backlog; {
-	case c.hasPeerLeft:
+	case c.hasCallerLeft:
 	case isFull && c.synRetries == maxSYNRetries:
-		c.peer.onLost(c)
+		c.caller.onLost(c)
 	case isFull:
 		s.after(firstSYNTimeout<<c.synRetries, c.handshake)
 		c.synRetries++
@@ -83,7 +83,7 @@ func (c *conn) handshake() {
 		c.isOpen, c.indexInPod, c.lastReceiveAt, c.lastSendAt = true, len(p.conns), s.now, s.now
 		p.conns, p.acceptQueue = append(p.conns, c), append(p.acceptQueue, c)
 		p.tap.onAccept(s.now, c.remote)
-		c.peer.onConnected(c)
+		c.caller.onConnected(c)
 		p.offerConns(c.route)
 	}
 }
@@ -105,9 +105,9 @@ func (c *conn) closeWrite() {
 	}
 }
 
-// leave closes the peer's end.
+// leave closes the caller's end.
 func (c *conn) leave() {
-	c.hasPeerLeft = true
+	c.hasCallerLeft = true
 	c.closeWrite()
 }
 
@@ -119,7 +119,7 @@ func (c *conn) receive(size uint32) {
 	}
 }
 
-// write sends an answer or an event to the peer, whose kernel acknowledges it at once.
+// write sends an answer or an event to the caller, whose kernel acknowledges it at once.
 func (c *conn) write(r *request, size uint64) {
 	if !c.isOpen {
 		return
@@ -128,8 +128,8 @@ func (c *conn) write(r *request, size uint64) {
 	c.segmentsSent++
 	c.pod.tap.onServerData(c.pod.sim.now, c.remote, http.StatusOK)
 	c.pod.sim.after(roundTrip, func() {
-		if !c.hasPeerLeft {
-			c.peer.onAnswer(c, r)
+		if !c.hasCallerLeft {
+			c.caller.onAnswer(c, r)
 		}
 	})
 }
@@ -151,8 +151,8 @@ func (c *conn) reset() {
 	c.wasStalled, c.stallAtReset = c.pod.isStalledFor(c), c.pod.stalledFor(c)
 	c.close()
 	c.pod.sim.after(roundTrip, func() {
-		if !c.hasPeerLeft {
-			c.peer.onLost(c)
+		if !c.hasCallerLeft {
+			c.caller.onLost(c)
 		}
 	})
 }

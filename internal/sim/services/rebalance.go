@@ -99,7 +99,7 @@ func (s *simulation) connsByPod() (counts []int, sum int) {
 	counts = make([]int, len(s.pods))
 	for i, p := range s.pods {
 		for _, c := range p.conns {
-			if _, isClient := c.peer.(*client); isClient {
+			if _, isClient := c.caller.(*client); isClient {
 				counts[i]++
 				sum++
 			}
@@ -112,7 +112,7 @@ func (s *simulation) connsByPod() (counts []int, sum int) {
 func (s *simulation) countClosed() (closed, mostPerClient int) {
 	counts := make([]int, len(s.clients))
 	for _, c := range s.conns {
-		if owner, isClient := c.peer.(*client); isClient && c.isClosedByRollcall {
+		if owner, isClient := c.caller.(*client); isClient && c.isClosedByRollcall {
 			closed++
 			counts[owner.index]++
 		}

@@ -88,7 +88,7 @@ func (pp *podProber) dial(events prober.SimulatedEvents) prober.SimulatedConn {
 	s, c := pp.pod.sim, &probeConn{podProber: pp, events: events}
 	c.conn = s.dialAfter(pp.agent.waitForProcessor(), addressOf(agentNetwork, pp.agent.node), pp.pod, c)
 	s.after(probe.DialTimeout, func() {
-		if !c.isConnected && !c.conn.hasPeerLeft {
+		if !c.isConnected && !c.conn.hasCallerLeft {
 			pp.step(func() { events.DialFailed(os.ErrDeadlineExceeded) })
 		}
 	})

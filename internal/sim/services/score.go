@@ -144,7 +144,7 @@ func (c *client) hasFinished(number int) bool {
 // countResets returns how many connections of clients Rollcall has reset that match.
 func (s *simulation) countResets(matches func(*conn) bool) (resets int) {
 	for _, c := range s.conns {
-		if _, isClient := c.peer.(*client); isClient && c.isClosedByRollcall && matches(c) {
+		if _, isClient := c.caller.(*client); isClient && c.isClosedByRollcall && matches(c) {
 			resets++
 		}
 	}

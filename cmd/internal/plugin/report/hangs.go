@@ -70,7 +70,7 @@ var causeByOutcome = map[string]string{
 	v1alpha1.ReasonTooManyLost:   "Too many pods failed at once.",
 	v1alpha1.ReasonTooFewHealthy: "Too few other pods were healthy.",
 	v1alpha1.ReasonNoHeadroom:    "The other pods couldn't take more clients.",
-	v1alpha1.ReasonSharedPeer:    "The pod waited for a peer that the other pods use too.",
+	v1alpha1.ReasonSharedPeer:    "The pod waited for a dependency that the other pods use too.",
 	v1alpha1.ReasonPaused:        "Rollcall was paused for the pod, for the Presence or for the cluster.",
 	v1alpha1.ReasonModeOff:       "The mode was Off.",
 	v1alpha1.ReasonStoreAway:     "Rollcall's etcd had only just recovered.",

@@ -116,7 +116,7 @@ func ForServer(ctx context.Context, c *cluster.Client, in cluster.Installation, 
 		r.ControllerError, r.NoControllerFound = err.Error(), errors.As(err, new(cluster.NoControllerError))
 		return r, nil
 	}
-	if f := r.FailoverFreeze; f == nil || f.Reason != v1alpha1.ReasonSharedPeer { // only the Presence names a shared peer
+	if f := r.FailoverFreeze; f == nil || f.Reason != v1alpha1.ReasonSharedPeer { // only the Presence names a shared dependency
 		r.FailoverFreeze = j.Frozen
 	}
 	r.ControllerJudgement, r.PresenceName, r.FailoverMode, r.IsFreezeStateKnown = j, j.Presence, j.Mode, true

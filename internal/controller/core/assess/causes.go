@@ -24,12 +24,12 @@ const (
 type Hang struct {
 	// Cause is nil while the severer is still looking.
 	Cause *v1alpha1.HangCause
-	// PeerAddress is the "ip:port" that the pod waits for, or may wait for. Peer is what is behind it.
-	PeerAddress string
-	Peer        cluster.Peer
-	// IsPeerShared is true if the pod waits for the peer, and the other pods use it too.
-	IsPeerShared bool
-	// IsUndecided is true while clients stay for a moment, because the severers may yet report a shared peer.
+	// DependencyAddress is the "ip:port" that the pod waits for, or may wait for. Dependency is what is behind it.
+	DependencyAddress string
+	Dependency        cluster.Dependency
+	// IsDependencyShared is true if the pod waits for the dependency, and the other pods use it too.
+	IsDependencyShared bool
+	// IsUndecided is true while clients stay for a moment, because the severers may yet report a shared dependency.
 	IsUndecided bool
 }
 
@@ -63,7 +63,7 @@ func (j *podJudge) explainHang(name string) Hang {
 		return Hang{Cause: cause}
 	}
 	h := j.hangFromFindings(j.input, name, kernel.Hang)
-	g.Judgement.RecheckAt = timing.Earliest(g.Judgement.RecheckAt, g.checkForSharedPeer(j.input.Now, name, &h))
+	g.Judgement.RecheckAt = timing.Earliest(g.Judgement.RecheckAt, g.checkForSharedDependency(j.input.Now, name, &h))
 	return h
 }
 
@@ -87,29 +87,29 @@ func unknownCause(why string) *v1alpha1.HangCause {
 // hangFromFindings converts a severer's report. It keeps to the API's limits, whatever the report contains.
 func (j *Judge) hangFromFindings(in Input, server string, f wire.HangFindings) (h Hang) {
 	if address, err := netip.ParseAddrPort(f.AwaitedPeer); err == nil {
-		h.PeerAddress, h.Peer = f.AwaitedPeer, j.findPeer(in, server, address)
+		h.DependencyAddress, h.Dependency = f.AwaitedPeer, j.findDependency(in, server, address)
 	}
 	switch message := []rune(f.Message); {
 	case f.Reason == "" || len(f.Reason) > maxCauseReasonLength:
-	case f.Reason == string(v1alpha1.CauseWaitsForPeer) && h.PeerAddress != "":
-		h.Cause = &v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod waits for " + h.Peer.Name + "."}
+	case f.Reason == string(v1alpha1.CauseWaitsForPeer) && h.DependencyAddress != "":
+		h.Cause = &v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod waits for " + h.Dependency.Name + "."}
 	default:
 		h.Cause = &v1alpha1.HangCause{Reason: v1alpha1.CauseReason(f.Reason), Message: string(message[:min(len(message), v1alpha1.MaxCauseMessage)])}
 	}
 	return h
 }
 
-// findPeer looks up the peer of a server, unless the previous call of Evaluate has done that.
-func (j *Judge) findPeer(in Input, server string, address netip.AddrPort) cluster.Peer {
+// findDependency looks up the dependency of a server, unless the previous call of Evaluate has done that.
+func (j *Judge) findDependency(in Input, server string, address netip.AddrPort) cluster.Dependency {
 	if j.lastResult != nil {
-		if g := j.lastResult.GroupOfServer(server); g != nil && g.Hangs[server].PeerAddress == address.String() {
-			return g.Hangs[server].Peer
+		if g := j.lastResult.GroupOfServer(server); g != nil && g.Hangs[server].DependencyAddress == address.String() {
+			return g.Hangs[server].Dependency
 		}
 	}
-	if in.FindPeer == nil {
-		return cluster.Peer{Name: address.String()}
+	if in.FindDependency == nil {
+		return cluster.Dependency{Name: address.String()}
 	}
-	return in.FindPeer(address)
+	return in.FindDependency(address)
 }
 
 // NewCause returns the cause that a Failover's status should get now, or nil if the status needs no change.

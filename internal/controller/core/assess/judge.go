@@ -92,8 +92,8 @@ type Input struct {
 	// StoreUnavailableFor is how long etcd hasn't answered.
 	StoreUnavailableFor time.Duration
 	Inventory           *cluster.Inventory
-	// FindPeer returns what is behind an address. If it is nil, peers are named by their addresses.
-	FindPeer func(netip.AddrPort) cluster.Peer
+	// FindDependency returns what is behind an address. If it is nil, dependencies are named by their addresses.
+	FindDependency func(netip.AddrPort) cluster.Dependency
 	// IsNodeRetiring returns verdict.NodeEvidence.IsRetiring. If it is nil, no node is retiring.
 	IsNodeRetiring func(node string) bool
 	// ObjectsChanged is true if any pod, node, Service or Presence has changed since the last call.

@@ -26,7 +26,7 @@ func (j *podJudge) judge(allFailovers []*v1alpha1.Failover) {
 	j.waitForOtherNodes(all)
 	j.group.PlanServerStates = j.describeAllForPlan(all, failovers)
 	j.planMoves(failovers)
-	j.group.readmitServersWithSharedPeer()
+	j.group.readmitServersWithSharedDependency()
 	j.group.planStuckFailovers(j.result, stuck)
 	j.planHandovers(j.result, j.group, allFailovers, j.input.IsLeader)
 }

@@ -80,8 +80,8 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 		in.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
 	case !exists && !isMoving:
 		in.CancelReason = "The Presence selects no pod of this name."
-	case failover.IsForHang(fo) && group.Hangs[server].IsPeerShared:
-		in.CancelReason = group.sharedPeerProblem(server).Message()
+	case failover.IsForHang(fo) && group.Hangs[server].IsDependencyShared:
+		in.CancelReason = group.sharedDependencyProblem(server).Message()
 	case fo.Trims() && in.Connections == nil:
 		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):

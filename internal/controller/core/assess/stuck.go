@@ -57,7 +57,7 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 		isHandled := slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
 			return fo.Spec.Incarnation == e.Incarnation && delaysNextStuckFailover(fo, policy.Mode, r.Controller.Now)
 		})
-		if s.CanClose && !isHandled && !g.Hangs[s.Name].IsPeerShared && !e.ExemptFromFailover && !e.Kernel.CannotCloseConnections {
+		if s.CanClose && !isHandled && !g.Hangs[s.Name].IsDependencyShared && !e.ExemptFromFailover && !e.Kernel.CannotCloseConnections {
 			g.PlanDecision.Moves = append(g.PlanDecision.Moves, plan.ClientMove{
 				Server: s.Name, Incarnation: e.Incarnation, Reason: string(v1alpha1.FailoverStuck), Evidence: s.Describe(),
 				ClientsToMove: max(1, s.Count), DetectedAt: r.Controller.Now, AdviseOnly: policy.Mode == v1alpha1.ModeAdvise,

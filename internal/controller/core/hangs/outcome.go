@@ -28,7 +28,7 @@ func isAction(outcome string) bool {
 }
 
 // nextOutcome returns the outcome of an open hang. A later obstacle doesn't undo an action, and a known obstacle
-// says more than Pending. A shared peer does undo advice, because moving the clients wouldn't have helped.
+// says more than Pending. A shared dependency does undo advice, because moving the clients wouldn't have helped.
 func nextOutcome(last, current string) string {
 	switch {
 	case current == v1alpha1.ReasonMoved, current == v1alpha1.ReasonSharedPeer && last == v1alpha1.ReasonAdvised:
@@ -72,7 +72,7 @@ func (s server) outcome(h *v1alpha1.Hang) string {
 		return OutcomeDrained
 	case s.state.ExemptFromFailover:
 		return v1alpha1.ReasonPaused
-	case s.waitsForSharedPeer():
+	case s.waitsForSharedDependency():
 		return v1alpha1.ReasonSharedPeer
 	case s.stuck != nil:
 		return s.stuckOutcome(h)
@@ -138,7 +138,7 @@ func (s server) stuckOutcome(h *v1alpha1.Hang) string {
 
 func (s server) mode() v1alpha1.FailoverMode { return s.Group.Presence.Spec.Servers.Failover.Mode }
 
-func (s server) waitsForSharedPeer() bool {
+func (s server) waitsForSharedDependency() bool {
 	cause := s.Result.HangCause(s.pod.Name)
 	return cause != nil && cause.Reason == v1alpha1.CauseWaitsForPeer && s.frozenReason() == v1alpha1.ReasonSharedPeer
 }

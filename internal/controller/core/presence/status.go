@@ -129,7 +129,7 @@ func notFrozenMessage(group *assess.MemberGroup) string {
 
 // setFrozenCondition sets the condition Frozen.
 func (s statusEditor) setFrozenCondition(group *assess.MemberGroup, brake verdict.Brake) {
-	switch shared := group.SharedPeerProblem(); {
+	switch shared := group.SharedDependencyProblem(); {
 	case group.MemberKind == v1alpha1.SubjectClients:
 		s.set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
 	case shared.Exists() && (!brake.FailoverStopped || brake.IsStoppedByLimit()):

@@ -13,8 +13,8 @@ func stuckProblem(group *assess.MemberGroup) problem.Problem {
 	stuck := problem.New(v1alpha1.ReasonStuckConnections, server.Describe())
 	switch {
 	case server.Count == 0:
-	case group.Hangs[server.Name].IsPeerShared:
-		shared := group.SharedPeerProblem()
+	case group.Hangs[server.Name].IsDependencyShared:
+		shared := group.SharedDependencyProblem()
 		stuck.Cause += " Rollcall doesn't close them. " + shared.Cause
 		stuck.Fix = shared.Fix
 	case cluster.IsObservedOnly(group.Presence):

@@ -19,7 +19,7 @@ var storedNames = map[string]map[string]string{
 	"cluster.Node":        {"NodeMarkers": "Marks", "blockingTaints": "repels"},
 	"cluster.NodeMarkers": {"HasDeadNodeTaint": "HasTaint", "TaintedAt": "Tainted", "MarkedDeadBy": "DeadBy", "HasPausedAnnotation": "Paused"},
 	"cluster.ObjectCache": {"optedOutNamespaces": "optedOut"},
-	"cluster.Peer":        {"Name": "PeerName", "IsPerNode": "PerNode"},
+	"cluster.Dependency":  {"Name": "PeerName", "IsPerNode": "PerNode"},
 	"cluster.Pod": {
 		"ProbeAddress": "Address", "AcceptingLabelValue": "Accepting", "HasAcceptingLabel": "Labelled", "ReadinessGateStatus": "Gate",
 		"HasReadinessGate": "Gated", "WasEverReady": "Begun", "HasPausedAnnotation": "Paused", "HasLongGracePeriod": "Lingers",
@@ -90,7 +90,7 @@ var storedNames = map[string]map[string]string{
 	"hangs.podRun":             {"uid": "podUID"},
 	"assess.ClientCounts":      {"RecentlyMoved": "Moved"},
 	"assess.Config":            {"GossipOnHostNetwork": "Apart", "FallbackObserver": "StandIn"},
-	"assess.Hang":              {"Cause": "HangCause", "IsPeerShared": "PeerShared", "IsUndecided": "Undecided"},
+	"assess.Hang":              {"Cause": "HangCause", "DependencyAddress": "PeerAddress", "Dependency": "Peer", "IsDependencyShared": "PeerShared", "IsUndecided": "Undecided"},
 	"assess.Judge": {
 		"startedAt": "started", "inventory": "roster", "nodeJudgement": "nodes", "serverJudgements": "servers", "answerTimeBaselines": "usual",
 		"planHistories": "memory", "lastResult": "last", "startedPods": "begun", "lastAliveAt": "alive",

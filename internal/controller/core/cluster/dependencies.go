@@ -13,23 +13,23 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// Peer is a server that a pod connects to, such as a database.
-type Peer struct {
+// Dependency is a server that a pod connects to, such as a database.
+type Dependency struct {
 	// Name is for users: "postgres.shop:5432", "pod postgres-0.shop:5432", or the address.
 	Name string
 	// IsPerNode is true if the address leads to another server on each node.
 	IsPerNode bool
 }
 
-// FindPeer returns what is behind an address. It searches all Services and pods, so call it once for each hang.
-func (o *ObjectCache) FindPeer(address netip.AddrPort) Peer {
+// FindDependency returns what is behind an address. It searches all Services and pods, so call it once for each hang.
+func (o *ObjectCache) FindDependency(address netip.AddrPort) Dependency {
 	ip := address.Addr().WithZone("")
 	hasIP := func(text string) bool { a, err := netip.ParseAddr(text); return err == nil && a.Unmap() == ip }
 	for _, services := range o.services {
 		for _, s := range services {
 			if hasIP(s.Spec.ClusterIP) || slices.ContainsFunc(s.Spec.ClusterIPs, hasIP) {
 				policy := s.Spec.InternalTrafficPolicy
-				return Peer{Name: hostAndPort(s.Name, s.Namespace, int32(address.Port())), IsPerNode: policy != nil && *policy == corev1.ServiceInternalTrafficPolicyLocal}
+				return Dependency{Name: hostAndPort(s.Name, s.Namespace, int32(address.Port())), IsPerNode: policy != nil && *policy == corev1.ServiceInternalTrafficPolicyLocal}
 			}
 		}
 	}
@@ -41,9 +41,9 @@ func (o *ObjectCache) FindPeer(address netip.AddrPort) Peer {
 		}
 	}
 	if found != nil {
-		return Peer{Name: o.nameOfPodPort(found, address.Port())}
+		return Dependency{Name: o.nameOfPodPort(found, address.Port())}
 	}
-	return Peer{Name: netip.AddrPortFrom(ip, address.Port()).String(), IsPerNode: ip.IsLinkLocalUnicast()}
+	return Dependency{Name: netip.AddrPortFrom(ip, address.Port()).String(), IsPerNode: ip.IsLinkLocalUnicast()}
 }
 
 func isNewer(a, b *corev1.Pod) bool {

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-func TestPeersGetTheNamesThatUsersKnow(t *testing.T) {
+func TestDependenciesGetTheNamesThatUsersKnow(t *testing.T) {
 	objects, selector := NewObjectCache(), map[string]string{"app": "postgres"}
 	named := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: selector}
@@ -29,18 +29,18 @@ func TestPeersGetTheNamesThatUsersKnow(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, address string
-		want          Peer
+		want          Dependency
 	}{
-		{"a cluster IP", "10.96.0.9:5432", Peer{Name: "postgres.shop:5432"}},
-		{"the second cluster IP", "[fd00::9]:5432", Peer{Name: "postgres.shop:5432"}},
-		{"a pod behind Services", "10.0.0.5:15432", Peer{Name: "postgres.shop:5432"}},
-		{"a port of no Service", "10.0.0.5:8008", Peer{Name: "pod postgres-0.shop:8008"}},
-		{"the address of a pod that has ended", "10.0.0.6:80", Peer{Name: "10.0.0.6:80"}},
-		{"a node", "192.0.2.1:80", Peer{Name: "192.0.2.1:80"}},
-		{"a Service that stays on the node", "10.96.0.7:6379", Peer{Name: "cache.shop:6379", IsPerNode: true}},
-		{"a link-local address with a zone", "[fe80::1%<b>]:53", Peer{Name: "[fe80::1]:53", IsPerNode: true}},
+		{"a cluster IP", "10.96.0.9:5432", Dependency{Name: "postgres.shop:5432"}},
+		{"the second cluster IP", "[fd00::9]:5432", Dependency{Name: "postgres.shop:5432"}},
+		{"a pod behind Services", "10.0.0.5:15432", Dependency{Name: "postgres.shop:5432"}},
+		{"a port of no Service", "10.0.0.5:8008", Dependency{Name: "pod postgres-0.shop:8008"}},
+		{"the address of a pod that has ended", "10.0.0.6:80", Dependency{Name: "10.0.0.6:80"}},
+		{"a node", "192.0.2.1:80", Dependency{Name: "192.0.2.1:80"}},
+		{"a Service that stays on the node", "10.96.0.7:6379", Dependency{Name: "cache.shop:6379", IsPerNode: true}},
+		{"a link-local address with a zone", "[fe80::1%<b>]:53", Dependency{Name: "[fe80::1]:53", IsPerNode: true}},
 	} {
-		if got := objects.FindPeer(netip.MustParseAddrPort(c.address)); got != c.want {
+		if got := objects.FindDependency(netip.MustParseAddrPort(c.address)); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
 		}
 	}
