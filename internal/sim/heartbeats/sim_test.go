@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/xml"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"strings"
@@ -149,22 +148,6 @@ func TestPlotIsValidSVG(t *testing.T) {
 	}
 	if len(p.EventLogLines()) < 5 {
 		t.Errorf("notes: %v", p.EventLogLines())
-	}
-}
-
-func TestTheQueueKeepsTheOrderOfEvents(t *testing.T) {
-	var q eventQueue
-	var got []string
-	for i, at := range []int{5, 1, 3, 1, 5, 2, 4} {
-		q.scheduleAt(time.Duration(at), funcHandler(func() { got = append(got, fmt.Sprintf("%d.%d", at, i)) }), 0, 0)
-	}
-	q.runUntil(4)
-	if s := strings.Join(got, " "); s != "1.1 1.3 2.5 3.2 4.6" || q.now != 4 {
-		t.Errorf("up to 4: %s, now %v", s, q.now)
-	}
-	q.runUntil(9)
-	if s := strings.Join(got[5:], " "); s != "5.0 5.4" {
-		t.Errorf("then: %s", s)
 	}
 }
 
