@@ -112,7 +112,7 @@ func (p *clientPeer) checkConnectionLimit() *refusal {
 
 // checkConnectRate refuses a client if too many connect at once.
 func (p *clientPeer) checkConnectRate(probe bool) *refusal {
-	wait, ok := p.server.connectLimiter.admit(time.Now(), probe)
+	wait, ok := p.server.connectLimiter.Admit(time.Now(), probe)
 	if ok {
 		return nil
 	}
@@ -187,7 +187,7 @@ func describeInstallation(p presences.Presence) string {
 func (p *clientPeer) authenticateOrRefundRateLimit(c mqtt.Connect) *refusal {
 	r := p.authenticate(c)
 	if r != nil && r.cause != refusals.Starting {
-		p.server.connectLimiter.refundToken(p.isProbeOrSubscribeOnly)
+		p.server.connectLimiter.Refund(p.isProbeOrSubscribeOnly)
 	}
 	return r
 }

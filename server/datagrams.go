@@ -13,6 +13,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/server/datagram"
+	"github.com/rollcall-dev/rollcall/internal/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/presences"
 	"github.com/rollcall-dev/rollcall/server/refusals"
@@ -34,7 +35,7 @@ type datagramHandler struct {
 	forgeryLimiter    forgedDatagramLimiter
 	// intervalChangeLimiter limits how often clients may change their heartbeat interval, because each change
 	// causes a write to the store.
-	intervalChangeLimiter tokenBucket
+	intervalChangeLimiter ratelimit.Bucket
 }
 
 func newDatagramHandler(s *Server) (*datagramHandler, error) {
@@ -42,7 +43,11 @@ func newDatagramHandler(s *Server) (*datagramHandler, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &datagramHandler{server: s, socket: socket, forgeryLimiter: forgedDatagramLimiter{seed: maphash.MakeSeed()}, intervalChangeLimiter: tokenBucket{rate: s.cfg.ConnectRate, burst: float64(s.cfg.ConnectBurst)}}
+	d := &datagramHandler{
+		server: s, socket: socket,
+		forgeryLimiter:        forgedDatagramLimiter{seed: maphash.MakeSeed()},
+		intervalChangeLimiter: ratelimit.NewBucket(s.cfg.ConnectRate, s.cfg.ConnectBurst),
+	}
 	var key [datagram.KeySize]byte
 	_, _ = rand.Read(key[:]) // never fails
 	if d.cipher, err = datagram.NewServerCipher(key); err == nil {
@@ -175,7 +180,7 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 func (d *datagramHandler) changeHeartbeatInterval(request datagram.Message, h session.DatagramHeartbeat, requested time.Duration) time.Duration {
 	presence, known := d.server.cfg.Presences.Lookup(h.Class.Namespace, h.Class.Presence)
 	interval := presence.Anywhere().Interval(requested, false)
-	if !known || requested > interval || interval == h.Interval || !d.intervalChangeLimiter.take(time.Now()) ||
+	if !known || requested > interval || interval == h.Interval || !d.intervalChangeLimiter.Take(time.Now()) ||
 		!d.server.sessions.RenewAt(session.Slot(request.Session.TableSlot), request.Session.ConnectSeq, presence.Lease(interval)) {
 		return h.Interval
 	}

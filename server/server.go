@@ -33,6 +33,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/drain"
@@ -70,7 +71,7 @@ type Server struct {
 	schedulerMonitor        *vitals.Scheduler
 	queueDelayLatencyBucket vitals.LatencyBucket // used only by the goroutine that runs maintainRegistration
 
-	connectLimiter     *connectLimiter
+	connectLimiter     *ratelimit.Connects
 	serverDirectory    serverDirectory
 	presenceRulesCache presences.Shared
 
@@ -102,7 +103,7 @@ func New(cfg Config) (*Server, error) {
 		clock:            session.NewClock(nil),
 		sessions:         session.NewTable[clientPeer](),
 		drain:            drain.New(),
-		connectLimiter:   newConnectLimiter(cfg.ConnectRate, cfg.ConnectBurst),
+		connectLimiter:   ratelimit.NewConnects(cfg.ConnectRate, cfg.ConnectBurst),
 		schedulerMonitor: vitals.NewScheduler(),
 	}
 	if cfg.GapAfter > 0 {

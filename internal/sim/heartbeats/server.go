@@ -5,6 +5,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/vitals"
 )
@@ -29,7 +30,7 @@ type simServer struct {
 	sessions                  []*simClient
 	sessionCount              int // number of sessions, as far as the server knows
 	endedSessions             int // number of clients that the server has declared offline
-	connectLimiter            tokenBucket
+	connectLimiter            *ratelimit.Connects
 	takeoversByPreviousServer map[string]record.TakeoverCounts
 	resumedAt                 time.Duration // when the server last resumed after a suspension. No session expires for one lease duration after that.
 	lateUntil                 time.Duration // when the server last made a client wait for latenessThreshold
@@ -71,7 +72,7 @@ func (s *simServer) startServer() {
 	s.instanceID = s.cluster.newServerInstance(s.id)
 	s.hung, s.callsBlockedByHang, s.answerDelay, s.busyUntil, s.packetQueue, s.isPacketProcessingScheduled = false, nil, 0, 0, nil, false
 	s.sessionCount, s.endedSessions, s.sessions, s.handshakes = 0, 0, nil, handshakeQueue{}
-	s.connectLimiter = tokenBucket{rate: maxConnectsPerSecond, tokens: maxConnectsPerSecond, burst: maxConnectsPerSecond}
+	s.connectLimiter = ratelimit.NewConnects(maxConnectsPerSecond, maxConnectsPerSecond)
 	s.takeoversByPreviousServer = map[string]record.TakeoverCounts{}
 	s.answerTimes, s.queueDelayBucket = vitals.ResponseTimes{}, vitals.LatencyBucket{}
 	s.drain, s.isRedirectScheduled = drain.New(), false

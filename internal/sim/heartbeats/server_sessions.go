@@ -9,30 +9,6 @@ import (
 // --connect-rate.
 const maxConnectsPerSecond = 2000
 
-// tokenBucket limits the rate at which clients connect, in the same way as the real server's admission
-// control.
-type tokenBucket struct {
-	rate, burst, tokens   float64
-	updatedAt             time.Duration // when tokens was last updated
-	latestAssignedRetryAt time.Duration // the latest retry time that was given to a refused client
-}
-
-// take consumes a token for a connecting client. If there is no token, it returns how long the client must
-// wait.
-func (b *tokenBucket) take(now time.Duration) (wait time.Duration, ok bool) {
-	b.tokens = min(b.burst, b.tokens+(now-b.updatedAt).Seconds()*b.rate)
-	b.updatedAt = now
-	if b.tokens >= 1 {
-		b.tokens--
-		return 0, true
-	}
-	b.latestAssignedRetryAt = max(b.latestAssignedRetryAt, now) + time.Duration(float64(time.Second)/b.rate)
-	if b.latestAssignedRetryAt > now+30*time.Second {
-		b.latestAssignedRetryAt = now + 15*time.Second
-	}
-	return b.latestAssignedRetryAt - now, false
-}
-
 // connack is the answer to a client that connects.
 type connack struct {
 	refused    bool
@@ -56,7 +32,7 @@ func (s *simServer) handleConnect(c *simClient, version uint32) {
 		a = connack{refused: true, redirectTo: s.cluster.serverIndexOfTarget(to)}
 	} else if wait := s.drain.RetryAfter(s.cluster.rnd.Float64()); wait > 0 {
 		a = connack{refused: true, retryAfter: wait}
-	} else if wait, ok := s.connectLimiter.take(s.cluster.now); !ok {
+	} else if wait, ok := s.connectLimiter.Admit(epoch.Add(s.cluster.now), false); !ok {
 		a = connack{refused: true, retryAfter: wait}
 	} else if s.sessionCount >= s.cluster.cfg.MaxClientsPerServer+s.cluster.cfg.MaxClientsPerServer/4 {
 		a = connack{refused: true, retryAfter: 5 * time.Second}

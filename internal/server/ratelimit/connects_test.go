@@ -1,4 +1,4 @@
-package server
+package ratelimit
 
 import (
 	"testing"
@@ -7,10 +7,10 @@ import (
 
 func TestRefusedClientsGetIncreasingRetryTimes(t *testing.T) {
 	now := time.Unix(1000, 0)
-	a := newConnectLimiter(10, 2)
+	a := NewConnects(10, 2)
 	var waits []time.Duration
 	for range 6 {
-		wait, ok := a.admit(now, false)
+		wait, ok := a.Admit(now, false)
 		if ok != (len(waits) < 2) {
 			t.Fatalf("client %d: admitted %v, want only the first two", len(waits), ok)
 		}
@@ -19,32 +19,32 @@ func TestRefusedClientsGetIncreasingRetryTimes(t *testing.T) {
 	if waits[2] != 100*time.Millisecond || waits[5] != 400*time.Millisecond {
 		t.Errorf("waits %v, want 100 ms more for each", waits[2:])
 	}
-	if _, ok := a.admit(now.Add(100*time.Millisecond), false); !ok {
+	if _, ok := a.Admit(now.Add(100*time.Millisecond), false); !ok {
 		t.Error("a client is refused after there is room again")
 	}
 	for range 1000 {
-		if wait, _ := a.admit(now, false); wait > maxRetryAfter {
+		if wait, _ := a.Admit(now, false); wait > maxRetryAfter {
 			t.Fatalf("a client must wait %v, want at most %v", wait, maxRetryAfter)
 		}
 	}
-	if _, ok := a.admit(now, true); !ok {
+	if _, ok := a.Admit(now, true); !ok {
 		t.Error("a probe was refused because of clients")
 	}
 }
 
 func TestFailedLoginsDontUseConnectRate(t *testing.T) {
 	now := time.Unix(1000, 0)
-	a := newConnectLimiter(10, 2)
+	a := NewConnects(10, 2)
 	for _, probe := range []bool{false, true} {
 		for range 10 * probeConnectBurst {
-			if _, ok := a.admit(now, probe); !ok {
+			if _, ok := a.Admit(now, probe); !ok {
 				t.Fatalf("probe %v: refused after clients with bad credentials", probe)
 			}
-			a.refundToken(probe)
+			a.Refund(probe)
 		}
 	}
 	for range 5 {
-		a.refundToken(false)
+		a.Refund(false)
 	}
 	if a.clientBucket.tokens > a.clientBucket.burst {
 		t.Errorf("%v clients may connect at once, want at most %v", a.clientBucket.tokens, a.clientBucket.burst)
