@@ -42,10 +42,10 @@ func BenchmarkJudgement(b *testing.B) {
 		machines = append(machines, e)
 	}
 	prevServers := judgeServers(w, verdict.ServerPolicy{}, servers, nil, verdict.Brake{})
-	prevNodes := verdict.JudgeNodes(w, machines, nil, verdict.Brake{})
+	prevNodes := verdict.JudgeNodes(w, machines, 0, nil, verdict.Brake{})
 	b.ReportAllocs()
 	for b.Loop() {
 		prevServers = judgeServers(w, verdict.ServerPolicy{}, servers, prevServers.Verdicts, prevServers.Brake)
-		prevNodes = verdict.JudgeNodes(w, machines, prevNodes.Verdicts, prevNodes.Brake)
+		prevNodes = verdict.JudgeNodes(w, machines, 0, prevNodes.Verdicts, prevNodes.Brake)
 	}
 }

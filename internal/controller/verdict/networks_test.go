@@ -31,7 +31,7 @@ func TestMessageNamesFailedPodOrNodeNetwork(t *testing.T) {
 		{"neither is lost", node(true, wire.NodeAlive), Alive, ""},
 	} {
 		for _, hostNetwork := range []bool{false, true} {
-			v := JudgeNodes(ControllerState{Now: now, WarmedUp: true, GossipOnHostNetwork: hostNetwork}, []NodeEvidence{c.evidence}, nil, Brake{}).Verdicts["n1"]
+			v := JudgeNodes(ControllerState{Now: now, WarmedUp: true, GossipOnHostNetwork: hostNetwork}, []NodeEvidence{c.evidence}, 0, nil, Brake{}).Verdicts["n1"]
 			want := c.wantMessage != "" && hostNetwork
 			if v.State != c.state || strings.Contains(v.Message, "network has failed") != want || want && !strings.Contains(v.Message, c.wantMessage) {
 				t.Errorf("%s, separate networks %v: got %s, %q, want %s", c.name, hostNetwork, v.State, v.Message, c.state)

@@ -9,15 +9,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// JudgeNodes judges all nodes. prev and prevBrake are the results of the last judgement. For the first
-// one, pass nil and the zero value.
-func JudgeNodes(controller ControllerState, ev []NodeEvidence, prev map[string]Verdict, prevBrake Brake) Judgement {
-	return JudgeSomeNodes(controller, ev, 0, prev, prevBrake)
-}
-
-// JudgeSomeNodes is JudgeNodes for a cluster with aliveCount more nodes, which are known to be Alive. They count
-// for the brake, and the result has no verdicts on them.
-func JudgeSomeNodes(controller ControllerState, ev []NodeEvidence, aliveCount int, prev map[string]Verdict, prevBrake Brake) Judgement {
+// JudgeNodes judges the nodes in ev. The cluster has aliveCount more nodes, which are known to be Alive. They count
+// for the brake, and the result has no verdicts on them. prev and prevBrake are the results of the last judgement.
+// For the first one, pass nil and the zero value.
+func JudgeNodes(controller ControllerState, ev []NodeEvidence, aliveCount int, prev map[string]Verdict, prevBrake Brake) Judgement {
 	j := Judgement{Verdicts: make(map[string]Verdict, len(ev))}
 	c, failures, missingSince := memberCounts{memberKind: "nodes", total: aliveCount}, []memberFailure(nil), []time.Time(nil)
 	judge := nodeJudge{controller: controller}

@@ -292,7 +292,7 @@ func TestNodesUnderRandomEvidence(t *testing.T) {
 			for i := range rapid.IntRange(0, 8).Draw(t, "nodes") {
 				ev = append(ev, drawNode(t, fmt.Sprint("m", i), now))
 			}
-			j := verdict.JudgeNodes(w, ev, last.Verdicts, last.Brake)
+			j := verdict.JudgeNodes(w, ev, 0, last.Verdicts, last.Brake)
 			lost := 0
 			for _, e := range ev {
 				v := j.Verdicts[e.Name]
@@ -309,7 +309,7 @@ func TestNodesUnderRandomEvidence(t *testing.T) {
 			if lost > 1 && float64(lost) > 0.15*float64(len(ev)) && !j.Brake.FailoverStopped {
 				t.Fatalf("failover isn't stopped with %d of %d nodes failed", lost, len(ev))
 			}
-			if d := cmp.Diff(j, verdict.JudgeNodes(w, ev, j.Verdicts, j.Brake)); d != "" {
+			if d := cmp.Diff(j, verdict.JudgeNodes(w, ev, 0, j.Verdicts, j.Brake)); d != "" {
 				t.Fatalf("judging again at the same moment changes the judgement:\n%s", d)
 			}
 			checkRecheckTime(t, w.Now, j.RecheckAt, func(at time.Time) verdict.Judgement {
@@ -318,7 +318,7 @@ func TestNodesUnderRandomEvidence(t *testing.T) {
 				if w.StoreUnavailableFor > 0 {
 					later.StoreUnavailableFor += at.Sub(now)
 				}
-				return verdict.JudgeNodes(later, ev, j.Verdicts, j.Brake)
+				return verdict.JudgeNodes(later, ev, 0, j.Verdicts, j.Brake)
 			}, j)
 			last = j
 		}

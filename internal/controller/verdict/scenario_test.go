@@ -101,7 +101,7 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		nodes = append(nodes, c)
 	}
 	last = b.lastJudgements["node"]
-	n := verdict.JudgeNodes(w, nodes, last.Verdicts, last.Brake)
+	n := verdict.JudgeNodes(w, nodes, 0, last.Verdicts, last.Brake)
 	if len(nodes) > 0 {
 		lines = append(lines, b.changedLines(now, "node", n)...)
 		soon = timing.Earliest(soon, n.RecheckAt)

@@ -34,29 +34,6 @@ const (
 // Invariants lists every Invariant.
 var Invariants = []Invariant{InvariantTwoObserversAgree, InvariantNoActionWhileFrozen, InvariantFewServersOutOfService, InvariantHalfOfServersInService, InvariantServersBelowCapacity, InvariantNoClientMovedTwice, InvariantNoClientFalselyOffline, InvariantFailoversFinish, InvariantAllClientsOnline, InvariantLoadBalanced}
 
-// checkFinalState checks what must hold once all faults have been over for a while.
-func (o *runChecker) checkFinalState() {
-	lost, unfinished, _ := o.cluster.endOfRunStats()
-	if unfinished > 0 {
-		o.noteViolation(InvariantFailoversFinish, fmt.Sprintf("%d haven't", unfinished))
-	}
-	if lost > 0 {
-		o.noteViolation(InvariantAllClientsOnline, fmt.Sprintf("%d aren't", lost))
-	}
-	loads, total := make([]int, len(o.cluster.servers)), 0
-	for _, c := range o.cluster.clients {
-		if c.state == clientOnline && !c.offline {
-			loads[c.serverIndex]++
-			total++
-		}
-	}
-	// The controller doesn't rebalance small differences in load, so they are tolerated here.
-	mean := float64(total) / float64(len(loads))
-	if over := float64(slices.Max(loads)) - max(plan.MaxLoadRatioAfterFailure*mean, mean+plan.MinClientsAboveMean); over > 0 {
-		o.noteViolation(InvariantLoadBalanced, fmt.Sprintf("one has %.0f clients too many", over))
-	}
-}
-
 // checkNewFailover checks a Failover that the controller is about to create.
 func (o *runChecker) checkNewFailover(r *assess.Result, fo *v1alpha1.Failover) {
 	server := o.cluster.serverIndexByName[fo.Namespace+"/"+fo.Spec.Server]

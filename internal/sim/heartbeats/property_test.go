@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -218,5 +220,28 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 				t.Errorf("the check found only %v", cl.checker.violations)
 			}
 		})
+	}
+}
+
+// checkFinalState checks what must hold once all faults have been over for a while.
+func (o *runChecker) checkFinalState() {
+	lost, unfinished, _ := o.cluster.endOfRunStats()
+	if unfinished > 0 {
+		o.noteViolation(InvariantFailoversFinish, fmt.Sprintf("%d haven't", unfinished))
+	}
+	if lost > 0 {
+		o.noteViolation(InvariantAllClientsOnline, fmt.Sprintf("%d aren't", lost))
+	}
+	loads, total := make([]int, len(o.cluster.servers)), 0
+	for _, c := range o.cluster.clients {
+		if c.state == clientOnline && !c.offline {
+			loads[c.serverIndex]++
+			total++
+		}
+	}
+	// The controller doesn't rebalance small differences in load, so they are tolerated here.
+	mean := float64(total) / float64(len(loads))
+	if over := float64(slices.Max(loads)) - max(plan.MaxLoadRatioAfterFailure*mean, mean+plan.MinClientsAboveMean); over > 0 {
+		o.noteViolation(InvariantLoadBalanced, fmt.Sprintf("one has %.0f clients too many", over))
 	}
 }

@@ -37,7 +37,7 @@ func (j *Judge) judgeNodes(controller verdict.ControllerState, ch *changes, isRe
 			Reports:       append(cache.NodeReports(controller.Now, name, reporters, j.isServerFailing), j.indirectNodeReports(controller.Now, name, servers[name])...),
 		})
 	}
-	judgement := verdict.JudgeSomeNodes(controller, all, quietCount, j.nodeJudgement.Verdicts, j.nodeJudgement.Brake)
+	judgement := verdict.JudgeNodes(controller, all, quietCount, j.nodeJudgement.Verdicts, j.nodeJudgement.Brake)
 	judgement.Verdicts = j.mergeNodeVerdicts(names, judgement.Verdicts, ch)
 	return judgement, all
 }

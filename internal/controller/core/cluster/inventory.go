@@ -81,11 +81,6 @@ func MemberKindOf(p *v1alpha1.Presence) string {
 	}
 }
 
-// BuildInventory computes the inventory of an installation from the cached objects.
-func BuildInventory(o *ObjectCache, installation v1alpha1.Installation, admission AdmissionFeatures) *Inventory {
-	return NewInventoryBuilder(o, installation, admission).Inventory()
-}
-
 // beyondLimit rejects a Presence because the installation has too many.
 func beyondLimit(p *v1alpha1.Presence) PresenceSelection {
 	return PresenceSelection{

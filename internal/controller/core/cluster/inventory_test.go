@@ -24,7 +24,7 @@ func TestNodesThatCannotHaveAnAgentAreNotWatched(t *testing.T) {
 	} {
 		objects.Put(o)
 	}
-	r := BuildInventory(objects, v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{})
+	r := NewInventoryBuilder(objects, v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{}).Inventory()
 	want := []string{"ec2", "gpu"}
 	if got := r.Presences[0].Nodes; !slices.Equal(got, want) {
 		t.Errorf("the Presence has the nodes %v, want %v", got, want)

@@ -35,7 +35,7 @@ func NewObjectCache() *ObjectCache {
 	}
 }
 
-// Put adds or replaces an object. It reports whether the result of BuildInventory may have changed.
+// Put adds or replaces an object. It reports whether the Inventory may have changed.
 func (o *ObjectCache) Put(object metav1.Object) bool {
 	switch updated := object.(type) {
 	case *v1alpha1.Presence:

@@ -40,7 +40,7 @@ func TestPresencesBeyondTheLimitAreRejected(t *testing.T) {
 			objects.Put(tt.further)
 			got, want := map[string]string{}, map[string]string{tt.rejected: v1alpha1.ReasonTooManyPresences}
 			delete(want, "")
-			for _, s := range BuildInventory(objects, v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{}).Presences {
+			for _, s := range NewInventoryBuilder(objects, v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{}).Inventory().Presences {
 				if s.RejectReason != "" {
 					got[s.Presence.Name] = s.RejectReason
 				}

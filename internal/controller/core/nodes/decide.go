@@ -53,13 +53,9 @@ type TaintDecision struct {
 // same limit above which failed nodes stop all failover.
 func MaxTaintedNodes(nodes int) int { return max(1, verdict.MaxFailedPercent*nodes/100) }
 
-// DecideTaints decides which nodes of the cluster get or lose the taint.
-func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintDecision {
-	return decideTaintsOfSome(now, nodes, len(nodes), brake)
-}
-
-// decideTaintsOfSome is DecideTaints for a cluster of total nodes. The other nodes are neither dead nor marked.
-func decideTaintsOfSome(now time.Time, nodes []TaintInput, total int, brake verdict.Brake) TaintDecision {
+// decideTaints decides which nodes get or lose the taint. The cluster has total nodes, and the others are neither
+// dead nor marked.
+func decideTaints(now time.Time, nodes []TaintInput, total int, brake verdict.Brake) TaintDecision {
 	var d TaintDecision
 	if brake.FailoverStopped || now.Before(brake.DelayFailoverUntil) {
 		return d

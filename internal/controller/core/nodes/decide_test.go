@@ -67,7 +67,7 @@ func TestDecideAddsAndRemovesTaints(t *testing.T) {
 		{name: "the taint stays on an exempt node", nodes: []TaintInput{modified(taintedNode("a", verdict.Alive), func(n *TaintInput) { n.ExemptFromTainting = true })}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := DecideTaints(start, c.nodes, c.brake)
+			d := decideTaints(start, c.nodes, len(c.nodes), c.brake)
 			if got := strings.Join(d.NodesToTaint, " "); got != c.put {
 				t.Errorf("got new taints on %q, want %q", got, c.put)
 			}
@@ -123,7 +123,7 @@ func TestTaintedNodesNeverExceedLimit(t *testing.T) {
 
 // applyDecision applies a decision, and checks that each change was allowed.
 func applyDecision(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
-	d := DecideTaints(start, nodes, brake)
+	d := decideTaints(start, nodes, len(nodes), brake)
 	if brake.FailoverStopped && len(d.NodesToTaint)+len(d.NodesToUntaint)+len(d.NodesWithStaleAnnotation) > 0 {
 		t.Fatalf("got changes while failover is stopped: %+v", d)
 	}

@@ -97,7 +97,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		}
 		nodes = append(nodes, input)
 	}
-	d := decideTaintsOfSome(r.Controller.Now, nodes, len(r.Inventory.Nodes), r.NodeJudgement.Brake)
+	d := decideTaints(r.Controller.Now, nodes, len(r.Inventory.Nodes), r.NodeJudgement.Brake)
 	for _, n := range nodes {
 		if r.HasLostMinority && n.TaintEnabled && !n.Tainted && n.Verdict.State == verdict.Dead {
 			d.NodesOverTaintLimit = append(d.NodesOverTaintLimit, n.Name) // clients move, so no other status explains this
@@ -156,7 +156,7 @@ func (rec *Reconciler) syncDeadConditions(r *assess.Result) (effects []effect.Ef
 			Tainted:            n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == rec.InstallationNamespace,
 		})
 	}
-	d := decideTaintsOfSome(r.Controller.Now, nodes, len(r.Inventory.Nodes), r.NodeJudgement.Brake)
+	d := decideTaints(r.Controller.Now, nodes, len(r.Inventory.Nodes), r.NodeJudgement.Brake)
 	for _, n := range d.NodesToTaint {
 		v := r.NodeJudgement.Verdicts[n]
 		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.NodeDeadMessagePrefix(rec.InstallationNamespace) + v.Message})
