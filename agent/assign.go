@@ -116,7 +116,8 @@ func (r *assigner) assignNodes(nodes []Node, agents []Peer) *nodeAssignment {
 	var candidates []verdict.ObserverCandidate
 	for _, n := range nodes {
 		if _, listed := agentByNode[n.Name]; !listed {
-			if a.isRemembered[n.Name] = r.isKnownToGossip(n.Name); !a.isRemembered[n.Name] {
+			a.isRemembered[n.Name] = r.isKnownToGossip(n.Name)
+			if !a.isRemembered[n.Name] {
 				continue
 			}
 		}

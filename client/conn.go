@@ -110,7 +110,8 @@ func (c *validatingConn) startWriteTimeout() (stop func()) {
 		if isStopped {
 			return
 		}
-		if steps++; steps < writeTimeoutSteps {
+		steps++
+		if steps < writeTimeoutSteps {
 			timer.Reset(c.writeTimeout / writeTimeoutSteps)
 		} else {
 			_ = c.SetWriteDeadline(time.Now())

@@ -45,7 +45,8 @@ func (m *stateMachine) startSearch(now time.Time, ackState tcpAckState) []any {
 	if now.Sub(m.connectedAt) < m.cfg.AvoidFor {
 		m.consecutiveSlowServers = min(m.consecutiveSlowServers+1, maxTimeoutDoublings)
 	}
-	if m.searchCount++; m.searchCount >= maxQuickSearches {
+	m.searchCount++
+	if m.searchCount >= maxQuickSearches {
 		m.nextSearchAt = now.Add(minSearchBackoff + jitteredBackoff(m.rnd, minSearchBackoff, minSearchBackoff, 0))
 	}
 	reason, err := wire.LeaveReasonTimedOut, ErrLate

@@ -58,7 +58,8 @@ func (w *watchRegistry) addWatcher(filter string) (*watcher, error) {
 func (w *watchRegistry) removeWatcher(caller *watcher) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if delete(caller.subscription.watchers, caller); len(caller.subscription.watchers) == 0 {
+	delete(caller.subscription.watchers, caller)
+	if len(caller.subscription.watchers) == 0 {
 		w.dropSubscription(caller.subscription)
 	}
 }

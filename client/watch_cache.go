@@ -117,7 +117,8 @@ func (w *watchCache) store(c Change) {
 		w.offlineCount--
 	}
 	if !c.Online {
-		if w.offlineCount++; w.offlineCount > maxCachedOfflineClients {
+		w.offlineCount++
+		if w.offlineCount > maxCachedOfflineClients {
 			for client, other := range w.lastChangeByClient {
 				if !other.Online {
 					delete(w.lastChangeByClient, client)

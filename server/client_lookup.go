@@ -63,7 +63,8 @@ func (h *clientLookupHandler) limit(serve func(http.ResponseWriter, *http.Reques
 		select {
 		case h.requestSlots <- struct{}{}:
 			defer func() { <-h.requestSlots }()
-			if refused = h.admit(r); refused == nil {
+			refused = h.admit(r)
+			if refused == nil {
 				refused = serve(w, r)
 			}
 		default:

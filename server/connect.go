@@ -248,7 +248,8 @@ func (p *clientPeer) finishConnect(c mqtt.Connect, m transport.ReadInfo, r *refu
 	case p.isSubscribeOnly:
 		r = p.server.checkSubscriberAdmission(p, requested)
 	default:
-		if r = p.server.checkNotDraining(p, requested); r == nil {
+		r = p.server.checkNotDraining(p, requested)
+		if r == nil {
 			r = p.server.checkCapacity(p)
 		}
 	}

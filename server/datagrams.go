@@ -243,7 +243,8 @@ func (g *forgedDatagramLimiter) counterFor(source uint64, now session.Tick) *uin
 // sourceAddressKey returns the rate limiting key of an address. For IPv4 the key is the address. For IPv6 it
 // is the /64 prefix, because one machine may use all addresses with that prefix.
 func sourceAddressKey(a netip.Addr) uint64 {
-	if a = a.Unmap(); a.Is4() {
+	a = a.Unmap()
+	if a.Is4() {
 		b := a.As4()
 		return uint64(binary.BigEndian.Uint32(b[:]))
 	}

@@ -219,7 +219,8 @@ func (p *clientPeer) applyHeartbeatPayload(payload []byte, m transport.ReadInfo)
 	if b.Interval != 0 || rules != p.currentPresenceRules() && p.mqttVersion == mqtt.V5 {
 		requested := cmp.Or(time.Duration(b.Interval)*time.Millisecond, p.server.sessions.Interval(p.session))
 		var r *refusal
-		if interval, r = p.checkHeartbeatInterval(rules, requested); r != nil {
+		interval, r = p.checkHeartbeatInterval(rules, requested)
+		if r != nil {
 			return r
 		}
 	}

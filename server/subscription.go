@@ -113,7 +113,8 @@ func (s *subscription) Send(ctx context.Context, m watch.Message) error {
 		out.PacketID = id
 	}
 	var fits bool
-	if s.buf, fits = out.Append(s.buf, s.peer.mqttVersion, s.peer.maxOutgoingPacketBytes); !fits {
+	s.buf, fits = out.Append(s.buf, s.peer.mqttVersion, s.peer.maxOutgoingPacketBytes)
+	if !fits {
 		s.peer.server.refusalLog.Count(refusals.TooLarge)
 		s.clientSubscriptions.sendWindow.release(out.PacketID)
 	} else if qos > 0 {

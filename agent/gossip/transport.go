@@ -72,7 +72,8 @@ func (t *transport) repeat(read func() error) {
 
 func (t *transport) FinalAdvertiseAddr(ip string, port int) (_ net.IP, _ int, err error) {
 	if bound := t.tcp.Addr().(*net.TCPAddr); ip == "" {
-		if ip, port = bound.IP.String(), bound.Port; bound.IP.IsUnspecified() {
+		ip, port = bound.IP.String(), bound.Port
+		if bound.IP.IsUnspecified() {
 			ip, err = sockaddr.GetPrivateIP()
 		}
 	}

@@ -100,7 +100,8 @@ func severCommand() *cobra.Command {
 				sweepConfig.APIServerClusterIP, _ = netip.ParseAddr(os.Getenv("KUBERNETES_PORT_443_TCP_ADDR"))
 				var counter *outcomes.Counter // the kernel frees its program when this process ends
 				if o.countsRequests {
-					if counter = outcomes.Load(); counter.Problem() != nil {
+					counter = outcomes.Load()
+					if counter.Problem() != nil {
 						log.Warn("The severer can't count requests on this node", "error", counter.Problem())
 					}
 				}

@@ -20,7 +20,8 @@ func (x *Executor) evictPod(ctx context.Context, e effect.EvictPod) (r effect.Re
 	if r.Confirmed {
 		x.cfg.Logger.Warn("Server evicted, because it hangs", "server", e.Server)
 	}
-	if r.Refusal = evictionRefusal(err); r.Refusal == "" {
+	r.Refusal = evictionRefusal(err)
+	if r.Refusal == "" {
 		return r, err
 	}
 	x.cfg.Retrier.Count(retryMetricLabel(e))
@@ -37,7 +38,8 @@ func (x *Executor) testEviction(ctx context.Context, e effect.TestEviction) (r e
 	// The API server accepts the option in either place, but admission webhooks see only that of the request.
 	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: metav1.NewUIDPreconditions(string(e.UID))}
 	err = x.cfg.Client.SubResource("eviction").Create(ctx, &corev1.Pod{ObjectMeta: pod}, &policyv1.Eviction{ObjectMeta: pod, DeleteOptions: options}, client.DryRunAll)
-	if r.Refusal = evictionRefusal(err); r.Refusal != "" {
+	r.Refusal = evictionRefusal(err)
+	if r.Refusal != "" {
 		return r, nil
 	}
 	return r, err

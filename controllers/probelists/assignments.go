@@ -142,7 +142,8 @@ func (a *assignments) assign(pod *cluster.Pod, presence string, observers []verd
 func (a *assignments) replace(old, next *assignedPod) {
 	old, next = cmp.Or(old, &assignedPod{}), cmp.Or(next, &assignedPod{})
 	for _, name := range old.lists {
-		if delete(a.lists[name], old); len(a.lists[name]) == 0 {
+		delete(a.lists[name], old)
+		if len(a.lists[name]) == 0 {
 			delete(a.lists, name)
 		}
 		a.onChange(name, false)

@@ -203,7 +203,8 @@ func (t *term) encode(l *pendingList) {
 		return
 	}
 	var omitted int
-	if l.data, omitted = probelist.Encode(pods); omitted > 0 {
+	l.data, omitted = probelist.Encode(pods)
+	if omitted > 0 {
 		t.sizeWarning.Do(func() {
 			t.cfg.Logger.Warn("An agent has too many pods to probe, so some pods lack an observer. Add nodes to its zone", "configMap", l.name, "omitted", omitted)
 		})

@@ -109,7 +109,8 @@ func Release(ctx context.Context, api client.Client, log *slog.Logger) error {
 				})
 			}
 		}
-		if continueToken = pods.Continue; continueToken == "" {
+		continueToken = pods.Continue
+		if continueToken == "" {
 			return group.Wait()
 		}
 	}

@@ -109,7 +109,8 @@ func (r *Recording) enqueueEntry(e pendingEntry) {
 		return
 	}
 	r.mu.Lock()
-	if r.hasDroppedEntries = len(r.pendingEntries) == maxPendingEntries; r.hasDroppedEntries {
+	r.hasDroppedEntries = len(r.pendingEntries) == maxPendingEntries
+	if r.hasDroppedEntries {
 		r.pendingEntries = nil
 	} else {
 		r.pendingEntries = append(r.pendingEntries, e)

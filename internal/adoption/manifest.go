@@ -24,7 +24,8 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 	if err := p.validateService(); err != nil {
 		return nil, nil, err
 	}
-	if p.collectObjects(); len(p.livePods) == 0 {
+	p.collectObjects()
+	if len(p.livePods) == 0 {
 		return nil, nil, fmt.Errorf("service/%s selects no running pod, so its workload isn't known: start its pods, and run this command again", s.Service.Name)
 	}
 	path, value := []string{"spec", "template", "metadata", "labels", acceptingLabelKey}, nilIfEmpty(p.desiredLabelValue)

@@ -53,7 +53,8 @@ func Run(ctx context.Context, interval time.Duration, log *slog.Logger) error {
 		case <-time.After(time.Until(due)):
 		}
 		wasIdle := l.isIdle
-		if l.record(due, time.Now(), cpuTime()); l.isIdle == wasIdle {
+		l.record(due, time.Now(), cpuTime())
+		if l.isIdle == wasIdle {
 			continue
 		}
 		if err := loosenTimers(l.isIdle); err != nil {

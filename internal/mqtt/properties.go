@@ -144,15 +144,18 @@ func (r *packetReader) readProperty(id int, p *parsedProperties) {
 	case propAuthMethod:
 		p.authMethod, p.hasAuthMethod = r.readString("authentication method"), true
 	case propSubscriptionID:
-		if p.subscriptionID = r.readVarint("subscription identifier"); p.subscriptionID == 0 && r.err == nil {
+		p.subscriptionID = r.readVarint("subscription identifier")
+		if p.subscriptionID == 0 && r.err == nil {
 			r.failProtocolError("subscription identifier 0") // section 3.8.2.1.2
 		}
 	case propReceiveMaximum:
-		if p.receiveMaximum = r.readUint16("receive maximum"); p.receiveMaximum == 0 && r.err == nil {
+		p.receiveMaximum = r.readUint16("receive maximum")
+		if p.receiveMaximum == 0 && r.err == nil {
 			r.failProtocolError("receive maximum 0") // section 3.1.2.11.3
 		}
 	case propMaximumPacketSize:
-		if p.maximumPacketSize = r.readUint32("maximum packet size"); p.maximumPacketSize == 0 && r.err == nil {
+		p.maximumPacketSize = r.readUint32("maximum packet size")
+		if p.maximumPacketSize == 0 && r.err == nil {
 			r.failProtocolError("maximum packet size 0") // section 3.1.2.11.4
 		}
 	case propTopicAliasMaximum:

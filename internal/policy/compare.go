@@ -62,7 +62,8 @@ func (c peerCounts) plus(p Pod, sign int) peerCounts {
 		c.full += sign
 	}
 	if p.IsMeasured && p.Silence == 0 {
-		if c.withoutSilence += sign; p.HasTraffic {
+		c.withoutSilence += sign
+		if p.HasTraffic {
 			c.answering += sign
 		}
 	}

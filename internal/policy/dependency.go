@@ -55,7 +55,8 @@ func (d Dependency) Hold(now time.Time) (_ Hold, until time.Time) {
 	case !d.IsUnconfirmed && d.Inspected >= min(d.Inspectable, enoughOtherPods):
 		return NoHold, time.Time{}
 	}
-	if until = d.OverloadedSince.Add(limit); !d.OverloadedSince.IsZero() && now.Before(until) {
+	until = d.OverloadedSince.Add(limit)
+	if !d.OverloadedSince.IsZero() && now.Before(until) {
 		return hold, until
 	}
 	return NoHold, time.Time{}

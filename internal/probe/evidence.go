@@ -264,7 +264,8 @@ func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
 	}
 	e.recordContact(now)
 	if !conn.hasServerAnswered {
-		if e.consecutiveUnansweredCloses++; e.consecutiveUnansweredCloses >= 2 {
+		e.consecutiveUnansweredCloses++
+		if e.consecutiveUnansweredCloses >= 2 {
 			e.isRefusingConns = true
 		}
 	}

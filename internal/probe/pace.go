@@ -41,7 +41,8 @@ const (
 func (p *Pace) RecordOutcome(outcome RequestOutcome, now time.Time) {
 	hasFailed := outcome != RequestAnswered
 	if hasFailed {
-		if p.lastFailureAt = now; !p.hasLastRequestFailed {
+		p.lastFailureAt = now
+		if !p.hasLastRequestFailed {
 			p.changedAt = now
 		}
 	}
@@ -58,7 +59,8 @@ func (p *Pace) RecordJudgement(j Judgement, now time.Time) {
 
 // RecordStatus records that the controller has changed the state of the server.
 func (p *Pace) RecordStatus(isSuspected bool, now time.Time) {
-	if p.isSuspected = isSuspected; isSuspected {
+	p.isSuspected = isSuspected
+	if isSuspected {
 		p.changedAt = now
 	}
 }

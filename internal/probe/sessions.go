@@ -164,7 +164,8 @@ func (s *SessionManager) sendNextRequest(x *sessionState, now time.Time) {
 		s.sendRequest(x, KindPing, 0, now)
 		return
 	}
-	if x.lastPacketID++; x.lastPacketID == 0 {
+	x.lastPacketID++
+	if x.lastPacketID == 0 {
 		x.lastPacketID = 1 // 0 isn't a valid packet identifier
 	}
 	s.sendRequest(x, KindHeartbeat, x.lastPacketID, now)

@@ -239,7 +239,8 @@ func (l *Leadership) readModifyWrite(ctx context.Context, op string, keys []stri
 			}
 		}
 		ops, err := modify(current)
-		if modifyErr = err; err != nil || len(ops) == 0 {
+		modifyErr = err
+		if err != nil || len(ops) == 0 {
 			return nil
 		}
 		var revision int64

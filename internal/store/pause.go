@@ -57,7 +57,8 @@ func (l *Leadership) UpdatePauseState(ctx context.Context, update func(PauseStat
 		if kvs[1] != nil {
 			current.EtcdDataID = string(kvs[1].Value)
 		}
-		if updated = update(current); updated == current {
+		updated = update(current)
+		if updated == current {
 			return nil, nil
 		}
 		ops := []clientv3.Op{clientv3.OpPut(etcdDataIDKey, updated.EtcdDataID)}

@@ -156,7 +156,8 @@ func (s *Store) runReportEntryCache(prefix string) {
 			}
 			if first {
 				first = false
-				if r.syncedPrefixCount++; r.syncedPrefixCount == 2 {
+				r.syncedPrefixCount++
+				if r.syncedPrefixCount == 2 {
 					close(r.cacheSynced)
 				}
 			}

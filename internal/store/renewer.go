@@ -80,7 +80,8 @@ func (r *renewer) leaveFollower(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, leaderLookupTimeout)
 		defer cancel()
 		status, _ := pb.NewMaintenanceClient(r.store.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{}) // the next renewal tries again
-		if r.leader = status.GetLeader(); r.leader != 0 {
+		r.leader = status.GetLeader()
+		if r.leader != 0 {
 			r.raftTerm = status.RaftTerm
 		}
 	}

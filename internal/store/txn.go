@@ -104,7 +104,8 @@ func (o *txnResponse) decode(b []byte) error {
 			succeeded, _ := protowire.ConsumeVarint(b) // checked below
 			o.succeeded = succeeded != 0
 		}
-		if n = protowire.ConsumeFieldValue(field, kind, b); n < 0 {
+		n = protowire.ConsumeFieldValue(field, kind, b)
+		if n < 0 {
 			return protowire.ParseError(n)
 		}
 		b = b[n:]

@@ -48,7 +48,8 @@ func (r *Recorder) runWriter(ctx context.Context) error {
 			}
 			backoff = 100 * time.Millisecond
 			full := sent >= store.MaxBatchSize
-			if hasFullBatch = full && r.PendingWrites() >= store.MaxBatchSize; full && !hasFullBatch {
+			hasFullBatch = full && r.PendingWrites() >= store.MaxBatchSize
+			if full && !hasFullBatch {
 				r.wakeWriterIfQueued() // too few entries remain for a full batch, so send them through awaitBatch
 			}
 		}

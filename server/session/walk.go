@@ -20,7 +20,8 @@ func (t *Table[L]) Walk(from Position, n int, f func(View[L]) bool) Position {
 				break
 			}
 			for k, v := range got {
-				if n--; n < 0 {
+				n--
+				if n < 0 {
 					return Position(i)<<32 | Position(positions[k])
 				}
 				if !f(v) {

@@ -67,7 +67,8 @@ func (g *eventLoopGroup) takeOverListenerFD() error {
 	}
 	var setErr error
 	err = raw.Control(func(fd uintptr) {
-		if g.listenFD, setErr = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); setErr != nil {
+		g.listenFD, setErr = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0)
+		if setErr != nil {
 			return
 		}
 		// The kernel holds a new connection back until its first bytes arrive, or for about a second. So a loop

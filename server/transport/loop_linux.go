@@ -161,7 +161,8 @@ func (l *eventLoop) run() error {
 }
 
 func (l *eventLoop) waitForEvents(timeout int) (int, error) {
-	if l.quiet.countBatch(); timeout > 0 && l.quiet.wait(l.nextDeadlineCheck) {
+	l.quiet.countBatch()
+	if timeout > 0 && l.quiet.wait(l.nextDeadlineCheck) {
 		return rawEpollPoll(l.epollFD, l.events)
 	}
 	return unix.EpollWait(l.epollFD, l.events, timeout)
@@ -250,7 +251,8 @@ func (l *eventLoop) checkDeadlines(now time.Time) (done bool) {
 	}
 	l.cfg.Observe(now.Sub(l.nextDeadlineCheck)) // the lateness of this check shows how long events have waited
 	l.nextDeadlineCheck = timing.NextTick(now, deadlineCheckInterval)
-	if l.quiet.endInterval(l.epollFD); l.quiet.file != nil && len(l.connectDeadlines)+len(l.closeDeadlines) == 0 {
+	l.quiet.endInterval(l.epollFD)
+	if l.quiet.file != nil && len(l.connectDeadlines)+len(l.closeDeadlines) == 0 {
 		l.nextDeadlineCheck = timing.NextTick(now, quietCheckInterval)
 	}
 	l.connectDeadlines = l.expireDeadlines(l.connectDeadlines, now, l.closeIfNotConnected)

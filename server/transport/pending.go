@@ -221,7 +221,8 @@ func (p *pendingConns) removeFromGroup(w *pendingConn) {
 		c.newest = w.prev
 	}
 	w.silentGroup, w.prev, w.next = nil, nil, nil
-	if c.size--; c.size == 0 {
+	c.size--
+	if c.size == 0 {
 		heap.Remove(&p.silentGroupsBySize, c.heapIndex)
 		delete(p.groupsByAddress, c.address)
 		return

@@ -39,7 +39,8 @@ func (w *quietWaiter) endInterval(epollFD int) {
 }
 
 func (w *quietWaiter) countBatch() {
-	if w.batches++; w.batches > maxQuietBatches {
+	w.batches++
+	if w.batches > maxQuietBatches {
 		w.close()
 	}
 }

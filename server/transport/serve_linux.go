@@ -135,13 +135,15 @@ func (l *eventLoop) readBufferFor(c *loopConn) []byte {
 // deliverToPeer passes data to the connection's Peer, and saves the bytes that the Peer doesn't consume.
 func (l *eventLoop) deliverToPeer(c *loopConn, b []byte) {
 	if c.discardedReads > 0 {
-		if c.discardedReads++; c.discardedReads > maxDiscardedReads {
+		c.discardedReads++
+		if c.discardedReads > maxDiscardedReads {
 			c.Abort()
 		}
 		return
 	}
 	if c.optionalState != nil && c.optionalState.admission != nil && c.optionalState.admission.awaitsProxyHeader {
-		if b = l.consumeProxyHeader(c, b); len(b) == 0 {
+		b = l.consumeProxyHeader(c, b)
+		if len(b) == 0 {
 			return
 		}
 	}

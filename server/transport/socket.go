@@ -117,7 +117,8 @@ func (s *tcpSocket) readFromKernel(b []byte) (int, ReadInfo, error) {
 // readable.
 func (s *tcpSocket) tryRead(fd uintptr) bool {
 	s.readInfo.Stamp, s.readInfo.Revision = s.listener.cfg.Clock.Stamp(), s.listener.cfg.Revision()
-	if s.lastReadBytes, s.readErr = readNonblocking(fd, s.readBuf); errors.Is(s.readErr, syscall.EAGAIN) {
+	s.lastReadBytes, s.readErr = readNonblocking(fd, s.readBuf)
+	if errors.Is(s.readErr, syscall.EAGAIN) {
 		s.pauseCountAtLastDrain = int64(s.readInfo.Stamp.Gaps)
 		return false
 	}
@@ -149,7 +150,8 @@ func (s *tcpSocket) closeWrite() error { return s.conn.CloseWrite() }
 
 // Finish implements Link.
 func (s *tcpSocket) Finish() {
-	if s.startGracefulCloseTimeout(); !s.sendBuffer.closeWriteAfterFlush(s) {
+	s.startGracefulCloseTimeout()
+	if !s.sendBuffer.closeWriteAfterFlush(s) {
 		s.Abort()
 	}
 }

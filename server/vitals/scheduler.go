@@ -57,7 +57,8 @@ func quantileSince(h *runtimemetrics.Float64Histogram, lastCounts []uint64, q fl
 	}
 	sum := uint64(0)
 	for i, n := range counts {
-		if sum += n; sum >= rank {
+		sum += n
+		if sum >= rank {
 			bound := h.Buckets[i+1]
 			if math.IsInf(bound, 1) {
 				bound = h.Buckets[i]

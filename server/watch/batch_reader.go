@@ -87,7 +87,8 @@ func (r *sessionBatchReader) serveBatch(ctx context.Context, requests []*readReq
 	}
 	found, err := r.store.ReadSessions(ctx, keys)
 	for i, q := range requests {
-		if q.err = err; err == nil {
+		q.err = err
+		if err == nil {
 			q.result = found[i]
 		}
 		close(q.done)

@@ -127,7 +127,8 @@ func (f *changeLog) waitForChange(ctx context.Context, p logPosition, client str
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if a.waiterCount--; a.waiterCount == 0 && f.signalsByClient[client] == a {
+	a.waiterCount--
+	if a.waiterCount == 0 && f.signalsByClient[client] == a {
 		delete(f.signalsByClient, client)
 	}
 	return p, ctx.Err()

@@ -147,7 +147,8 @@ func (p *Subscription) sendAllClientStates(ctx context.Context, sink Sink) (int6
 		online++
 		startedAt := time.Now()
 		err := sendState(ctx, sink, k.Key.Client, toPresenceState(k.Session, k.Revision), true)
-		if waited += time.Since(startedAt); err == nil && waited > snapshotSendTimeout {
+		waited += time.Since(startedAt)
+		if err == nil && waited > snapshotSendTimeout {
 			err = ErrSubscriberTooSlow
 		}
 		if err != nil {

@@ -97,6 +97,37 @@ func TestNoTestSleeps(t *testing.T) {
 	}
 }
 
+// A reader skims the header of an if or a switch for its condition, and misses a side effect there.
+func TestNoConditionHidesASideEffect(t *testing.T) {
+	for _, f := range listGoFiles(t) {
+		if f.isTest() || f.isGenerated || isWithin(path.Dir(f.name), []string{"hack", "test"}) {
+			continue
+		}
+		ast.Inspect(f.syntax, func(n ast.Node) bool {
+			var init ast.Stmt
+			switch s := n.(type) {
+			case *ast.IfStmt:
+				init = s.Init
+			case *ast.SwitchStmt:
+				init = s.Init
+			}
+			if init != nil && !declaresOrChecksError(init) {
+				t.Errorf("%s: give `%s` a line of its own", f.name, f.source[init.Pos()-f.syntax.FileStart:init.End()-f.syntax.FileStart])
+			}
+			return true
+		})
+	}
+}
+
+func declaresOrChecksError(s ast.Stmt) bool {
+	assignment, ok := s.(*ast.AssignStmt)
+	if !ok {
+		return false
+	}
+	last, isName := assignment.Lhs[len(assignment.Lhs)-1].(*ast.Ident)
+	return assignment.Tok == token.DEFINE || isName && (last.Name == "err" || last.Name == "ok")
+}
+
 func TestPackagesHaveCommentAndSpecificName(t *testing.T) {
 	commented := map[string]bool{} // by directory; directories with only tests or generated code are left out
 	for _, f := range listGoFiles(t) {

@@ -52,7 +52,8 @@ func (c *checker) adoptNamespace(ctx context.Context) error {
 	if err := c.API.Get(ctx, client.ObjectKey{Name: c.Namespace}, &n); err != nil {
 		return fmt.Errorf("reading namespace %s: %w", c.Namespace, err)
 	}
-	if c.mustCleanUp = n.Labels[namespaceLabel] == c.SystemNamespace; !c.mustCleanUp {
+	c.mustCleanUp = n.Labels[namespaceLabel] == c.SystemNamespace
+	if !c.mustCleanUp {
 		return fmt.Errorf("the check would delete namespace %s, which lacks the label %s=%s: let it create one of its own", c.Namespace, namespaceLabel, c.SystemNamespace)
 	}
 	return nil

@@ -75,7 +75,8 @@ func (s *spreader) step(ctx context.Context, now time.Time) error {
 	}
 	crowded := r.Inventory.CrowdedNode
 	if crowded.Node == "" {
-		if s.spreadSince = timing.Earliest(s.spreadSince, now); now.Sub(s.spreadSince) >= settleTime {
+		s.spreadSince = timing.Earliest(s.spreadSince, now)
+		if now.Sub(s.spreadSince) >= settleTime {
 			s.backoff = 0
 		}
 		return nil
@@ -134,7 +135,8 @@ func (s *spreader) findTarget(ctx context.Context, r *assess.Result, pod *corev1
 		if err := s.API.Get(ctx, client.ObjectKey{Name: c.Name}, &node); err != nil || !admits(&node, pod) {
 			continue // the cache has the labels and taints of all nodes that exist
 		}
-		if tried++; tried > maxNodesTried {
+		tried++
+		if tried > maxNodesTried {
 			break
 		}
 		var residents corev1.PodList

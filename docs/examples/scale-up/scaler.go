@@ -70,7 +70,8 @@ func (s *scaler) scaleUp(ctx context.Context, namespace, presence, cause string)
 			return err
 		}
 		last, _ := time.Parse(time.RFC3339, set.Annotations[scaledAtAnnotation]) // without the annotation, last is the zero time
-		if wait = time.Until(last.Add(s.scaleUpCooldown)); wait > 0 {
+		wait = time.Until(last.Add(s.scaleUpCooldown))
+		if wait > 0 {
 			s.log.Debug("A replica was added recently", "statefulSet", set.Name, "because", cause)
 			return nil
 		}

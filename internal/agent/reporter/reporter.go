@@ -327,7 +327,8 @@ func (r *Reporter) rebalanceSessions(ctx context.Context) {
 			misplacedChecks = 0
 			continue
 		}
-		if misplacedChecks++; misplacedChecks >= 2 {
+		misplacedChecks++
+		if misplacedChecks >= 2 {
 			misplacedChecks = 0
 			r.cfg.Logger.Info("Moving a report session to a better server")
 			s.moveToOtherServer()

@@ -71,7 +71,8 @@ func (p *portState) recordRoutineCheck(result DialResult) {
 	case DialAccepted, DialRefused:
 		p.resultWhileHealthy, p.failedRoutineChecks = result, 0
 	case DialNoAnswer:
-		if p.failedRoutineChecks++; p.failedRoutineChecks >= failedChecksBeforePortClosed {
+		p.failedRoutineChecks++
+		if p.failedRoutineChecks >= failedChecksBeforePortClosed {
 			p.resultWhileHealthy = DialNoAnswer
 		}
 	}

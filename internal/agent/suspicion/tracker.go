@@ -153,7 +153,8 @@ func (s *NodeTracker) RecordPingResult(answered bool, sent, now time.Time) {
 		s.nextPingAt = now
 		return
 	}
-	if s.unansweredPings++; s.unansweredPings == 1 {
+	s.unansweredPings++
+	if s.unansweredPings == 1 {
 		s.pingsUnansweredSince = sent
 	}
 	if s.unansweredPings == 1 && !s.isFailureKindKnown() {
@@ -190,7 +191,8 @@ func (s *NodeTracker) RecordDialResult(port DialPort, result DialResult, sent, n
 		if result == DialNoAnswer && (s.unansweredPings > 0 || sent.Before(s.processPauseEndedAt)) {
 			return // ignore the failed dial: the node may have just died, or this process was paused
 		}
-		if state.recordRoutineCheck(result); state.needsRecheck() {
+		state.recordRoutineCheck(result)
+		if state.needsRecheck() {
 			s.nextDialAt = timing.Earliest(s.nextDialAt, now.Add(PortRecheckInterval))
 		}
 		return

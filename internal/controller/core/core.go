@@ -206,7 +206,8 @@ func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, next ti
 	add(c.failovers.PendingCreationEffects(now), time.Time{})
 	for _, fo := range r.RecentFailovers {
 		cause, recheckAt := c.judge.NewCause(r, fo)
-		if add(nil, recheckAt); failover.IsFinished(fo) && cause == nil {
+		add(nil, recheckAt)
+		if failover.IsFinished(fo) && cause == nil {
 			continue
 		}
 		if input, known := c.judge.StepInput(r, fo); known {

@@ -65,7 +65,8 @@ func (ns *namespace) unreported(notices []Notice) (fresh []Notice) {
 	reported := map[noticeKey]bool{}
 	for _, n := range notices {
 		key := noticeKey{n.Service.UID, n.Message}
-		if reported[key] = true; !ns.reported[key] {
+		reported[key] = true
+		if !ns.reported[key] {
 			fresh = append(fresh, n)
 		}
 	}
@@ -81,7 +82,8 @@ func (p *Planner) limitNotice(namespace string, waiting *corev1.Service) []Notic
 		return nil
 	}
 	isFirst := len(p.waitingForPlace) == 0
-	if p.waitingForPlace[namespace] = true; !isFirst {
+	p.waitingForPlace[namespace] = true
+	if !isFirst {
 		return nil
 	}
 	return []Notice{{waiting, v1alpha1.EventTooManyPresences, fmt.Sprintf(

@@ -42,7 +42,8 @@ func (p *Planner) Plan(name string) (plan Plan) {
 	exists := map[types.UID]bool{}
 	for _, key := range slices.Sorted(maps.Keys(ns.presences)) {
 		presence := ns.presences[key]
-		if exists[presence.UID] = true; p.cfg.Installation.Owns(presence) && !slices.Contains(plan.Delete, presence) {
+		exists[presence.UID] = true
+		if p.cfg.Installation.Owns(presence) && !slices.Contains(plan.Delete, presence) {
 			ns.planStatus(&plan, presence, selected[serviceSelector(presence.Spec.Servers.Service)])
 		}
 	}

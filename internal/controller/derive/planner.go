@@ -135,7 +135,8 @@ func (p *Planner) count(presence *v1alpha1.Presence, counts bool) {
 		p.counted[key] = presence
 		return
 	}
-	if delete(p.counted, key); len(p.counted) < v1alpha1.MaxServerPresences {
+	delete(p.counted, key)
+	if len(p.counted) < v1alpha1.MaxServerPresences {
 		maps.Copy(p.changed, p.waitingForPlace)
 	}
 }

@@ -118,7 +118,8 @@ func (x *podIndex) join(key cohortKey, selectors []string, pod *corev1.Pod) (beg
 	if len(selectors) == 0 {
 		return false
 	}
-	if began = x.cohorts[key] == nil; began {
+	began = x.cohorts[key] == nil
+	if began {
 		x.cohorts[key] = &cohort{selectors: selectors, pods: map[string]*corev1.Pod{}}
 	}
 	x.cohorts[key].pods[pod.Name] = pod
@@ -130,7 +131,8 @@ func (x *podIndex) leave(key cohortKey, name string) (ended bool) {
 	if c == nil {
 		return false
 	}
-	if delete(c.pods, name); len(c.pods) == 0 {
+	delete(c.pods, name)
+	if len(c.pods) == 0 {
 		delete(x.cohorts, key)
 	}
 	return len(c.pods) == 0

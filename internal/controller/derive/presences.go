@@ -86,7 +86,8 @@ func (p *Planner) planPresences(plan *Plan, name string, selected map[string][]*
 		wanted := newPresence(c.Service, installationOf(c.Service, ns.object), mode)
 		switch {
 		case c.existing != nil && !slices.Contains(beyondLimit, c.existing):
-			if delete(unwanted, wanted.Name); !isUpToDate(c.existing, wanted) {
+			delete(unwanted, wanted.Name)
+			if !isUpToDate(c.existing, wanted) {
 				wanted.UID = c.existing.UID
 				plan.Update = append(plan.Update, wanted)
 			}

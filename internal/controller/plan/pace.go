@@ -170,7 +170,8 @@ func (f *fleetState) targetStats(targets []MoveTarget) (worst time.Duration, kno
 		if s == nil || t.Weight <= 0 {
 			continue
 		}
-		if known = known && s.AnswerTime > 0; !s.AreWaitsMeasured {
+		known = known && s.AnswerTime > 0
+		if !s.AreWaitsMeasured {
 			worst = max(worst, s.QueueDelay, s.AnswerTime)
 		}
 		if s.Capacity == 0 {

@@ -77,13 +77,15 @@ func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 			continue
 		}
 		ready := timing.Latest(s.Verdict.Since, returnedAt).Add(FailbackDelay)
-		if ready = timing.Latest(ready, cooldownEnd); now.Before(ready) {
+		ready = timing.Latest(ready, cooldownEnd)
+		if now.Before(ready) {
 			d.recheckAt(ready)
 			continue
 		}
 		returned = append(returned, s)
 	}
-	if d.Moves = movesTowardMean(available, returned, mean); len(d.Moves) == 0 {
+	d.Moves = movesTowardMean(available, returned, mean)
+	if len(d.Moves) == 0 {
 		for _, s := range returned {
 			delete(d.History.ReturnedToServiceAt, s.Name) // the server has its share of clients
 		}

@@ -26,7 +26,8 @@ func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState)
 			e.HasDiverted = true
 		}
 	}
-	if d.History.Trial = trial.Next(now, e); e.CanUndo && d.History.Trial.IsUndone(now) {
+	d.History.Trial = trial.Next(now, e)
+	if e.CanUndo && d.History.Trial.IsUndone(now) {
 		d.FailedServersToKeepServing, d.BlockedByCapacity = answering, true
 		d.addBlockedReason("%s is back in service, because the other servers became worse without it", strings.Join(answering, ", "))
 		d.recheckAt(d.History.Trial.UndoneUntil)

@@ -83,7 +83,8 @@ func (c *clientModel) countRecordedMoves(to, from string, old record.TakeoverCou
 	c.addTakeovers(to, from, old, record.TakeoverCounts{})
 	before := min(early, n)
 	c.movedAheadOfRecording[from] -= before
-	if n -= before; n == 0 {
+	n -= before
+	if n == 0 {
 		return
 	}
 	c.addTakeovers(to, from, old, record.TakeoverCounts{Severed: n})

@@ -98,7 +98,8 @@ func (f *faultTracker) observeStuckConnections(now time.Time, fo *v1alpha1.Failo
 func (f *faultTracker) countMovedClients(fo, before FailoverProgress) {
 	i, known := f.faultIndexByFailover[fo.Name]
 	if !known {
-		if i, known = f.ongoingFaultIndexBySubject[faultSubject{fo.Server, false}]; !known {
+		i, known = f.ongoingFaultIndexBySubject[faultSubject{fo.Server, false}]
+		if !known {
 			return
 		}
 		f.faultIndexByFailover[fo.Name] = i

@@ -224,7 +224,8 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 		r.Failover = x.api.Create(x.now, eff.Failover)
 		x.deliverInputs([]core.Input{core.ObjectUpdate{Failover: r.Failover}})
 	case effect.WriteFailoverStatus:
-		if r.Failover = x.api.UpdateAsController(eff.Failover); r.Failover == nil {
+		r.Failover = x.api.UpdateAsController(eff.Failover)
+		if r.Failover == nil {
 			return effect.Result{Error: "the Failover doesn't exist", IsPermanentError: true}
 		}
 		if x.isApplicationServer(r.Failover.Namespace + "/" + r.Failover.Spec.Server) {

@@ -33,7 +33,8 @@ func (m *observationMerger) onHealthObservation(o wire.Observation) {
 func (m *observationMerger) onScrapeObservation(o wire.Observation) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.scrapeObservation = o; m.isMetricsOnly {
+	m.scrapeObservation = o
+	if m.isMetricsOnly {
 		m.healthObservation = progress.ObservationFromScrapes(o)
 	}
 	m.reportLocked()
@@ -57,7 +58,8 @@ func (m *observationMerger) reportLocked() {
 		return
 	}
 	if o.Result != m.healthObservation.Result {
-		if o.Since = now; o.Result == m.lastReported.Result && o.Progress.State == m.lastReported.Progress.State {
+		o.Since = now
+		if o.Result == m.lastReported.Result && o.Progress.State == m.lastReported.Progress.State {
 			o.Since = m.lastReported.Since
 		}
 	}

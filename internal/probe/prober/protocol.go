@@ -159,7 +159,8 @@ func Unescape(s string) ([]byte, error) {
 			out = append(out, s[i])
 			continue
 		}
-		if i++; i == len(s) {
+		i++
+		if i == len(s) {
 			return nil, fmt.Errorf("%q ends with a backslash: write \\\\ for one", s)
 		}
 		switch s[i] {

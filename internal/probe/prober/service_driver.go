@@ -87,7 +87,8 @@ type requestConn interface {
 
 func (d *serviceProbeDriver) start(_ context.Context, now time.Time) {
 	d.requestTimeout = d.baseRequestTimeout()
-	if d.nextNewConnAt = now.Add(d.cfg.IntervalOffset % d.dialInterval()); d.cfg.NextRequestAt != nil {
+	d.nextNewConnAt = now.Add(d.cfg.IntervalOffset % d.dialInterval())
+	if d.cfg.NextRequestAt != nil {
 		d.nextNewConnAt = d.cfg.NextRequestAt(now)
 	}
 	if d.probesRarely() {
@@ -142,7 +143,8 @@ func (d *serviceProbeDriver) tick(ctx context.Context, now time.Time) bool {
 	if !now.Before(d.nextNewConnAt) {
 		isRequestDue = true
 		d.scheduleNewConn(now)
-		if d.isNewConnPostponed = isBackingOff || !d.makeRoomForNewConn(now); !d.isNewConnPostponed {
+		d.isNewConnPostponed = isBackingOff || !d.makeRoomForNewConn(now)
+		if !d.isNewConnPostponed {
 			d.singleRequestConns = append(d.singleRequestConns, d.dial(ctx, now))
 		}
 	}
@@ -181,7 +183,8 @@ func (d *serviceProbeDriver) makeRoomForNewConn(now time.Time) bool {
 	if now.Sub(d.singleRequestConns[n-1].dialedAt) < d.requestTimeout {
 		return false
 	}
-	if d.requestTimeout *= 2; n > 1 {
+	d.requestTimeout *= 2
+	if n > 1 {
 		d.dropConn(d.singleRequestConns[0], now)
 	}
 	return true
@@ -361,7 +364,8 @@ func (d *serviceProbeDriver) handleUnansweredClose(sc *serviceConn, cause *probe
 	case took > limits.AnswerTime:
 		d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, limits.AnswerTime, at)
 	default:
-		if d.consecutiveUnansweredCloses++; d.consecutiveUnansweredCloses >= unansweredCloseThreshold {
+		d.consecutiveUnansweredCloses++
+		if d.consecutiveUnansweredCloses >= unansweredCloseThreshold {
 			d.evidence.RecordInconclusive(cause, now)
 		}
 	}
@@ -383,7 +387,8 @@ func (d *serviceProbeDriver) untrackConn(sc *serviceConn) {
 
 // nextTickAfter returns t plus interval. If that time has passed, it returns now plus interval.
 func nextTickAfter(t, now time.Time, interval time.Duration) time.Time {
-	if t = t.Add(interval); t.After(now) {
+	t = t.Add(interval)
+	if t.After(now) {
 		return t
 	}
 	return now.Add(interval)

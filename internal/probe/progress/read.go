@@ -85,7 +85,8 @@ func (q *Query) parse(page io.Reader) (metricsPageParser, error) {
 				return metricsPageParser{}, err
 			}
 		}
-		switch inLongLine = errors.Is(err, bufio.ErrBufferFull); {
+		inLongLine = errors.Is(err, bufio.ErrBufferFull)
+		switch {
 		case err == nil, inLongLine:
 		case !errors.Is(err, io.EOF):
 			return metricsPageParser{}, err
@@ -317,7 +318,8 @@ func (t labelToken) unescaped() []byte {
 	for i := 0; i < len(t.text); i++ {
 		b := t.text[i]
 		if b == '\\' && i+1 < len(t.text) {
-			if i++; t.text[i] == 'n' {
+			i++
+			if t.text[i] == 'n' {
 				b = '\n'
 			} else {
 				b = t.text[i]

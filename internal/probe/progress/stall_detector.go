@@ -80,7 +80,8 @@ func (d *StallDetector) Judge(reading MetricsReading, startedAt, endedAt time.Ti
 	if first || reading.DoneCountersHash != last.DoneCountersHash || last.WaitingGaugesSum == 0 {
 		d.noProgressSince = timing.Latest(startedAt, endedAt.Add(-d.StalledAfter/stallTimeToleranceDivisor))
 	}
-	if d.readingsSinceCounterReset++; !first && reading.DoneCountersSum < last.DoneCountersSum {
+	d.readingsSinceCounterReset++
+	if !first && reading.DoneCountersSum < last.DoneCountersSum {
 		if d.readingsSinceCounterReset > counterResetWindowReadings {
 			d.counterResets = 0
 		}

@@ -71,7 +71,8 @@ func Parse(b []byte) (client netip.AddrPort, n int, err error) {
 		return client, 0, nil
 	}
 	length := int(binary.BigEndian.Uint16(b[14:]))
-	switch n = fixedHeaderLength + length; {
+	n = fixedHeaderLength + length
+	switch {
 	case n > MaxHeaderLength:
 		return client, 0, fmt.Errorf("PROXY protocol: a header of %d bytes, more than %d", n, MaxHeaderLength)
 	case length < size:

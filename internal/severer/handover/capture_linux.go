@@ -120,7 +120,8 @@ func (c *capture) setFilter(t *tap, target Target) (err error) {
 	if t.releaseFilter != nil {
 		defer t.releaseFilter()
 	}
-	if t.releaseFilter = nil; t.interfaceIndex == 0 || c.counter.Problem() != nil {
+	t.releaseFilter = nil
+	if t.interfaceIndex == 0 || c.counter.Problem() != nil {
 		return attachFilter(t.fd, target.Ports)
 	}
 	t.releaseFilter, err = c.counter.FilterCopies(t.fd, target.Addresses, target.Ports)
@@ -128,7 +129,8 @@ func (c *capture) setFilter(t *tap, target Target) (err error) {
 }
 
 func (t *tap) close() {
-	if unix.Close(t.fd); t.releaseFilter != nil {
+	unix.Close(t.fd)
+	if t.releaseFilter != nil {
 		t.releaseFilter()
 	}
 	t.fd = -1

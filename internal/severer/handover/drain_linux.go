@@ -128,7 +128,8 @@ func (w ownWrite) subtractFrom(s *sockets.Socket) {
 	}
 	queued := min(s.WriteQueue, w.size)
 	s.WriteQueue, info.BytesAcked = s.WriteQueue-queued, info.BytesAcked-uint64(w.size-queued)
-	if info.DataSegmentsSent--; written == w.after+uint64(w.size) {
+	info.DataSegmentsSent--
+	if written == w.after+uint64(w.size) {
 		info.TimeSinceLastSend = time.Since(w.lastSendAt)
 	}
 }

@@ -59,7 +59,8 @@ func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 	}
 	for batch := range slices.Chunk(all, maxGoAwaysPerPause) {
 		cookies, err := p.sendInOnePause(batch)
-		if sent = append(sent, cookies...); err != nil && !errors.Is(err, takeover.ErrChanged) {
+		sent = append(sent, cookies...)
+		if err != nil && !errors.Is(err, takeover.ErrChanged) {
 			return sent, err
 		}
 	}

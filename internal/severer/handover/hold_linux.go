@@ -47,7 +47,8 @@ type reach struct {
 func (h *holding) renew(receivers map[uint16][]netip.AddrPort) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.renewedAt = (time.Time{}); len(receivers) > 0 { // otherwise the last ones stay, for a request that is on its way
+	h.renewedAt = (time.Time{})
+	if len(receivers) > 0 { // otherwise the last ones stay, for a request that is on its way
 		h.receivers, h.renewedAt = receivers, time.Now()
 	}
 }
@@ -105,7 +106,8 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	release := func() { slot.release(); p.node.heldSlots.Release(1) }
 	client, lifetime, err := p.takeFromHolder(s, r.point(0), slot)
 	if err != nil {
-		if release(); errors.Is(err, takeover.ErrChanged) {
+		release()
+		if errors.Is(err, takeover.ErrChanged) {
 			return errNotNow
 		}
 		return err

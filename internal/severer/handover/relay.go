@@ -161,7 +161,8 @@ func readHead(in *bufio.Reader) (head []byte, err error) {
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return nil, err
 		}
-		if head = append(head, line...); string(head) == "\r\n" || bytes.HasSuffix(head, []byte("\n\r\n")) || bytes.HasSuffix(head, []byte("\n\n")) {
+		head = append(head, line...)
+		if string(head) == "\r\n" || bytes.HasSuffix(head, []byte("\n\r\n")) || bytes.HasSuffix(head, []byte("\n\n")) {
 			return head, nil
 		}
 	}

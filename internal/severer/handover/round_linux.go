@@ -133,7 +133,8 @@ func (p *pod) beginRequest(o Order, r request) bool {
 		defer slot.release()
 		x, err := p.takeRequest(o, r, held, slot)
 		unix.Close(held.fd)
-		if p.noteResult(err); err == nil {
+		p.noteResult(err)
+		if err == nil {
 			p.relay(held.lifetime, o, x, r.Next)
 		} else if errors.Is(err, takeover.ErrTorn) {
 			o.OnTaken()

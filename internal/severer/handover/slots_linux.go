@@ -89,7 +89,8 @@ func (p *pod) health(hasWork bool) error {
 	if hasFailed := p.lastRoundAt.Sub(p.stillSince) >= maxStandstill; now.Sub(p.lastRoundAt) > maxStandstill || !hasWork && !hasFailed {
 		p.stillSince = time.Time{}
 	}
-	if p.lastRoundAt = now; hasWork && p.stillSince.IsZero() {
+	p.lastRoundAt = now
+	if hasWork && p.stillSince.IsZero() {
 		p.stillSince = now
 	}
 	if p.stillSince.IsZero() || now.Sub(p.stillSince) < maxStandstill {

@@ -79,7 +79,8 @@ func (s *scene) holdsUpProbes(w *peerWaits) bool {
 		if age := r.TCPInfo.TimeSinceLastReceive; !s.isProbe(r) || age < minWait || age > s.maxHangAge {
 			continue
 		}
-		if probes++; !slices.ContainsFunc(w.recent, func(c sockets.Socket) bool { return follows(c, r) }) {
+		probes++
+		if !slices.ContainsFunc(w.recent, func(c sockets.Socket) bool { return follows(c, r) }) {
 			return false
 		}
 	}

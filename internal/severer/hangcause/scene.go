@@ -113,7 +113,8 @@ func (s *scene) findOnset(before *scene) {
 			requestAge = max(requestAge, age)
 		}
 	}
-	if s.minHangAge = probeAge; probeAge < minWait {
+	s.minHangAge = probeAge
+	if probeAge < minWait {
 		s.minHangAge = requestAge
 	}
 	switch {

@@ -31,7 +31,8 @@ func NewSockets(pod podconns.Pod) *Sockets {
 func (s *Sockets) Add(c sockets.Socket) {
 	switch port := c.Local.Port(); {
 	case c.State == sockets.Listen:
-		if s.listeningPorts[port] = true; s.pod.HasPort(port) {
+		s.listeningPorts[port] = true
+		if s.pod.HasPort(port) {
 			s.listeners = append(s.listeners, c)
 		}
 	case s.pod.HasPort(port):

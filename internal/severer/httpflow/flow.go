@@ -70,7 +70,8 @@ func (f *flow) add(s Segment, pod Names, now time.Time) (ok bool) {
 
 func (f *flow) addRequest(head []byte, pod Names, now time.Time) (bodyLength int64, isInterim, ok bool) {
 	r, err := ParseRequest(head, pod)
-	if f.unanswered = append(f.unanswered, r); len(f.unanswered) == 1 {
+	f.unanswered = append(f.unanswered, r)
+	if len(f.unanswered) == 1 {
 		f.last.Since = now
 	}
 	return r.BodyLength, false, err == nil && len(f.unanswered) <= maxPipelined

@@ -39,7 +39,8 @@ func ParseSegment(packet []byte, isOutgoing bool) (Segment, bool) {
 	}
 	order := binary.BigEndian
 	s := Segment{IsOutgoing: isOutgoing, Flags: tcp[13], Seq: order.Uint32(tcp[4:]), Ack: order.Uint32(tcp[8:]), Data: tcp[headerSize:]}
-	if s.Remote, s.Local = netip.AddrPortFrom(from, order.Uint16(tcp)), netip.AddrPortFrom(to, order.Uint16(tcp[2:])); isOutgoing {
+	s.Remote, s.Local = netip.AddrPortFrom(from, order.Uint16(tcp)), netip.AddrPortFrom(to, order.Uint16(tcp[2:]))
+	if isOutgoing {
 		s.Local, s.Remote = s.Remote, s.Local
 	}
 	return s, true
@@ -56,7 +57,8 @@ func parseIP(p []byte) (from, to netip.Addr, tcp []byte) {
 		from, to = netip.AddrFrom16([16]byte(p[8:])), netip.AddrFrom16([16]byte(p[24:]))
 		start, end = ipv6HeaderSize, ipv6HeaderSize+int(order.Uint16(p[4:]))
 	}
-	if end = min(end, len(p)); end <= start && start > 0 && len(p) >= maxIPLength {
+	end = min(end, len(p))
+	if end <= start && start > 0 && len(p) >= maxIPLength {
 		end = len(p) // BIG TCP has the length 0
 	}
 	return from, to, p[min(start, end):end]

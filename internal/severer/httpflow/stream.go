@@ -56,7 +56,8 @@ func (s *stream) collect(data []byte) (text []byte, isWhole bool) {
 	if s.expects == head {
 		terminator = []byte("\n\r\n")
 	}
-	if text = data; known > 0 {
+	text = data
+	if known > 0 {
 		text = append(s.partial, data...)
 	}
 	from := max(0, known-len(terminator))
@@ -89,7 +90,8 @@ func (s *stream) advance(text []byte, parse headParser) bool {
 		return true
 	case chunkSize: // programs disagree about chunk extensions, so these don't parse
 		size, err := strconv.ParseUint(string(bytes.TrimSuffix(text, []byte("\r\n"))), 16, 64)
-		if s.next, s.expects = s.next+size, chunkEnd; size == 0 {
+		s.next, s.expects = s.next+size, chunkEnd
+		if size == 0 {
 			s.expects = trailer
 		}
 		return err == nil && size <= maxBodyLength

@@ -32,7 +32,8 @@ func (t *Table) Add(s Segment, now time.Time) {
 	case len(s.Data) > 0:
 		before := f.size()
 		ok := f.add(s, t.pod, now)
-		if *t.budget -= f.size() - before; !ok || *t.budget < 0 {
+		*t.budget -= f.size() - before
+		if !ok || *t.budget < 0 {
 			t.Forget(s.Key)
 		}
 	}
@@ -40,7 +41,8 @@ func (t *Table) Add(s Segment, now time.Time) {
 
 // begin starts a flow at the server's half of the handshake, which has both sequence numbers.
 func (t *Table) begin(s Segment, now time.Time) {
-	if t.Forget(s.Key); *t.budget >= flowSize {
+	t.Forget(s.Key)
+	if *t.budget >= flowSize {
 		*t.budget -= flowSize
 		t.flows[s.Key] = &flow{in: stream{firstSeq: s.Ack}, out: stream{firstSeq: s.Seq + 1}, last: Boundary{Since: now}}
 	}

@@ -131,7 +131,8 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 		if !scan.mayWaitForSuspect(c) || waited < minUnclaimedWait && c.socket.Inode != 0 {
 			continue
 		}
-		if r.WaitingConns++; r.Description != "" && waited >= limits.Deadline {
+		r.WaitingConns++
+		if r.Description != "" && waited >= limits.Deadline {
 			r.Closable = append(r.Closable, c.socket)
 		}
 	}

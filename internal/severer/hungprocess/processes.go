@@ -126,7 +126,8 @@ func (p podProcesses) List() (list []Process, err error) {
 	openFiles := 0
 	for _, proc := range all {
 		n, _ := proc.FileDescriptorsLen() // FileDescriptorTargets returns the same error
-		if openFiles += n; openFiles > maxOpenFiles {
+		openFiles += n
+		if openFiles > maxOpenFiles {
 			return nil, fmt.Errorf("the pod has more than %d open files", maxOpenFiles)
 		}
 		targets, err := proc.FileDescriptorTargets() // a process that has ended has none

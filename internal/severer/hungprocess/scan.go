@@ -83,7 +83,8 @@ func (scan *socketScan) trackProgress(s sockets.Socket, holders []*worker) connS
 	before, known := scan.previous[s.Cookie]
 	hasRead := c.bytesRead > before.bytesRead
 	if s.ReadQueue > 0 {
-		if c.unreadSince = before.unreadSince; hasRead || c.unreadSince.IsZero() {
+		c.unreadSince = before.unreadSince
+		if hasRead || c.unreadSince.IsZero() {
 			c.unreadSince = scan.now.Add(-info.TimeSinceLastReceive)
 		}
 	}

@@ -19,7 +19,8 @@ func (m *Meter) followQueue(port Port) {
 	joined, left, oldest := 0, 0, m.now
 	for id, c := range m.conns {
 		if c.IsQueued {
-			if oldest = timing.Earliest(oldest, c.since); !m.previous[id].IsQueued {
+			oldest = timing.Earliest(oldest, c.since)
+			if !m.previous[id].IsQueued {
 				joined++
 			}
 		}

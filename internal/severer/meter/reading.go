@@ -39,7 +39,8 @@ type reader struct {
 func (r *reader) isBlocked() bool { return r.state != reads }
 
 func (r *reader) noteActive(at time.Time) {
-	if r.activeAt = timing.Latest(r.activeAt, at); !r.activeAt.Before(r.evidenceAt) {
+	r.activeAt = timing.Latest(r.activeAt, at)
+	if !r.activeAt.Before(r.evidenceAt) {
 		r.state = reads
 	}
 }

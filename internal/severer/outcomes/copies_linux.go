@@ -39,7 +39,8 @@ func (c *Counter) countCopiers(keys []serverKey, change int) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, key := range keys {
-		if c.copiers[key] += change; c.copiers[key] > 0 {
+		c.copiers[key] += change
+		if c.copiers[key] > 0 {
 			err = errors.Join(err, c.kernel.Copied.Put(key, uint8(1)))
 		} else {
 			delete(c.copiers, key)

@@ -97,7 +97,8 @@ func (s *Silence) countUnanswered(now time.Time, w Waits) (first time.Time, unan
 		if !askedAt.Before(s.workedAt) {
 			first = askedAt
 		}
-		if requests++; bursts == 0 || lastBurstAt.Sub(askedAt) >= burstTime {
+		requests++
+		if bursts == 0 || lastBurstAt.Sub(askedAt) >= burstTime {
 			bursts, lastBurstAt = bursts+1, askedAt
 		}
 	}

@@ -110,7 +110,8 @@ func (t *tap) forEachServer(port uint16, visit func(*server)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, key := range t.servers {
-		if t.key = key; key.Port != uint32(port) {
+		t.key = key
+		if key.Port != uint32(port) {
 			continue
 		}
 		if err := t.counter.kernel.Servers.Lookup(&t.key, &t.value); err != nil {

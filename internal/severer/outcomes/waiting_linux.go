@@ -47,7 +47,8 @@ func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits
 	o := &c.open
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if age = max(0, now-o.listedAt); o.byServer != nil && age < readingInterval {
+	age = max(0, now-o.listedAt)
+	if o.byServer != nil && age < readingInterval {
 		return o.byServer, age, nil
 	}
 	byServer, lostAt := map[uint32]Waits{}, map[streamKey]time.Duration{} // these keys have no stream ID

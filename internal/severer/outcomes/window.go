@@ -69,7 +69,8 @@ func (w *Window) Sum() wire.RequestCounts {
 		return c
 	}
 	c.LastFailureMillis = w.lastFailureAt.UnixMilli()
-	if c.OthersEnded, c.OthersFailed = withoutWorst(&s.ByAddress); c.OthersEnded < minOtherRequests {
+	c.OthersEnded, c.OthersFailed = withoutWorst(&s.ByAddress)
+	if c.OthersEnded < minOtherRequests {
 		c.OthersEnded, c.OthersFailed = withoutWorst(&s.ByConn)
 	}
 	if s.Abandoned > 0 {
@@ -90,7 +91,8 @@ func usualWait(waits *[WaitBuckets]uint64) time.Duration {
 		all += answers
 	}
 	for bucket := WaitBuckets - 1; WaitLimit(bucket) >= time.Second; bucket-- {
-		if slower += waits[bucket]; 10*slower > all {
+		slower += waits[bucket]
+		if 10*slower > all {
 			return WaitLimit(bucket)
 		}
 	}

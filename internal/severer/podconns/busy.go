@@ -58,7 +58,8 @@ func (b *BusyCounter) AddConnection(now time.Time, id uint64, segmentsReceived, 
 		period := now.Sub(last.since)
 		exchanges := int64(min(segmentsReceived-last.segmentsReceived, segmentsSent-last.segmentsSent))
 		next.isBusy = period >= minBusyPeriod && exchanges >= minBusyExchanges && exchanges-1 > int64(period/maxBusyExchangeInterval)
-		if next.isJudged = next.isBusy || period >= maxBusyPeriod; !next.isJudged {
+		next.isJudged = next.isBusy || period >= maxBusyPeriod
+		if !next.isJudged {
 			next = last // too early to tell
 		}
 	}

@@ -25,7 +25,8 @@ func Counters(s sockets.Socket) meter.Conn {
 		return c
 	}
 	received := info.BytesReceived
-	if c.Unread = s.ReadQueue; c.HasCallerLeft { // the kernel counts a FIN as one byte
+	c.Unread = s.ReadQueue
+	if c.HasCallerLeft { // the kernel counts a FIN as one byte
 		received, c.Unread = received-min(received, 1), c.Unread-min(c.Unread, 1)
 	}
 	c.Read, c.Written, c.Unacknowledged = received-min(received, uint64(c.Unread)), info.BytesAcked+uint64(s.WriteQueue), s.WriteQueue

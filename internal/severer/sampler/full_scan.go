@@ -84,7 +84,8 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
 			return err
 		}
 	}
-	if w.waits = w.endMeasurement(now); w.waits.HasFreedWorker {
+	w.waits = w.endMeasurement(now)
+	if w.waits.HasFreedWorker {
 		w.requests.silence.End(now)
 	}
 	w.requests.isSilenceScanned = w.requests.hasUnusualSilence(now)

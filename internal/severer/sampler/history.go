@@ -29,7 +29,8 @@ func (h *history) set(pod types.UID, known podHistory) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.pods[pod] = known; known == (podHistory{}) {
+	h.pods[pod] = known
+	if known == (podHistory{}) {
 		delete(h.pods, pod)
 	}
 }

@@ -38,11 +38,13 @@ func (s *connSample) add(c sockets.Socket, random *timing.Source) {
 	i, _ := slices.BinarySearchFunc(s.active, c, func(a, b sockets.Socket) int {
 		return cmp.Compare(a.TCPInfo.TimeSinceLastReceive, b.TCPInfo.TimeSinceLastReceive)
 	})
-	if s.active = slices.Insert(s.active, i, c); len(s.active) <= activeConns {
+	s.active = slices.Insert(s.active, i, c)
+	if len(s.active) <= activeConns {
 		return
 	}
 	c, s.active = s.active[activeConns], s.active[:activeConns]
-	if c.TCPInfo = nil; len(s.spare) < maxSpareConns {
+	c.TCPInfo = nil
+	if len(s.spare) < maxSpareConns {
 		s.spare = append(s.spare, c)
 	} else if i := random.IntN(s.offered - activeConns); i < maxSpareConns {
 		s.spare[i] = c

@@ -85,7 +85,8 @@ func (m *requestMetrics) collectPort(to chan<- prometheus.Metric, labels []strin
 
 	answers, buckets := uint64(0), map[float64]uint64{}
 	for i, n := range c.AnswerWaits {
-		if answers += n; i%waitBucketStep == 0 && i < outcomes.WaitBuckets-1 {
+		answers += n
+		if i%waitBucketStep == 0 && i < outcomes.WaitBuckets-1 {
 			buckets[outcomes.WaitLimit(i).Seconds()] = answers
 		}
 	}

@@ -85,7 +85,8 @@ func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod
 	if r.WaitingConns > 0 {
 		wait = max(suspectCheckInterval, time.Duration(conns)*suspectRestPerConn)
 	}
-	if f.nextCheckAt = now.Add(wait); !f.hasSuspect {
+	f.nextCheckAt = now.Add(wait)
+	if !f.hasSuspect {
 		f.detector = hungprocess.Detector{}
 		return waitForever, err
 	}

@@ -144,7 +144,8 @@ func (w *serverWatcher) run(ctx context.Context) {
 			isWoken = true
 		case <-timer.C:
 		}
-		if due = w.step(ctx, due, isWoken); due.IsZero() {
+		due = w.step(ctx, due, isWoken)
+		if due.IsZero() {
 			<-ctx.Done()
 			return
 		}

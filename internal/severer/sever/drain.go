@@ -47,7 +47,8 @@ func (j *severJob) drains(order *v1alpha1.SeverOrder) bool {
 func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, now time.Time) {
 	d, rate := &j.drain, float64(order.Drain.ConnectionsPerSecond)
 	j.countDeparted(clients, now)
-	if d.hasWork = j.drains(order); !d.hasWork || now.Sub(d.unroutedSince) < routingDelay {
+	d.hasWork = j.drains(order)
+	if !d.hasWork || now.Sub(d.unroutedSince) < routingDelay {
 		return
 	}
 	limit, protocols := d.limiter.refill(now, rate, int(rate*firstHandoverWave)), map[uint64]handover.Protocol{}

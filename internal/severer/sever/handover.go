@@ -68,10 +68,12 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 		MinWait: minWait, MaxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit), OnTaken: j.countHandover, OnEnd: j.endHandover,
 		TrustedObservers: j.target.trustedObservers,
 	})
-	if h.limiter.consume(begun); begun > 0 {
+	h.limiter.consume(begun)
+	if begun > 0 {
 		h.begunAt, h.overdueSince = now, now
 	}
-	if h.works = err == nil; h.works && len(j.target.receivers) == 0 {
+	h.works = err == nil
+	if h.works && len(j.target.receivers) == 0 {
 		err = errNoReceiver
 	}
 	if err != nil && ctx.Err() == nil {
@@ -119,7 +121,8 @@ func (j *severJob) spares(s sockets.Socket, order *v1alpha1.SeverOrder, readsOn 
 		if now.Sub(h.overdueAt) > maxOverdue {
 			h.overdueSince = now
 		}
-		if h.overdueAt = now; now.Sub(h.overdueSince) > h.minWait+maxOverdue {
+		h.overdueAt = now
+		if now.Sub(h.overdueSince) > h.minWait+maxOverdue {
 			return false
 		}
 	}

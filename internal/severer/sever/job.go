@@ -345,7 +345,8 @@ func (j *severJob) recordClosedBatch(closed, remaining int, now time.Time) {
 func (j *severJob) recordConnectionCounts(closed, remaining int, now time.Time) {
 	j.severer.metrics.closedConnsTotal.Add(float64(closed))
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
-		if d.Port, d.Remaining = int32(j.target.Port), int32(remaining); closed > 0 {
+		d.Port, d.Remaining = int32(j.target.Port), int32(remaining)
+		if closed > 0 {
 			addClosed(d, closed, now)
 		}
 	})
@@ -353,7 +354,8 @@ func (j *severJob) recordConnectionCounts(closed, remaining int, now time.Time) 
 
 func addClosed(d *v1alpha1.Severed, closed int, now time.Time) {
 	d.Connections += int32(closed)
-	if d.LastAt = new(metav1.NewMicroTime(now)); d.FirstAt == nil {
+	d.LastAt = new(metav1.NewMicroTime(now))
+	if d.FirstAt == nil {
 		d.FirstAt = d.LastAt
 	}
 }

@@ -68,7 +68,8 @@ func (s *simulatedSeverer) Step(context.Context) (next time.Time) {
 
 // step does the work of severJob.run and statusReporter.run that is due, and returns when more is due.
 func (j *simulatedJob) step(now time.Time) time.Time {
-	if j.hasFinished = j.ctx.Err() != nil; j.hasFinished {
+	j.hasFinished = j.ctx.Err() != nil
+	if j.hasFinished {
 		j.closeNamespace()
 		j.finish(j.ctx)
 		return time.Time{}

@@ -29,7 +29,8 @@ type stallState struct {
 
 // limitsOf returns the limits of an order. Only the Deadline needs order.After.
 func limitsOf(order *v1alpha1.SeverOrder) (l policy.Limits) {
-	if l.Running = policy.DefaultRunningLimit; order.RunningRequestsAfter != nil {
+	l.Running = policy.DefaultRunningLimit
+	if order.RunningRequestsAfter != nil {
 		l.Running = order.RunningRequestsAfter.Duration
 	}
 	if order.After != nil {

@@ -102,7 +102,8 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 		case handover.UnprovenHTTP2: // a reset would fail its calls
 			s.unprovenConns++
 		case handover.HTTP1, handover.HTTP2:
-			if waiting = append(waiting, c); !s.hasFewConns || s.picker.mayDrain(c, now) {
+			waiting = append(waiting, c)
+			if !s.hasFewConns || s.picker.mayDrain(c, now) {
 				drainable = append(drainable, c)
 			}
 		case handover.Other, handover.Undecided, handover.Streaming:

@@ -57,7 +57,8 @@ func (c *DiagConn) Hide(isHidden func(cookie uint64) bool) {
 
 // passFilter copies the socket to the heap only once for the DiagConn.
 func (c *DiagConn) passFilter(s Socket) (Socket, bool) {
-	if c.filtered = s; c.filter != nil && !c.filter(&c.filtered) {
+	c.filtered = s
+	if c.filter != nil && !c.filter(&c.filtered) {
 		return s, false
 	}
 	return c.filtered, true

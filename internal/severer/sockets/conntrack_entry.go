@@ -64,7 +64,8 @@ func (a *netlinkAttributes) parse(b []byte) error {
 		if err != nil {
 			return err
 		}
-		if kind &= attrTypeMask; int(kind) < len(a) {
+		kind &= attrTypeMask
+		if int(kind) < len(a) {
 			a[kind] = value
 		}
 		b = rest

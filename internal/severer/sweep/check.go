@@ -110,7 +110,8 @@ func (s *Sweeper) checkServiceRouting(ctx context.Context, table *sockets.Conntr
 		return err
 	}
 	found, err := s.findCiliumRoutes(func(client, _ netip.AddrPort) bool { return slices.Contains(ownAddresses, client) })
-	if s.findsRoutes = slices.ContainsFunc(found.Routes, func(r cilium.Route) bool { return r.Service.Addr() == clusterIP }); !s.findsRoutes {
+	s.findsRoutes = slices.ContainsFunc(found.Routes, func(r cilium.Route) bool { return r.Service.Addr() == clusterIP })
+	if !s.findsRoutes {
 		return bypassedConntrackError(clusterIP, err)
 	}
 	return nil

@@ -117,7 +117,8 @@ func (f *sweepState) collectStuckSockets(ctx context.Context, ns *os.File, obser
 		return err
 	}
 	query := clientAndListenerQuery
-	if query.Families = conn.FamiliesInUse(); len(query.Families) == 0 {
+	query.Families = conn.FamiliesInUse()
+	if len(query.Families) == 0 {
 		return conn.Close()
 	}
 	listening, before := map[uint16]bool{}, len(f.stuckSockets)
@@ -133,7 +134,8 @@ func (f *sweepState) collectStuckSockets(ctx context.Context, ns *os.File, obser
 		f.stuckSockets = f.stuckSockets[:before] // the list of listening sockets is incomplete, so incoming connections can't be told from outgoing ones
 	}
 	clients := slices.DeleteFunc(f.stuckSockets[before:], func(s stuckSocket) bool { return listening[s.Local.Port()] })
-	if f.stuckSockets = f.stuckSockets[:before+len(clients)]; len(clients) == 0 {
+	f.stuckSockets = f.stuckSockets[:before+len(clients)]
+	if len(clients) == 0 {
 		return cmp.Or(err, conn.Close())
 	}
 	f.openDiagConns = append(f.openDiagConns, conn)
@@ -151,7 +153,8 @@ func (f *sweepState) classifySocket(diagConn *sockets.DiagConn, s sockets.Socket
 		if clusterIP := s.Remote.Addr(); s.State == sockets.Established && f.reroutedClusterIPs[clusterIP] && !f.translatedClusterIPs[clusterIP] {
 			f.untranslatedClusterIP = clusterIP
 		}
-		if pod = s.Remote; !f.contains(pod) {
+		pod = s.Remote
+		if !f.contains(pod) {
 			return
 		}
 	}

@@ -199,7 +199,8 @@ func (o *runChecker) noteClientMoved(c *simClient, to *simServer) {
 			if f.movedClients == 0 {
 				f.firstClientMovedAt = now
 			}
-			if f.movedClients++; f.movedClients == f.affectedClients {
+			f.movedClients++
+			if f.movedClients == f.affectedClients {
 				f.lastClientMovedAt = now
 			}
 			return

@@ -356,7 +356,8 @@ func (c *simClient) dialNextServer() {
 	c.triedServers, c.dialingServers = append(c.triedServers, to), append(c.dialingServers, to)
 	every := min(parallelDialDelay, max(2*c.cfg.ackTimeout, time.Second))
 	every <<= min(max(c.failedDialRounds-1, 0), 2)
-	if c.nextDialAt = 0; len(c.dialingServers) < maxParallelDials {
+	c.nextDialAt = 0
+	if len(c.dialingServers) < maxParallelDials {
 		c.nextDialAt = c.cluster.now + every
 		c.cluster.scheduleAt(c.nextDialAt, c, eventClientDialNextServer, int64(c.stateVersion))
 	}

@@ -59,7 +59,8 @@ func (c *simClient) searchOrLeave() {
 		c.setAckDeadline(now + c.cfg.ackTimeout)
 		return
 	}
-	if b.searches++; b.searches >= maxQuickSearches {
+	b.searches++
+	if b.searches >= maxQuickSearches {
 		b.nextSearchAt = now + minSearchBackoff + time.Duration(c.cluster.rnd.Int64N(int64(minSearchBackoff)))
 	}
 	c.lateConn = &lateConn{version: c.stateVersion, headStartEnd: now + min(c.cfg.ackTimeout, parallelDialDelay)}
@@ -84,7 +85,8 @@ func (c *simClient) handleAnswerOnLateConn(isTimely bool) {
 func (c *simClient) stay() {
 	l := c.lateConn
 	c.dialingServers = slices.DeleteFunc(c.dialingServers, func(server int32) bool { return !slices.Contains(l.connectSentTo, server) })
-	if l.isStaying = true; len(c.dialingServers) > 0 {
+	l.isStaying = true
+	if len(c.dialingServers) > 0 {
 		return
 	}
 	unacked := c.unackedHeartbeatTimes

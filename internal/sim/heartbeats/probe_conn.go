@@ -125,7 +125,8 @@ func (f *tcpFlow) handle(kind int, _ int64) {
 		f.awaitingRetransmit = nil
 	case eventFlowAckRetry:
 		f.ackRetryQueued = false
-		if f.processAcks(); f.bytesAcked >= f.bytesDelivered {
+		f.processAcks()
+		if f.bytesAcked >= f.bytesDelivered {
 			return
 		}
 		// Without an acknowledgement, the sender sends the data again.

@@ -59,7 +59,10 @@ func (c *client) connect() {
 	if c.Kind == Stream {
 		c.dueCount++
 		c.send(&request{client: c, kind: streamRequest, number: c.dueCount, route: route, compute: c.Compute})
-	} else if c.channel = c.dial(route); c.channel == nil {
+		return
+	}
+	c.channel = c.dial(route)
+	if c.channel == nil {
 		c.reconnectSoon()
 	}
 }
@@ -111,9 +114,11 @@ func (c *client) sendMissed() {
 func (c *client) send(r *request) {
 	r.sentAt, r.nextEventAt = c.sim.now, c.sim.now
 	c.sent, c.open = append(c.sent, r), append(c.open, r)
-	switch r.conn = c.takeIdleConn(); {
+	r.conn = c.takeIdleConn()
+	switch {
 	case r.conn == nil:
-		if r.conn = c.dial(r.route); r.conn == nil {
+		r.conn = c.dial(r.route)
+		if r.conn == nil {
 			c.end(r, refused)
 		}
 	case r.conn.isOpen:
@@ -135,7 +140,8 @@ func (c *client) send(r *request) {
 func (c *client) takeIdleConn() *conn {
 	for len(c.idle) > 0 {
 		last := c.idle[len(c.idle)-1]
-		if c.idle = c.idle[:len(c.idle)-1]; c.MaxConnAge == 0 || c.sim.now-last.dialedAt < c.MaxConnAge {
+		c.idle = c.idle[:len(c.idle)-1]
+		if c.MaxConnAge == 0 || c.sim.now-last.dialedAt < c.MaxConnAge {
 			return last
 		}
 		last.leave()
@@ -189,7 +195,8 @@ func (c *client) onLost(conn *conn) {
 // end notes the outcome of a request, and goes on with the next.
 func (c *client) end(r *request, how outcome) {
 	c.open = remove(c.open, r)
-	if r.finish(how, c.sim.now); r.hasFailed() {
+	r.finish(how, c.sim.now)
+	if r.hasFailed() {
 		c.sim.note("client %d (%s): %s after %.1f s", c.index, c.Kind, how, (r.endedAt - r.sentAt).Seconds())
 	}
 	if c.Kind == Stream {

@@ -66,7 +66,8 @@ func (p *pod) setFault(f Fault, isOn bool) {
 		}
 		p.waitingForLock = nil
 	case Slow:
-		if p.slowness = 1; isOn {
+		p.slowness = 1
+		if isOn {
 			p.slowness = time.Duration(f.Size)
 		}
 	case Draining:

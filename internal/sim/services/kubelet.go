@@ -42,7 +42,8 @@ func (k *kubeletProbe) end(c *conn, hasPassed bool) {
 	}
 	k.current = nil
 	c.leave()
-	if k.failures++; hasPassed {
+	k.failures++
+	if hasPassed {
 		k.failures = 0
 	}
 	if hasPassed || k.failures >= k.FailureThreshold {

@@ -73,7 +73,8 @@ func (p *process) compute(d time.Duration, do func()) {
 // setPaused stops, blocks or resumes the process.
 func (p *process) setPaused(isStopped, isBlocked bool) {
 	p.countCPUTime()
-	if p.isStopped, p.isBlocked = isStopped, isBlocked; p.isPaused() {
+	p.isStopped, p.isBlocked = isStopped, isBlocked
+	if p.isPaused() {
 		return
 	}
 	for _, do := range p.overdue {

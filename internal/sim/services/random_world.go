@@ -27,7 +27,8 @@ func RandomWorld(seed uint64) World {
 		Presence:   oneOf(d, probedPresence, probedPresence, probedPresence, kernelPresence),
 	}
 	w.Clients, w.Fault = d.clients(w), d.fault(w.Server)
-	if w.Duration = w.Fault.At + w.Fault.Length + afterFault; w.Fault.Length == Forever {
+	w.Duration = w.Fault.At + w.Fault.Length + afterFault
+	if w.Fault.Length == Forever {
 		w.Duration = w.Fault.At + afterHang
 	} else if w.Fault.Kind == LongRequests && w.Fault.Size > w.Server.Workers {
 		w.Duration += w.Fault.Length

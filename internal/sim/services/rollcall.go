@@ -66,7 +66,8 @@ func (in *installation) fail(err error) {
 }
 
 func (in *installation) podChanged(p *pod) {
-	if in.api.writePod(p); p.isDeleted {
+	in.api.writePod(p)
+	if p.isDeleted {
 		for _, a := range in.agents {
 			a.stopProbing(p)
 		}
@@ -109,7 +110,8 @@ func (a *alarm) set(at time.Time) {
 	if at.Equal(a.at) {
 		return
 	}
-	if a.at = at; at.IsZero() {
+	a.at = at
+	if at.IsZero() {
 		return
 	}
 	a.sim.after(at.Sub(epoch)-a.sim.now, func() {

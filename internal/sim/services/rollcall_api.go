@@ -88,7 +88,8 @@ func (a *apiServer) publish(u core.ObjectUpdate) {
 func (a *apiServer) writePod(p *pod) {
 	o := podObject(p)
 	o.ResourceVersion = a.nextVersion()
-	if a.pods = slices.DeleteFunc(a.pods, func(old *corev1.Pod) bool { return old.UID == o.UID }); !p.isDeleted {
+	a.pods = slices.DeleteFunc(a.pods, func(old *corev1.Pod) bool { return old.UID == o.UID })
+	if !p.isDeleted {
 		a.pods = append(a.pods, o)
 	}
 	a.publish(core.ObjectUpdate{Pod: o, Deleted: p.isDeleted})
@@ -98,7 +99,8 @@ func (a *apiServer) writePod(p *pod) {
 func (a *apiServer) writeEndpointSlice() (ready []*pod) {
 	members := slices.DeleteFunc(slices.Clone(a.in.sim.pods), func(p *pod) bool { return p.isDeleted })
 	slice := endpointSliceObject(members)
-	if slice.ResourceVersion = a.nextVersion(); len(a.outOfService) > 0 {
+	slice.ResourceVersion = a.nextVersion()
+	if len(a.outOfService) > 0 {
 		var uids []string
 		for _, uid := range a.outOfService {
 			uids = append(uids, string(uid))

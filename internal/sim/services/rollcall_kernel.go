@@ -167,7 +167,8 @@ func (t processTable) List() (all []hungprocess.Process, _ error) {
 // Activity shows an idle sync worker as waiting in select, and the other idle processes as waiting in epoll.
 func (t processTable) Activity(id int) (a hungprocess.Activity, _ error) {
 	w := t.pod.processes()[id-1]
-	if a.IsMainThreadRunning = w.isRunning(); !w.isBusy && !w.isPaused() {
+	a.IsMainThreadRunning = w.isRunning()
+	if !w.isBusy && !w.isPaused() {
 		a.IsEventLoopIdle, a.NetworkWakeups = t.pod.kind() != SyncWorkers, w.wakeups
 	}
 	return a, nil

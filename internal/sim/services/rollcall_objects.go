@@ -61,7 +61,8 @@ func podObject(p *pod) *corev1.Pod {
 	container := corev1.Container{Name: "app", Ports: []corev1.ContainerPort{{ContainerPort: serverPort}}}
 	if r := p.sim.world.Readiness; r.Period > 0 {
 		probe := &corev1.Probe{PeriodSeconds: int32(r.Period.Seconds()), TimeoutSeconds: int32(r.Timeout.Seconds()), FailureThreshold: int32(r.FailureThreshold)}
-		if container.ReadinessProbe = probe; r.IsHTTP {
+		container.ReadinessProbe = probe
+		if r.IsHTTP {
 			probe.HTTPGet = &corev1.HTTPGetAction{Path: "/", Port: intstr.FromInt32(serverPort)}
 		} else {
 			probe.TCPSocket = &corev1.TCPSocketAction{Port: intstr.FromInt32(serverPort)}

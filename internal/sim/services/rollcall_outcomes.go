@@ -107,7 +107,8 @@ func (t *tap) onServerData(now time.Duration, client netip.AddrPort, status int)
 	}
 	switch wait := now - c.askedAt; {
 	case c.isAbandoned:
-		if delete(t.turns, client); wait > burstTime {
+		delete(t.turns, client)
+		if wait > burstTime {
 			t.answeredAt = now
 		}
 	case c.waits && (!c.isReply || wait < time.Second):
@@ -170,7 +171,8 @@ func (t *tap) countAnswer(client netip.AddrPort, wait time.Duration, status int)
 func (t *tap) tally(client netip.AddrPort, hasFailed bool) {
 	address := int(client.Addr().As4()[3])
 	for _, group := range []*outcomes.Tally{&t.counts.ByAddress[address%outcomes.Groups], &t.counts.ByConn[int(client.Port())%outcomes.Groups]} {
-		if group.Ended++; hasFailed {
+		group.Ended++
+		if hasFailed {
 			group.Failed++
 		}
 	}

@@ -67,7 +67,8 @@ func (p *pod) offerConnsTo(w *process) {
 	}
 	w.willAccept = true
 	w.enqueue(func() {
-		if w.willAccept = false; len(p.acceptQueue) == 0 {
+		w.willAccept = false
+		if len(p.acceptQueue) == 0 {
 			return
 		}
 		c := p.acceptQueue[0]
@@ -189,7 +190,8 @@ func (p *pod) answer(c *conn, r *request) {
 		p.scheduleEvent(c, r)
 		return
 	}
-	if c.serving = nil; r.closesConn || c.hasFIN || p.kind() == SyncWorkers {
+	c.serving = nil
+	if r.closesConn || c.hasFIN || p.kind() == SyncWorkers {
 		c.close()
 	}
 }

@@ -67,7 +67,8 @@ func (a *Adopter) ApplyObjectChange(ctx context.Context, change adoption.ObjectC
 		if err != nil {
 			return exit.Failuref("%w", err)
 		}
-		if patched = patch != nil; patched {
+		patched = patch != nil
+		if patched {
 			err = a.Patch(ctx, current, client.RawPatch(types.MergePatchType, patch))
 		}
 		generation = current.GetGeneration()

@@ -69,7 +69,8 @@ func NewPlan(s State) (Plan, error) {
 	open := slices.DeleteFunc(slices.Clone(s.Pods), func(pod corev1.Pod) bool { return pods.IsFinished(&pod) || !selector.Matches(labels.Set(pod.Labels)) })
 	for _, e := range existing {
 		before := len(open)
-		if open = slices.DeleteFunc(open, func(pod corev1.Pod) bool { return e.selector.Matches(labels.Set(pod.Labels)) }); len(open) < before {
+		open = slices.DeleteFunc(open, func(pod corev1.Pod) bool { return e.selector.Matches(labels.Set(pod.Labels)) })
+		if len(open) < before {
 			p.Policies = append(p.Policies, newPolicy(s.Presence, e.Name, intersect(own, &e.Spec.PodSelector), rule))
 		}
 	}

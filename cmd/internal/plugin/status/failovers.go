@@ -41,7 +41,8 @@ func FailoverRow(fo *v1alpha1.Failover, now time.Time) []string {
 	}
 	row[2] = strconv.Itoa(int(s.Receivers))
 	for i, n := range []int32{s.Moved, s.Pending, s.Lost} {
-		if row[3+i] = strconv.Itoa(int(n)); ClientCountsMayBeUnknown(fo) {
+		row[3+i] = strconv.Itoa(int(n))
+		if ClientCountsMayBeUnknown(fo) {
 			row[3+i] = "?"
 		}
 	}

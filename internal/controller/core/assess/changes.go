@@ -78,7 +78,8 @@ func (j *Judge) collectChanges(r *Result) *changes {
 	if holders := j.sessionHolders(r.Servers); !maps.Equal(holders, j.shortcuts.sessionHolders) {
 		j.shortcuts.sessionHolders, ch.allNodes = holders, true
 	}
-	if ch.allGroups = ch.allNodes; ch.allNodes {
+	ch.allGroups = ch.allNodes
+	if ch.allNodes {
 		return ch
 	}
 	for _, name := range slices.Concat(reassigned, j.observers.subjectsOf(taken.Observers)) {

@@ -48,7 +48,8 @@ type answeredObservers struct {
 // cached assignments that may differ in the new pool, and returns their servers and nodes.
 func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evidence.Cache) (reassigned []string) {
 	last := o.inventory
-	if o.inventory = inventory; last != inventory {
+	o.inventory = inventory
+	if last != inventory {
 		o.pruneUnselected()
 	}
 	if o.pool != nil && o.agentSetGeneration == cache.AgentSetGeneration() && (last == inventory || slices.Equal(last.ObserverCandidates, inventory.ObserverCandidates)) {

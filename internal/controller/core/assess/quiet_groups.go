@@ -127,7 +127,8 @@ func (j *Judge) isGroupQuiet(r *Result, group *MemberGroup, failovers []*v1alpha
 	}
 	var scratch verdict.Verdict
 	for _, name := range group.Members {
-		if scratch = group.Judgement.Verdicts[name]; before.Judgement.Verdicts[name].State != verdict.Alive || !isPlainlyAlive(&scratch) {
+		scratch = group.Judgement.Verdicts[name]
+		if before.Judgement.Verdicts[name].State != verdict.Alive || !isPlainlyAlive(&scratch) {
 			return false
 		}
 	}

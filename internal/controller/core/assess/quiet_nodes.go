@@ -47,7 +47,8 @@ func (j *Judge) mergeNodeVerdicts(names []string, fresh map[string]verdict.Verdi
 			all, isCopy = maps.Clone(all), true
 			j.nodeGeneration++
 		}
-		if all[name] = v; !isJudged {
+		all[name] = v
+		if !isJudged {
 			delete(all, name)
 		}
 	}

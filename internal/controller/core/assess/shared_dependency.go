@@ -51,10 +51,12 @@ func (g *MemberGroup) countDependencyUsers(server string, h *Hang) (users, looke
 		if name == server || e.Starting || e.Terminating || unobservedCause(&e.Kernel) != nil {
 			continue
 		}
-		if watched++; !e.Kernel.Hang.HasLooked {
+		watched++
+		if !e.Kernel.Hang.HasLooked {
 			continue
 		}
-		if looked++; e.Kernel.Hang.UsesPeer(h.DependencyAddress) && (!h.Dependency.IsPerNode || e.Node == g.Evidence[server].Node) {
+		looked++
+		if e.Kernel.Hang.UsesPeer(h.DependencyAddress) && (!h.Dependency.IsPerNode || e.Node == g.Evidence[server].Node) {
 			users++
 		}
 	}

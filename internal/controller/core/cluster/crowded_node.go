@@ -46,7 +46,8 @@ func FindCrowdedNode(ownPods iter.Seq[*corev1.Pod]) CrowdedNode {
 		if component == "" || p.DeletionTimestamp != nil || pods.IsFinished(p) {
 			continue
 		}
-		if totals[component]++; p.Spec.NodeName != "" {
+		totals[component]++
+		if p.Spec.NodeName != "" {
 			counts[component] = setEntry(counts[component], p.Spec.NodeName, counts[component][p.Spec.NodeName]+1)
 		}
 	}

@@ -60,7 +60,8 @@ func (e *EndpointSlices) Delete(s *discoveryv1.EndpointSlice) {
 	if e.changedServices != nil {
 		e.changedServices[service] = true
 	}
-	if delete(e.byService[service], s.Name); len(e.byService[service]) == 0 {
+	delete(e.byService[service], s.Name)
+	if len(e.byService[service]) == 0 {
 		delete(e.byService, service)
 	}
 	delete(e.withOutOfServicePods, KeyOf(s))

@@ -109,7 +109,8 @@ func (b *InventoryBuilder) sortPresences() {
 		if e.presence.Spec.Servers == nil || !b.installation.Owns(e.presence) {
 			continue
 		}
-		if count++; e.isBeyondLimit != (count > v1alpha1.MaxServerPresences) {
+		count++
+		if e.isBeyondLimit != (count > v1alpha1.MaxServerPresences) {
 			e.isBeyondLimit, e.selector, e.podNames = !e.isBeyondLimit, nil, nil
 			b.markOutdated(e)
 		}
@@ -186,7 +187,8 @@ func (b *InventoryBuilder) claimPods(inv *Inventory, entries []*presenceEntry) {
 		}
 		key, isOwned := s.Key().String(), b.installation.Owns(e.presence)
 		for i := range s.Pods {
-			if inv.PresenceByPod[s.Pods[i].Name] = key; isOwned {
+			inv.PresenceByPod[s.Pods[i].Name] = key
+			if isOwned {
 				inv.SelectedPods[s.Pods[i].Name] = true
 			}
 		}

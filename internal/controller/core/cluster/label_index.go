@@ -59,7 +59,8 @@ func (idx *labelIndex) forgetServices(namespace string) { delete(idx.namespaces,
 func (idx *labelIndex) matchingPods(namespace string, selector labels.Selector) []*corev1.Pod {
 	n := idx.forNamespace(namespace)
 	var selected []*corev1.Pod
-	if n.podLookupCount++; n.podLookupCount > maxUnindexedLookups {
+	n.podLookupCount++
+	if n.podLookupCount > maxUnindexedLookups {
 		if n.podsByLabel == nil {
 			n.podsByLabel = indexPods(idx.objects.pods[namespace])
 		}

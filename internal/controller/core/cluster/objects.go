@@ -57,7 +57,8 @@ func (o *ObjectCache) Put(object metav1.Object) bool {
 			!maps.Equal(old.Annotations, updated.Annotations) || !slices.Equal(old.Status.PodIPs, updated.Status.PodIPs) ||
 			pods.IsAgent(updated) && notRunningReason(old) != notRunningReason(updated)
 	case *corev1.Namespace:
-		if delete(o.optedOutNamespaces, updated.Name); v1alpha1.OptsOut(updated.Labels) {
+		delete(o.optedOutNamespaces, updated.Name)
+		if v1alpha1.OptsOut(updated.Labels) {
 			o.optedOutNamespaces = setEntry(o.optedOutNamespaces, updated.Name, true)
 		}
 	case *corev1.Service:

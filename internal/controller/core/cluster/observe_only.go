@@ -22,12 +22,14 @@ func ObserveOnly(p *v1alpha1.Presence, installation string) *v1alpha1.Presence {
 		}
 	}
 	if s := p.Spec.Servers; s != nil {
-		if advise(&s.Failover.Mode); s.Rebalance != nil {
+		advise(&s.Failover.Mode)
+		if s.Rebalance != nil {
 			advise(&s.Rebalance.Mode)
 		}
 	}
 	if n := p.Spec.Nodes; n != nil {
-		if advise(&n.Failover.Mode); n.OnDead.Mode == v1alpha1.OnDeadTaint {
+		advise(&n.Failover.Mode)
+		if n.OnDead.Mode == v1alpha1.OnDeadTaint {
 			n.OnDead.Mode = v1alpha1.OnDeadAdvise
 		}
 	}

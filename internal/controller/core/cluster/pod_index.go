@@ -20,7 +20,8 @@ func (m podsByKey) add(key string, pod *corev1.Pod) {
 }
 
 func (m podsByKey) remove(key string, pod *corev1.Pod) {
-	if m[key] = slices.DeleteFunc(m[key], func(p *corev1.Pod) bool { return p == pod }); len(m[key]) == 0 {
+	m[key] = slices.DeleteFunc(m[key], func(p *corev1.Pod) bool { return p == pod })
+	if len(m[key]) == 0 {
 		delete(m, key)
 	}
 }

@@ -150,7 +150,8 @@ type ServerFailingFunc func(server, agent string) bool
 func (c *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailingFunc) bool {
 	timedOut, holders := false, make([]string, 0, 2) // the servers with an online session
 	for _, s := range c.sessionsByNode[node] {
-		if timedOut = timedOut || s.timedOut; !s.online {
+		timedOut = timedOut || s.timedOut
+		if !s.online {
 			continue
 		}
 		if lostAt := c.serverLostAt(s); lostAt.IsZero() || now.Sub(lostAt) < agentReconnectGrace {

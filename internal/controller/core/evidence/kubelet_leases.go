@@ -46,7 +46,8 @@ func (c *Cache) UpdateKubeletLease(l KubeletLease) (renewed bool) {
 	if !known || l.ReadStartedAt.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
 		k = leaseHistory{lastRead: l, watchedSince: l.ReadStartedAt}
 	}
-	if renewed = !k.lastRead.RenewTime.Equal(l.RenewTime); renewed {
+	renewed = !k.lastRead.RenewTime.Equal(l.RenewTime)
+	if renewed {
 		k.renewalLowerBound, k.renewalNoticedAt = k.lastRead.ReadStartedAt, l.ReadStartedAt
 	}
 	k.lastRead = l

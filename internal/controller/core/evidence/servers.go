@@ -161,7 +161,8 @@ func (c *Cache) storeServer(name string, latest record.Server, now time.Time, is
 		return
 	}
 	s.clientsWhenLastHealthy, s.writeCountWhenHealthy = ClientBaseline{ClientCount: latest.TotalSessions(), TakenOverClients: taken}, s.recordWriteCount
-	if s.registeredAt = now; isInitialSync {
+	s.registeredAt = now
+	if isInitialSync {
 		s.registeredAt = time.Time{}
 	}
 }

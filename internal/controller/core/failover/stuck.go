@@ -36,7 +36,8 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		c.Initialized, c.LastProgressAt = true, in.Now
 	}
 	isCounted := in.Stuck.Count >= 0
-	if left = max(left, 0); left > 0 || !isCounted || closed > int(s.Status.Moved) || c.NoConnectionsSince.IsZero() {
+	left = max(left, 0)
+	if left > 0 || !isCounted || closed > int(s.Status.Moved) || c.NoConnectionsSince.IsZero() {
 		c.NoConnectionsSince = in.Now
 	}
 	if closed > 0 && s.Status.FirstMovedAt == nil {

@@ -122,7 +122,8 @@ func (s *nodeStep) lastSweepRound() int32 {
 // addressesOf returns the sorted addresses of the given pods, and their shortest SeverAfter.
 func addressesOf(pods []NodePod) (all []string, after time.Duration) {
 	for i, p := range pods {
-		if all = append(all, p.Addresses...); i == 0 || p.SeverAfter < after {
+		all = append(all, p.Addresses...)
+		if i == 0 || p.SeverAfter < after {
 			after = p.SeverAfter
 		}
 	}

@@ -169,7 +169,8 @@ func setClientGrace(request *effect.ExpireOrphans, goneAt, delayedAt time.Time) 
 			delayedAt = limit
 		}
 	}
-	if start = timing.Latest(start, delayedAt); start.After(request.ReconnectGraceStart) {
+	start = timing.Latest(start, delayedAt)
+	if start.After(request.ReconnectGraceStart) {
 		request.ClientGraceStart = start
 	}
 }
@@ -219,7 +220,8 @@ func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOr
 	if f == nil {
 		return false
 	}
-	if f.nextCheckAt, f.failoverWasStopped = r.NextOrphanCheckAt, request.FailoverBrake.FailoverStopped; r.Failed() {
+	f.nextCheckAt, f.failoverWasStopped = r.NextOrphanCheckAt, request.FailoverBrake.FailoverStopped
+	if r.Failed() {
 		f.nextCheckAt = now.Add(LostServerCheckInterval)
 	}
 	return f.nextCheckAt.IsZero()
@@ -230,7 +232,8 @@ func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOr
 // true if the server appears to serve clients without having a record.
 func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) (since time.Time, unregistered bool) {
 	latest := s.Record.Incarnation == l.Incarnation
-	if since = s.LivenessChangedAt; !latest {
+	since = s.LivenessChangedAt
+	if !latest {
 		since = timing.Latest(firstSeenAt, s.RegisteredAt)
 	}
 	switch {

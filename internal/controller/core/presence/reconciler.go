@@ -140,7 +140,8 @@ func (sw *statusWriter) decideWriteIfChanged(in Input, key types.NamespacedName,
 		return false, sw.idleUntil
 	}
 	write, next = sw.decideWrite(in, key, object, group)
-	if sw.idleWith = (statusInputs{}); !write && group.IsQuiet() {
+	sw.idleWith = (statusInputs{})
+	if !write && group.IsQuiet() {
 		sw.idleWith, sw.idleUntil = inputs, next
 	}
 	return write, next

@@ -113,7 +113,8 @@ func (ev *Evictions) DueTests(r *assess.Result) (effects []effect.Effect) {
 // HandleTestResult applies the result of a dry run. After an error, the last answer stays valid.
 func (ev *Evictions) HandleTestResult(now time.Time, request effect.TestEviction, r effect.Result) {
 	h := ev.history(request.PresenceUID)
-	if h.answeredAt = now; !r.Failed() {
+	h.answeredAt = now
+	if !r.Failed() {
 		h.refusal = r.Refusal
 	}
 }

@@ -94,7 +94,8 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 			}
 		}
 		if len(retained) > 0 {
-			if retainedByPresence[key] = retained; !slices.Equal(retained, rec.failedPodsKeptInService[key]) {
+			retainedByPresence[key] = retained
+			if !slices.Equal(retained, rec.failedPodsKeptInService[key]) {
 				effects = append(effects, keptInServiceEvent(group.Presence, retained))
 			}
 		}

@@ -46,7 +46,8 @@ func NewNode(t testing.TB, valueSize uint32) *Node {
 }
 
 func (n *Node) must(err error) {
-	if n.t.Helper(); err != nil {
+	n.t.Helper()
+	if err != nil {
 		n.t.Fatal(err)
 	}
 }
