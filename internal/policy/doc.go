@@ -19,6 +19,6 @@
 //
 //   - Package verdict decides when the agents' probes prove a failure or a recovery, as it does for heartbeat
 //     servers. It also has the brake.
-//   - Packages judge and plan apply the settings and limits of a Presence, and choose the pod to restart.
+//   - Packages assess and plan apply the settings and limits of a Presence, and choose the pod to restart.
 //   - Package hungprocess finds out which connections wait for which process, and whether another could serve them.
 package policy
