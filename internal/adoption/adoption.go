@@ -172,7 +172,8 @@ func (p *planner) validateService() error {
 	case len(SelectorWithoutAcceptingLabel(s)) == 0:
 		return fmt.Errorf("service/%s selects only the label %s: add another label of its pods to spec.selector", s.Name, acceptingLabelKey)
 	case has && value != labelValueTrue:
-		return fmt.Errorf("service/%s selects %s: %q, but the value must be %q: kubectl edit service %s -n %s", s.Name, acceptingLabelKey, value, labelValueTrue, s.Name, s.Namespace)
+		return fmt.Errorf("service/%s selects %s: %q, but the value must be %q: kubectl edit service %s -n %s",
+			s.Name, acceptingLabelKey, value, labelValueTrue, s.Name, s.Namespace)
 	}
 	return nil
 }
@@ -203,9 +204,11 @@ func (p *planner) planAdoption() error {
 		case !has:
 			podChanges = append(podChanges, podLabelChange(pod, p.desiredLabelValue))
 		case value == labelValueFalse:
-			p.addNote("Pod %s is out of service (%s: %q). It keeps this value, and the Service won't route to it until the value changes.", pod.Name, acceptingLabelKey, labelValueFalse)
+			p.addNote("Pod %s is out of service (%s: %q). It keeps this value, and the Service won't route to it until the value changes.",
+				pod.Name, acceptingLabelKey, labelValueFalse)
 		case value != labelValueTrue:
-			return fmt.Errorf("pod/%s has the label %s: %q, and service/%s wouldn't route to it. Remove the label, and run this command again: kubectl label pod %s -n %s %s-",
+			return fmt.Errorf("pod/%s has the label %s: %q, and service/%s wouldn't route to it. Remove the label, and run this command again: "+
+				"kubectl label pod %s -n %s %s-",
 				pod.Name, acceptingLabelKey, value, p.Service.Name, pod.Name, pod.Namespace, acceptingLabelKey)
 		}
 	}
@@ -250,7 +253,8 @@ func (p *planner) checkEndpointsRemain() error {
 		}
 	}
 	if inService == 0 || readyBefore > 0 && readyAfter == 0 {
-		return fmt.Errorf("service/%s would have no endpoints, because all its ready pods are out of service (%s: %q). Wait until their Failovers have ended (kubectl get failovers -n %s), and run this command again",
+		return fmt.Errorf("service/%s would have no endpoints, because all its ready pods are out of service (%s: %q). "+
+			"Wait until their Failovers have ended (kubectl get failovers -n %s), and run this command again",
 			p.Service.Name, acceptingLabelKey, labelValueFalse, p.Service.Namespace)
 	}
 	return nil
@@ -263,7 +267,8 @@ func (p *planner) planUndo() error {
 	if p.serviceSelectsAcceptingLabel() {
 		for _, pod := range p.livePods {
 			if pod.Labels[acceptingLabelKey] == labelValueFalse {
-				return fmt.Errorf("pod/%s is out of service (%s: %q), and service/%s would route clients to it again. Wait until its Failover has ended, or delete the Failover or the pod: kubectl get failovers -n %s",
+				return fmt.Errorf("pod/%s is out of service (%s: %q), and service/%s would route clients to it again. "+
+					"Wait until its Failover has ended, or delete the Failover or the pod: kubectl get failovers -n %s",
 					pod.Name, acceptingLabelKey, labelValueFalse, p.Service.Name, pod.Namespace)
 			}
 		}
@@ -281,7 +286,8 @@ func (p *planner) planUndo() error {
 			return nil
 		}
 		if r := p.rolloutOf(pod); r != nil {
-			p.addNote("Pods and pod templates of Rollout %s keep the label, because removing it would restart the pods. Remove it with your next deployment.", r.GetName())
+			p.addNote("Pods and pod templates of Rollout %s keep the label, because removing it would restart the pods. Remove it with your next deployment.",
+				r.GetName())
 			return nil
 		}
 	}

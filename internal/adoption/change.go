@@ -229,9 +229,11 @@ func (a WaitCondition) IsMet(current *unstructured.Unstructured, generation int6
 		if _, found, _ := unstructured.NestedFieldNoCopy(current.Object, "spec", "replicas"); found {
 			want = intField("spec", "replicas")
 		}
-		return stringField("status", "stableRS") == stringField("status", "currentPodHash") && intField("status", "updatedReplicas") == want && intField("status", "availableReplicas") == want
+		return stringField("status", "stableRS") == stringField("status", "currentPodHash") &&
+			intField("status", "updatedReplicas") == want && intField("status", "availableReplicas") == want
 	case current.GetKind() == "StatefulSet":
-		return stringField("status", "currentRevision") == stringField("status", "updateRevision") && intField("status", "readyReplicas") == intField("spec", "replicas")
+		return stringField("status", "currentRevision") == stringField("status", "updateRevision") &&
+			intField("status", "readyReplicas") == intField("spec", "replicas")
 	default:
 		want := intField("status", "desiredNumberScheduled")
 		return intField("status", "updatedNumberScheduled") == want && intField("status", "numberAvailable") == want

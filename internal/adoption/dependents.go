@@ -53,10 +53,12 @@ func (p *planner) warnAboutOtherServices() {
 			continue
 		}
 		if slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pods.ServiceGivesDNSName(s, pod) }) {
-			p.addNote("Headless Service %s gives these pods their DNS names, and is best left as it is. Clients that use it to find all pods reconnect to a failed pod: give them another headless Service, and adopt that one.", s.Name)
+			p.addNote("Headless Service %s gives these pods their DNS names, and is best left as it is. "+
+				"Clients that use it to find all pods reconnect to a failed pod: give them another headless Service, and adopt that one.", s.Name)
 			continue
 		}
-		p.addNote("Service %s routes to these pods too, and doesn't select the label. Its clients reconnect to a failed pod. Run: kubectl presence adopt %s -n %s", s.Name, s.Name, s.Namespace)
+		p.addNote("Service %s routes to these pods too, and doesn't select the label. Its clients reconnect to a failed pod. Run: "+
+			"kubectl presence adopt %s -n %s", s.Name, s.Name, s.Namespace)
 	}
 }
 
@@ -98,17 +100,22 @@ func (p *planner) warnAboutLabelSelectors() {
 		}
 	}
 	if len(budgets) > 0 {
-		p.addNote("PodDisruptionBudget %s selects the label %s, so it doesn't protect a pod that is out of service. Remove the label from its spec.selector.", strings.Join(budgets, ", "), acceptingLabelKey)
+		p.addNote("PodDisruptionBudget %s selects the label %s, so it doesn't protect a pod that is out of service. Remove the label from its spec.selector.",
+			strings.Join(budgets, ", "), acceptingLabelKey)
 	}
 	if len(isolatingPolicies) > 0 {
-		p.addNote("NetworkPolicy %s selects the label %s, so it doesn't apply to a pod that is out of service. If other policies then block Rollcall's probes, the pod never returns to service. Remove the label from its spec.podSelector.", strings.Join(isolatingPolicies, ", "), acceptingLabelKey)
+		p.addNote("NetworkPolicy %s selects the label %s, so it doesn't apply to a pod that is out of service. "+
+			"If other policies then block Rollcall's probes, the pod never returns to service. Remove the label from its spec.podSelector.",
+			strings.Join(isolatingPolicies, ", "), acceptingLabelKey)
 	}
 	if len(peerPolicies) > 0 {
-		p.addNote("NetworkPolicy %s allows traffic of pods with the label %s, so it blocks a pod that is out of service. Remove the label from its rules.", strings.Join(peerPolicies, ", "), acceptingLabelKey)
+		p.addNote("NetworkPolicy %s allows traffic of pods with the label %s, so it blocks a pod that is out of service. Remove the label from its rules.",
+			strings.Join(peerPolicies, ", "), acceptingLabelKey)
 	}
 	for _, pod := range p.livePods {
 		if slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, func(c corev1.TopologySpreadConstraint) bool { return usesLabel(c.LabelSelector) }) {
-			p.addNote("The topology spread constraints of pod %s select the label %s, so the scheduler doesn't count a pod that is out of service. Remove the label from their labelSelector.", pod.Name, acceptingLabelKey)
+			p.addNote("The topology spread constraints of pod %s select the label %s, so the scheduler doesn't count a pod that is out of service. "+
+				"Remove the label from their labelSelector.", pod.Name, acceptingLabelKey)
 			break
 		}
 	}

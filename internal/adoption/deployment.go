@@ -43,9 +43,12 @@ func (p *planner) planDeployment(pod *corev1.Pod, podReplicaSet *appsv1.ReplicaS
 	current := currentReplicaSet(d, replicaSets)
 	switch {
 	case current == nil && d.Spec.Paused:
-		return fmt.Errorf("%s is paused, and has changes that aren't rolled out. Resume it, wait for %s, and run this command again", object, p.rolloutStatusCommand(object))
-	case current == nil || current.UID != podReplicaSet.UID || slices.ContainsFunc(replicaSets, func(rs *appsv1.ReplicaSet) bool { return rs != current && hasReplicas(rs) }):
-		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait for %s, and run this command again", object, pod.Name, podReplicaSet.Name, p.rolloutStatusCommand(object))
+		return fmt.Errorf("%s is paused, and has changes that aren't rolled out. Resume it, wait for %s, and run this command again",
+			object, p.rolloutStatusCommand(object))
+	case current == nil || current.UID != podReplicaSet.UID ||
+		slices.ContainsFunc(replicaSets, func(rs *appsv1.ReplicaSet) bool { return rs != current && hasReplicas(rs) }):
+		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait for %s, and run this command again",
+			object, pod.Name, podReplicaSet.Name, p.rolloutStatusCommand(object))
 	case !needed && !pausedByUs:
 		return nil
 	}
@@ -54,7 +57,8 @@ func (p *planner) planDeployment(pod *corev1.Pod, podReplicaSet *appsv1.ReplicaS
 			break
 		}
 		if templatesEqual(&rs.Spec.Template, &current.Spec.Template, acceptingLabelKey) {
-			return fmt.Errorf("%s has an older ReplicaSet %s that differs from the current one only in the label, and Kubernetes would switch back to it. Delete it (it has no pods), and run this command again: kubectl delete replicaset %s -n %s",
+			return fmt.Errorf("%s has an older ReplicaSet %s that differs from the current one only in the label, and Kubernetes would switch back to it. "+
+				"Delete it (it has no pods), and run this command again: kubectl delete replicaset %s -n %s",
 				object, rs.Name, rs.Name, rs.Namespace)
 		}
 	}
@@ -65,10 +69,11 @@ func (p *planner) planDeployment(pod *corev1.Pod, podReplicaSet *appsv1.ReplicaS
 	p.warnIfWorkloadHasOwner(d, object.String())
 	if !d.Spec.Paused {
 		pausedByUs = true
-		p.addStep("Pause the Deployment for a moment, so that Kubernetes doesn't restart its pods while the templates differ.", WaitObservedGeneration, []ObjectChange{{Object: object, Edits: []FieldEdit{
-			{Path: []string{"metadata", "labels", PausedByAdoptionLabel}, OldValue: nilIfEmpty(d.Labels[PausedByAdoptionLabel]), NewValue: labelValueTrue},
-			{Path: []string{"spec", "paused"}, NewValue: true},
-		}}})
+		p.addStep("Pause the Deployment for a moment, so that Kubernetes doesn't restart its pods while the templates differ.",
+			WaitObservedGeneration, []ObjectChange{{Object: object, Edits: []FieldEdit{
+				{Path: []string{"metadata", "labels", PausedByAdoptionLabel}, OldValue: nilIfEmpty(d.Labels[PausedByAdoptionLabel]), NewValue: labelValueTrue},
+				{Path: []string{"spec", "paused"}, NewValue: true},
+			}}})
 	}
 	title := "Add the label to the pod templates of its ReplicaSets. Old revisions get it too, so that a rollback keeps it."
 	if p.Undo {

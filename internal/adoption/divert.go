@@ -17,7 +17,8 @@ import (
 // lack the readiness gate. The plan doesn't add the gate, because that would restart all pods.
 func (p *planner) canFailOverWithoutLabel() (bool, error) {
 	presence := p.findPresence()
-	if presence == nil || p.serviceSelectsAcceptingLabel() && slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pod.Labels[acceptingLabelKey] == "" }) {
+	if presence == nil || p.serviceSelectsAcceptingLabel() && slices.ContainsFunc(p.livePods,
+		func(pod *corev1.Pod) bool { return pod.Labels[acceptingLabelKey] == "" }) {
 		return false, nil // the Service already selects the label, so unlabelled pods need it
 	}
 	lacksGate := func(pod *corev1.Pod) bool { return !v1alpha1.Gated(pod) }
@@ -27,7 +28,8 @@ func (p *planner) canFailOverWithoutLabel() (bool, error) {
 		p.addNote("Presence %s has failover.divert: %s. The Service doesn't need the label.", presence.Name, v1alpha1.DivertEndpointSlice)
 		return true, nil
 	case "":
-		if p.ReplaceLivenessProbe && !p.serviceSelectsAcceptingLabel() && apimeta.IsStatusConditionTrue(presence.Status.Conditions, v1alpha1.ConditionDiverted) {
+		if p.ReplaceLivenessProbe && !p.serviceSelectsAcceptingLabel() &&
+			apimeta.IsStatusConditionTrue(presence.Status.Conditions, v1alpha1.ConditionDiverted) {
 			return true, nil // pods can already be taken out of service, so only the liveness probe changes
 		}
 		if p.serviceSelectsAcceptingLabel() || p.Service.Spec.PublishNotReadyAddresses || slices.ContainsFunc(p.livePods, lacksGate) {
@@ -45,16 +47,20 @@ func (p *planner) canFailOverWithoutLabel() (bool, error) {
 		return false, nil
 	}
 	if p.Service.Spec.PublishNotReadyAddresses {
-		return true, fmt.Errorf("presence/%s has failover.divert: %s, but service/%s also routes to pods that aren't ready. Remove publishNotReadyAddresses from the Service, or set failover.divert to %s and run this command again",
+		return true, fmt.Errorf("presence/%s has failover.divert: %s, but service/%s also routes to pods that aren't ready. "+
+			"Remove publishNotReadyAddresses from the Service, or set failover.divert to %s and run this command again",
 			presence.Name, v1alpha1.DivertReadinessGate, p.Service.Name, v1alpha1.DivertLabel)
 	}
 	for _, pod := range p.livePods {
 		if lacksGate(pod) {
-			return true, fmt.Errorf("presence/%s has failover.divert: %s, but pod/%s has no readiness gate. Add conditionType: %s to spec.readinessGates in the pod template of %s, which restarts its pods, or set failover.divert to %s and run this command again",
+			return true, fmt.Errorf("presence/%s has failover.divert: %s, but pod/%s has no readiness gate. "+
+				"Add conditionType: %s to spec.readinessGates in the pod template of %s, which restarts its pods, "+
+				"or set failover.divert to %s and run this command again",
 				presence.Name, v1alpha1.DivertReadinessGate, pod.Name, v1alpha1.AcceptingGate, p.describeTopOwner(pod), v1alpha1.DivertLabel)
 		}
 	}
-	p.addNote("Presence %s has failover.divert: %s, and every pod has the readiness gate %s. The Service doesn't need the label.", presence.Name, v1alpha1.DivertReadinessGate, v1alpha1.AcceptingGate)
+	p.addNote("Presence %s has failover.divert: %s, and every pod has the readiness gate %s. The Service doesn't need the label.",
+		presence.Name, v1alpha1.DivertReadinessGate, v1alpha1.AcceptingGate)
 	return true, nil
 }
 

@@ -86,14 +86,16 @@ func (p *planner) planLivenessProbeRemoval() error {
 	restartAfter, port := time.Duration(0), presence.Spec.Servers.ProbePort()
 	for _, w := range p.probedWorkloads() {
 		if w.template == nil {
-			return fmt.Errorf("this command can't change the liveness probe of %s. Set servers.failover.restart in presence/%s, and remove the probe from the manifest yourself", w, presence.Name)
+			return fmt.Errorf("this command can't change the liveness probe of %s. "+
+				"Set servers.failover.restart in presence/%s, and remove the probe from the manifest yourself", w, presence.Name)
 		}
 		if _, done := w.template.Annotations[SavedLivenessProbeAnnotation]; done {
 			continue
 		}
 		c := probedContainer(w.template, presence)
 		if c == nil {
-			return fmt.Errorf("no container of %s declares the port %s of presence/%s, so it isn't clear which liveness probe to replace. Add the port to the container", w, port.String(), presence.Name)
+			return fmt.Errorf("no container of %s declares the port %s of presence/%s, so it isn't clear which liveness probe to replace. "+
+				"Add the port to the container", w, port.String(), presence.Name)
 		}
 		if c.LivenessProbe == nil {
 			continue
@@ -108,10 +110,12 @@ func (p *planner) planLivenessProbeRemoval() error {
 		}})
 		restartAfter = max(restartAfter, livenessFailureDuration(c.LivenessProbe))
 		if other, ok := livenessPort(c.LivenessProbe); ok && !isSamePort(c, other, port) && !presence.Spec.Servers.Probe.OnlyProgress() {
-			p.addNote("The liveness probe of %s checks port %s, and presence/%s checks port %s. To check the same port, set servers.probe.port to %[2]s.", w, other.String(), presence.Name, port.String())
+			p.addNote("The liveness probe of %s checks port %s, and presence/%s checks port %s. To check the same port, set servers.probe.port to %[2]s.",
+				w, other.String(), presence.Name, port.String())
 		}
 	}
-	const inServiceRestart = "If it hangs, Rollcall evicts it, and its clients wait for the new pod. failover.restart.maxPerHour limits these evictions (default: 3). " +
+	const inServiceRestart = "If it hangs, Rollcall evicts it, and its clients wait for the new pod. " +
+		"failover.restart.maxPerHour limits these evictions (default: 3). " +
 		"Keep the liveness probe if it must also restart a pod that answers with errors."
 	switch {
 	case len(changes) == 0:
@@ -125,16 +129,24 @@ func (p *planner) planLivenessProbeRemoval() error {
 		p.addNote("No pod template of service/%s has a liveness probe to replace.", p.Service.Name)
 		return nil
 	case restart == nil:
-		p.addStep("Let Rollcall restart a pod that hangs, after the time that the liveness probe needs.", WaitFixedDelay, []ObjectChange{{Object: presenceRef(presence), Edits: []FieldEdit{
-			{Path: []string{"metadata", "annotations", RestartAfterAnnotation}, OldValue: nilIfEmpty(presence.Annotations[RestartAfterAnnotation]), NewValue: restartAfter.String()},
-			{Path: []string{"spec", "servers", "failover", "restart"}, NewValue: map[string]any{"after": restartAfter.String()}},
-		}}})
+		p.addStep("Let Rollcall restart a pod that hangs, after the time that the liveness probe needs.",
+			WaitFixedDelay, []ObjectChange{{Object: presenceRef(presence), Edits: []FieldEdit{
+				{
+					Path:     []string{"metadata", "annotations", RestartAfterAnnotation},
+					OldValue: nilIfEmpty(presence.Annotations[RestartAfterAnnotation]),
+					NewValue: restartAfter.String(),
+				},
+				{Path: []string{"spec", "servers", "failover", "restart"}, NewValue: map[string]any{"after": restartAfter.String()}},
+			}}})
 	case presence.Status.ObservedGeneration < presence.Generation:
-		return fmt.Errorf("the liveness probe stays, because Rollcall hasn't seen the last change of presence/%s. Check that its controller runs, and run this command again", presence.Name)
+		return fmt.Errorf("the liveness probe stays, because Rollcall hasn't seen the last change of presence/%s. "+
+			"Check that its controller runs, and run this command again", presence.Name)
 	case presence.Status.Reason == v1alpha1.ReasonMayNotEvict:
-		return errors.New("the liveness probe stays, because Rollcall isn't allowed to restart pods. Set the Helm value controller.evictServers=true, and run this command again")
+		return errors.New("the liveness probe stays, because Rollcall isn't allowed to restart pods. " +
+			"Set the Helm value controller.evictServers=true, and run this command again")
 	case presence.Status.Reason != "":
-		return fmt.Errorf("the liveness probe stays, because presence/%s reports %s. Solve that first, and run this command again: kubectl describe presence %s -n %s",
+		return fmt.Errorf("the liveness probe stays, because presence/%s reports %s. Solve that first, and run this command again: "+
+			"kubectl describe presence %s -n %s",
 			presence.Name, presence.Status.Reason, presence.Name, presence.Namespace)
 	}
 	p.addStep("Remove the liveness probe. THIS RESTARTS ALL PODS, as in every rollout.", WaitRolledOut, changes)
@@ -145,7 +157,8 @@ func (p *planner) planLivenessProbeRemoval() error {
 // errDerivedPresence refuses to let restarts depend on a derived Presence. A label or a Helm value can delete
 // it, and nothing would then restart a hung pod.
 func errDerivedPresence(presence *v1alpha1.Presence) error {
-	return fmt.Errorf("presence/%s is derived and may disappear, so it can't replace a liveness probe. Create a Presence with servers.service: %s, and run this command again",
+	return fmt.Errorf("presence/%s is derived and may disappear, so it can't replace a liveness probe. "+
+		"Create a Presence with servers.service: %s, and run this command again",
 		presence.Name, presence.Spec.Servers.Service)
 }
 
@@ -220,7 +233,8 @@ func (p *planner) planLivenessProbeRestore() error {
 		}
 		var saved savedLivenessProbe
 		if err := json.Unmarshal([]byte(text), &saved); err != nil || saved.Probe == nil {
-			return fmt.Errorf("the annotation %s in the pod template of %s contains no probe. Restore the liveness probe yourself, and remove the annotation", SavedLivenessProbeAnnotation, w)
+			return fmt.Errorf("the annotation %s in the pod template of %s contains no probe. Restore the liveness probe yourself, and remove the annotation",
+				SavedLivenessProbeAnnotation, w)
 		}
 		edits := []FieldEdit{{Path: []string{"spec", "template", "metadata", "annotations", SavedLivenessProbeAnnotation}, OldValue: text}}
 		i := slices.IndexFunc(w.template.Spec.Containers, func(c corev1.Container) bool { return c.Name == saved.Container })

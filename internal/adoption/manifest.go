@@ -26,7 +26,8 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 	}
 	p.collectObjects()
 	if len(p.livePods) == 0 {
-		return nil, nil, fmt.Errorf("service/%s selects no running pod, so its workload isn't known: start its pods, and run this command again", s.Service.Name)
+		return nil, nil, fmt.Errorf("service/%s selects no running pod, so its workload isn't known: start its pods, and run this command again",
+			s.Service.Name)
 	}
 	path, value := []string{"spec", "template", "metadata", "labels", acceptingLabelKey}, nilIfEmpty(p.desiredLabelValue)
 	presence := p.findPresence()
@@ -34,7 +35,8 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 	if usesGate {
 		path, value = []string{"spec", "template", "spec", "readinessGates"}, []any{map[string]any{"conditionType": v1alpha1.AcceptingGate}}
 		if o.Undo {
-			return nil, nil, errors.New("the Service doesn't need the label, because its Presence uses readiness gates: remove the readiness gate from the pod template yourself")
+			return nil, nil, errors.New("the Service doesn't need the label, because its Presence uses readiness gates: " +
+				"remove the readiness gate from the pod template yourself")
 		}
 	}
 	done := map[ObjectRef]bool{}

@@ -147,7 +147,8 @@ func (p *planner) checkOwnerSelectors() error {
 	noted := map[types.UID]bool{}
 	for _, pod := range p.livePods {
 		if o := p.ownerUsingAcceptingLabel(pod); o != nil {
-			return fmt.Errorf("%s selects its pods by the label %s: if Rollcall changed the label of a pod, %s would lose the pod and start another. %s. Or set failover.divert to %s in the Presence",
+			return fmt.Errorf("%s selects its pods by the label %s: if Rollcall changed the label of a pod, %s would lose the pod and start another. %s. "+
+				"Or set failover.divert to %s in the Presence",
 				o.name, acceptingLabelKey, o.name, o.selectorFixHint(pod.Namespace), v1alpha1.DivertReadinessGate)
 		}
 		ref := metav1.GetControllerOf(pod)
@@ -155,7 +156,8 @@ func (p *planner) checkOwnerSelectors() error {
 			continue
 		}
 		noted[ref.UID] = true
-		p.addNote("The selector of %s %s can't be read: %s. Make sure that it doesn't contain the label %s. Otherwise %s loses a pod when Rollcall takes it out of service.",
+		p.addNote("The selector of %s %s can't be read: %s. Make sure that it doesn't contain the label %s. "+
+			"Otherwise %s loses a pod when Rollcall takes it out of service.",
 			ref.Kind, ref.Name, p.OtherWorkloadSelectors[ref.UID].ReadError, acceptingLabelKey, ref.Name)
 	}
 	return nil
@@ -164,7 +166,8 @@ func (p *planner) checkOwnerSelectors() error {
 // selectorFixHint returns instructions for removing the accepting label from the workload's selector. Most workloads
 // must be recreated, because their selector is immutable.
 func (o *podOwner) selectorFixHint(namespace string) string {
-	const recreate = "Remove the label from spec.selector in the manifest, run kubectl delete %s -n %s --cascade=orphan, which keeps the pods, and apply the manifest"
+	const recreate = "Remove the label from spec.selector in the manifest, run kubectl delete %s -n %s --cascade=orphan, which keeps the pods, " +
+		"and apply the manifest"
 	switch {
 	case o.kind == "ReplicationController":
 		return fmt.Sprintf("Remove the label from spec.selector: kubectl edit %s -n %s", o.name, namespace)

@@ -44,7 +44,8 @@ func (p *planner) planArgoRollout(pod *corev1.Pod, current *appsv1.ReplicaSet, r
 	stable := status("stableRS")
 	if stable == "" || stable != status("currentPodHash") || current.Labels[rolloutHashLabel] != stable ||
 		slices.ContainsFunc(replicaSets, func(rs *appsv1.ReplicaSet) bool { return rs.UID != current.UID && hasReplicas(rs) }) {
-		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait until it is healthy, and run this command again: kubectl argo rollouts status %s -n %s",
+		return fmt.Errorf("%s is being rolled out (pod %s belongs to ReplicaSet %s). Wait until it is healthy, and run this command again: "+
+			"kubectl argo rollouts status %s -n %s",
 			rollout, pod.Name, current.Name, r.GetName(), r.GetNamespace())
 	}
 	if !needed {
@@ -52,13 +53,15 @@ func (p *planner) planArgoRollout(pod *corev1.Pod, current *appsv1.ReplicaSet, r
 	}
 	for _, strategy := range []string{"canary", "blueGreen"} {
 		if _, has, _ := unstructured.NestedFieldNoCopy(r.Object, "spec", "strategy", strategy, "antiAffinity"); has {
-			return fmt.Errorf("%s has spec.strategy.%s.antiAffinity, so its pods restart when the pod template changes. Add the label %s: %q to the pod template of %s yourself, and run this command again when it is rolled out",
+			return fmt.Errorf("%s has spec.strategy.%s.antiAffinity, so its pods restart when the pod template changes. "+
+				"Add the label %s: %q to the pod template of %s yourself, and run this command again when it is rolled out",
 				rollout, strategy, acceptingLabelKey, labelValueTrue, object)
 		}
 	}
 	for _, rs := range replicaSets {
 		if rs.UID != current.UID && templatesEqual(&rs.Spec.Template, &current.Spec.Template, acceptingLabelKey) {
-			return fmt.Errorf("%s has another ReplicaSet %s that differs from the current one only in the label, and Argo would switch to it. Delete it (it has no pods), and run this command again: kubectl delete replicaset %s -n %s",
+			return fmt.Errorf("%s has another ReplicaSet %s that differs from the current one only in the label, and Argo would switch to it. "+
+				"Delete it (it has no pods), and run this command again: kubectl delete replicaset %s -n %s",
 				rollout, rs.Name, rs.Name, rs.Namespace)
 		}
 	}
@@ -67,7 +70,8 @@ func (p *planner) planArgoRollout(pod *corev1.Pod, current *appsv1.ReplicaSet, r
 		return err
 	}
 	p.warnIfWorkloadHasOwner(r, rollout.String())
-	p.addStep("Add the label to the pod templates of its ReplicaSets. Old revisions get it too, so that a rollback keeps it.", WaitFixedDelay, replicaSetChanges)
+	p.addStep("Add the label to the pod templates of its ReplicaSets. Old revisions get it too, so that a rollback keeps it.",
+		WaitFixedDelay, replicaSetChanges)
 	waitFor := WaitObservedGeneration
 	if object != rollout {
 		waitFor = WaitFixedDelay
@@ -98,11 +102,13 @@ func (p *planner) rolloutTemplate(r *unstructured.Unstructured, rollout ObjectRe
 		}
 		object := workloadRef("Deployment", d)
 		if slices.ContainsFunc(p.replicaSetsOf(d), hasReplicas) {
-			return object, nil, fmt.Errorf("%s still runs pods, beside those of %s. Scale it down, and run this command again: kubectl scale %s -n %s --replicas=0",
+			return object, nil, fmt.Errorf("%s still runs pods, beside those of %s. Scale it down, and run this command again: "+
+				"kubectl scale %s -n %s --replicas=0",
 				object, rollout, object, d.Namespace)
 		}
 		return object, &d.Spec.Template, nil
 	}
-	return rollout, nil, fmt.Errorf("%s takes its pod template from %s %s, which this command can't change. Add the label %s: %q there, and run this command again when the pods have it",
+	return rollout, nil, fmt.Errorf("%s takes its pod template from %s %s, which this command can't change. "+
+		"Add the label %s: %q there, and run this command again when the pods have it",
 		rollout, ref["kind"], ref["name"], acceptingLabelKey, labelValueTrue)
 }

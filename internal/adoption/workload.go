@@ -20,7 +20,8 @@ func (p *planner) planWorkloads() error {
 		owner := metav1.GetControllerOf(pod)
 		if owner == nil {
 			if !p.Undo {
-				p.addNote("Pod %s belongs to no workload. If you recreate it, give it the label %s: %q. Otherwise the Service won't route to it.", pod.Name, acceptingLabelKey, labelValueTrue)
+				p.addNote("Pod %s belongs to no workload. If you recreate it, give it the label %s: %q. Otherwise the Service won't route to it.",
+					pod.Name, acceptingLabelKey, labelValueTrue)
 			}
 			continue
 		}
@@ -57,10 +58,12 @@ func (p *planner) handleUnsupportedWorkload(pod *corev1.Pod, kind, name string) 
 	case p.Undo:
 		p.addNote("%s %s creates pod %s. If its pod template has the label %s, remove it there.", kind, name, pod.Name, acceptingLabelKey)
 	case !has:
-		return fmt.Errorf("%s %s creates pod/%s, and this command can't change its pod template. Add the label %s: %q there, and run this command again when the pods have it",
+		return fmt.Errorf("%s %s creates pod/%s, and this command can't change its pod template. "+
+			"Add the label %s: %q there, and run this command again when the pods have it",
 			kind, name, pod.Name, acceptingLabelKey, labelValueTrue)
 	default:
-		p.addNote("%s %s creates pod %s. Make sure that its pod template has the label %s: %q. Otherwise the Service won't route to new pods.", kind, name, pod.Name, acceptingLabelKey, labelValueTrue)
+		p.addNote("%s %s creates pod %s. Make sure that its pod template has the label %s: %q. Otherwise the Service won't route to new pods.",
+			kind, name, pod.Name, acceptingLabelKey, labelValueTrue)
 	}
 	return nil
 }
@@ -103,10 +106,12 @@ func (p *planner) planStatefulSet(s *appsv1.StatefulSet) error {
 	case err != nil:
 		return err
 	case needed && partition > 0:
-		return fmt.Errorf("%s has spec.updateStrategy.rollingUpdate.partition %d, so Kubernetes would recreate the pods below it from the old template, without the label. Set the partition to 0, wait for %s, and run this command again",
+		return fmt.Errorf("%s has spec.updateStrategy.rollingUpdate.partition %d, so Kubernetes would recreate the pods below it from the old template, "+
+			"without the label. Set the partition to 0, wait for %s, and run this command again",
 			object, partition, p.rolloutStatusCommand(object))
 	case !needed && !p.Undo && !p.serviceSelectsAcceptingLabel() && rolling && s.Status.CurrentRevision != s.Status.UpdateRevision:
-		return fmt.Errorf("%s is being rolled out, and may still create pods without the label. Wait for %s, and run this command again", object, p.rolloutStatusCommand(object))
+		return fmt.Errorf("%s is being rolled out, and may still create pods without the label. Wait for %s, and run this command again",
+			object, p.rolloutStatusCommand(object))
 	case needed:
 		p.warnIfWorkloadHasOwner(s, object.String())
 		maxUnavailable := 1
@@ -139,15 +144,19 @@ func (p *planner) planChangeWithPodRestart(object ObjectRef, uid types.UID, chan
 	readyPods := p.readyPodCount(uid)
 	switch {
 	case !rolling:
-		p.addStep(p.templateStepTitle(object.Kind.Kind)+" No pod restarts, because the updateStrategy is OnDelete.", WaitObservedGeneration, []ObjectChange{change})
+		p.addStep(p.templateStepTitle(object.Kind.Kind)+" No pod restarts, because the updateStrategy is OnDelete.",
+			WaitObservedGeneration, []ObjectChange{change})
 	case readyPods > 0 && readyPods <= maxUnavailable && !surges:
-		return fmt.Errorf("%s has the updateStrategy RollingUpdate, so Kubernetes restarts its pods when the pod template changes, and service/%s would have no endpoints meanwhile. Set spec.updateStrategy.type to OnDelete first, or start more pods",
+		return fmt.Errorf("%s has the updateStrategy RollingUpdate, so Kubernetes restarts its pods when the pod template changes, "+
+			"and service/%s would have no endpoints meanwhile. Set spec.updateStrategy.type to OnDelete first, or start more pods",
 			object, p.Service.Name)
 	case !p.AllowRestart:
-		return fmt.Errorf("%s has the updateStrategy RollingUpdate, so Kubernetes restarts its pods when the pod template changes. Add --restart to allow that, or set spec.updateStrategy.type to OnDelete first",
+		return fmt.Errorf("%s has the updateStrategy RollingUpdate, so Kubernetes restarts its pods when the pod template changes. "+
+			"Add --restart to allow that, or set spec.updateStrategy.type to OnDelete first",
 			object)
 	default:
-		p.addStep(p.templateStepTitle(object.Kind.Kind)+" THIS RESTARTS ALL ITS PODS, one after another. The next step waits for that.", WaitRolledOut, []ObjectChange{change})
+		p.addStep(p.templateStepTitle(object.Kind.Kind)+" THIS RESTARTS ALL ITS PODS, one after another. The next step waits for that.",
+			WaitRolledOut, []ObjectChange{change})
 	}
 	return nil
 }
@@ -198,7 +207,8 @@ func (p *planner) rolloutStatusCommand(o ObjectRef) string {
 func (p *planner) podTemplateLabelChange(o ObjectRef, t *corev1.PodTemplateSpec) (change ObjectChange, needed bool, err error) {
 	value, has := t.Labels[acceptingLabelKey]
 	if has && value != labelValueTrue {
-		return ObjectChange{}, false, fmt.Errorf("the pod template of %s has the label %s: %q. Set it to %q, or remove it, and run this command again", o, acceptingLabelKey, value, labelValueTrue)
+		return ObjectChange{}, false, fmt.Errorf("the pod template of %s has the label %s: %q. Set it to %q, or remove it, and run this command again",
+			o, acceptingLabelKey, value, labelValueTrue)
 	}
 	return ObjectChange{Object: o, Edits: []FieldEdit{{Path: []string{"spec", "template", "metadata", "labels", acceptingLabelKey}, OldValue: nilIfEmpty(value), NewValue: nilIfEmpty(p.desiredLabelValue)}}}, value != p.desiredLabelValue, nil
 }

@@ -78,7 +78,12 @@ func (c *memberCounts) brakeReason() (reason, message string) {
 // before. While the controller starts or etcd is down, it ignores the counts, because healthy members can
 // then seem to have failed.
 func (s ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Time) {
-	b := Brake{ThresholdStopReason: prev.ThresholdStopReason, CauseClearedAt: prev.CauseClearedAt, MembersStarted: prev.MembersStarted, ChangedAt: prev.ChangedAt}
+	b := Brake{
+		ThresholdStopReason: prev.ThresholdStopReason,
+		CauseClearedAt:      prev.CauseClearedAt,
+		MembersStarted:      prev.MembersStarted,
+		ChangedAt:           prev.ChangedAt,
+	}
 	var latchedMessage string
 	if s.WarmedUp && s.areStoreRecordsReliable() {
 		latchedMessage = b.updateThresholdStop(s.Now, c)

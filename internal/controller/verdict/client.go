@@ -95,7 +95,8 @@ func judgeOrphan(now time.Time, p ClientPolicy, s ClientEvidence, brake Brake) (
 	}
 	offlineAt := timing.Latest(s.ServerFailedAt, s.FailoverEndedAt, brake.ChangedAt).Add(p.ReconnectTimeout(s.HeartbeatInterval))
 	if now.Before(offlineAt) {
-		v.Message = fmt.Sprintf("Its server has failed. It has %v to connect to another server (interval %v)", p.ReconnectTimeout(s.HeartbeatInterval), s.HeartbeatInterval)
+		v.Message = fmt.Sprintf("Its server has failed. It has %v to connect to another server (interval %v)",
+			p.ReconnectTimeout(s.HeartbeatInterval), s.HeartbeatInterval)
 		return v, offlineAt
 	}
 	v.State, v.Since, v.FailureProven = Offline, offlineAt, true

@@ -19,7 +19,10 @@ func (k KernelObservation) ShowsBacklog() bool {
 
 // podOf describes a server for package policy. last is its previous verdict.
 func podOf(e *ServerEvidence, last Verdict) policy.Pod {
-	p := policy.Pod{IsPeer: !e.Starting && !e.Terminating && !e.IsUnready && !last.State.IsFailed(), IsReachable: last.State == Alive && last.BlockedSince.IsZero()}
+	p := policy.Pod{
+		IsPeer:      !e.Starting && !e.Terminating && !e.IsUnready && !last.State.IsFailed(),
+		IsReachable: last.State == Alive && last.BlockedSince.IsZero(),
+	}
 	p.PauseEndedAt = last.PauseEndedAt
 	if e.Kernel.MeasuresWaits() {
 		p.Waiting, p.ClientWaits, p.Requests = e.Kernel.WaitingConnections, e.Kernel.Waits, e.Kernel.Requests

@@ -227,7 +227,8 @@ func (j *nodeJudge) verdictFromEvidence(e *NodeEvidence, last Verdict) Verdict {
 		}
 		return newVerdict(Left, ReasonGracefulDisconnect, "Its agent was shut down")
 
-	case heartbeating && !reportedAlive && len(j.udpBlockedVotes) > 0 && spansFailureDomains(j.multiZone, j.udpBlockedVotes, j.deadVotes, j.agentDownVotes, j.silentVotes):
+	case heartbeating && !reportedAlive && len(j.udpBlockedVotes) > 0 &&
+		spansFailureDomains(j.multiZone, j.udpBlockedVotes, j.deadVotes, j.agentDownVotes, j.silentVotes):
 		return newVerdict(Isolated, ReasonGossipLost, j.udpBlockedMessage())
 	case heartbeating && reportedDown && !reportedAlive && spansFailureDomains(j.multiZone, j.deadVotes, j.agentDownVotes, j.silentVotes):
 		return newVerdict(Isolated, ReasonGossipLost, j.describeEvidence()+j.failedNetworkMessage("nodes'", "pods'")+
@@ -270,7 +271,8 @@ func (j *nodeJudge) judgeWithoutAgentContact(last Verdict) Verdict {
 	case j.sessions.heartbeatsProbablyStopped() && spansFailureDomains(j.multiZone, j.deadVotes):
 		v.State, v.Reason, v.FailureProven = Dead, ReasonNothingAnswers, true
 		v.EvidenceSources = append([]string{"beats"}, voterNames(j.deadVotes)...)
-	case j.sessions.heartbeatsProbablyStopped() && spansFailureDomains(j.multiZone, j.deadVotes, j.silentVotes) && len(j.nonAgentReports.sourcesReportingGone(since)) > 0:
+	case j.sessions.heartbeatsProbablyStopped() && spansFailureDomains(j.multiZone, j.deadVotes, j.silentVotes) &&
+		len(j.nonAgentReports.sourcesReportingGone(since)) > 0:
 		gone := j.nonAgentReports.sourcesReportingGone(since)
 		v.State, v.Reason, v.FailureProven = Dead, ReasonNothingAnswers, true
 		v.EvidenceSources = append(append([]string{"beats"}, gone...), voterNames(j.deadVotes, j.silentVotes)...)
@@ -370,7 +372,8 @@ func (j *nodeJudge) describeGossip() string {
 	}
 	add(j.deadVotes, "gets no answer there, not even from ports that were open", "get no answer there, not even from ports that were open")
 	add(j.agentDownVotes, "reaches the machine, but not its agent", "reach the machine, but not its agent")
-	add(j.silentVotes, "gets no answer from its agent, and can't tell whether the machine lives", "get no answer from its agent, and can't tell whether the machine lives")
+	add(j.silentVotes, "gets no answer from its agent, and can't tell whether the machine lives",
+		"get no answer from its agent, and can't tell whether the machine lives")
 	add(j.udpBlockedVotes, "reaches its agent over TCP only", "reach its agent over TCP only")
 	add(j.agentShutdownVotes, "saw its agent shut down", "saw its agent shut down")
 	add(j.suspectVotes, "suspects it", "suspect it")

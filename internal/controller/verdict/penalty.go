@@ -80,7 +80,8 @@ func (j *voteJudge) updateFlapPenalty(v *Verdict, e *ServerEvidence, last Verdic
 	if v.State == Alive {
 		v.Reason = ReasonFlapping
 	}
-	v.Message += fmt.Sprintf(". It fails too often. If it is out of service, it stays out until %s, unless it is needed. A new pod in its place can serve at once",
+	v.Message += fmt.Sprintf(". It fails too often. If it is out of service, it stays out until %s, unless it is needed. "+
+		"A new pod in its place can serve at once",
 		v.FlapSuppressedUntil.UTC().Format("15:04:05 MST"))
 }
 

@@ -45,7 +45,9 @@ func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
 		j.recheckAt = timing.Earliest(j.recheckAt, checkedAt)
 		return true
 	}
-	j.slow, j.refused, j.unreachable = slices.DeleteFunc(j.slow, isOutdated), slices.DeleteFunc(j.refused, isOutdated), slices.DeleteFunc(j.unreachable, isOutdated)
+	j.slow = slices.DeleteFunc(j.slow, isOutdated)
+	j.refused = slices.DeleteFunc(j.refused, isOutdated)
+	j.unreachable = slices.DeleteFunc(j.unreachable, isOutdated)
 	j.rejectedCount, j.onlyNewConnectionsFailCount = min(j.rejectedCount, len(j.refused)), min(j.onlyNewConnectionsFailCount, len(j.unreachable))
 }
 

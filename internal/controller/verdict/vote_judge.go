@@ -133,11 +133,13 @@ func (j *voteJudge) setNonFailedState(v *Verdict, e *ServerEvidence, refusalDoub
 	switch {
 	case j.usableVoteCount() == 0 && j.waitingForWorkerCount > 0 && len(sources) == 0:
 		v.State, v.Reason = Alive, ReasonAnswering
-		v.Message = fmt.Sprintf("%d of %d observers wait until a worker is free. Its kernel says that %s", j.waitingForWorkerCount, j.assignedObserverCount, e.Kernel.Detail)
+		v.Message = fmt.Sprintf("%d of %d observers wait until a worker is free. Its kernel says that %s",
+			j.waitingForWorkerCount, j.assignedObserverCount, e.Kernel.Detail)
 	case j.usableVoteCount() == 0 && len(j.neverAnsweredVotes) > 0:
 		v.State, v.Reason = Suspect, ReasonNeverAnswered
 		v.EvidenceSources = append(voterNames(j.neverAnsweredVotes), sources...)
-		v.Message = fmt.Sprintf("It has never answered the probe of %s in time. This doesn't count as overload: check servers.port and servers.probe, or raise servers.overload.answerTime",
+		v.Message = fmt.Sprintf("It has never answered the probe of %s in time. This doesn't count as overload: "+
+			"check servers.port and servers.probe, or raise servers.overload.answerTime",
 			strings.TrimSpace(describeVoters(j.neverAnsweredVotes, j.assignedObserverCount, "observers", "", "")))
 	case j.usableVoteCount() == 0 && j.packetLossVoteCount > 0:
 		v.State, v.Reason = Unknown, ReasonPathLossy

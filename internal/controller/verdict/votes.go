@@ -92,7 +92,8 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, excused excu
 		}
 		v.queueDelay = max(v.queueDelay, o.QueueDelay)
 		result := wire.ProbeResult(o.Result)
-		cast := vote{observer, o.FirstSeenAt, o.AnswerTime, wire.ErrorResponseOf(result, o.Detail), result == wire.ProbeHung && o.Progress.State == wire.ProgressStalled}
+		cast := vote{observer, o.FirstSeenAt, o.AnswerTime, wire.ErrorResponseOf(result, o.Detail), result == wire.ProbeHung &&
+			o.Progress.State == wire.ProgressStalled}
 		// An observer that gets a prompt error response doesn't count as waiting for an answer.
 		waits := cast.errorResponse == "" && (result == wire.ProbeSlow || result == wire.ProbeHung)
 		if excused.isBusy && !cast.metricsShowStall && (waits || result == wire.ProbeUnreachable) {

@@ -252,7 +252,8 @@ func (a *simAgent) sendReport(sessionIndex int, r *agentReport, resend bool) {
 	if c.state != clientOnline || stale() {
 		return // onSessionConnected sends the report later
 	}
-	if wait := report.ReportToAffectedServerDelay - (a.cluster.now - r.createdAt); wait > 0 && !resend && r.changedServers[serverName(int(c.serverIndex))] && other.state == clientOnline && other.serverIndex != c.serverIndex {
+	if wait := report.ReportToAffectedServerDelay - (a.cluster.now - r.createdAt); wait > 0 && !resend &&
+		r.changedServers[serverName(int(c.serverIndex))] && other.state == clientOnline && other.serverIndex != c.serverIndex {
 		a.cluster.scheduleAfter(wait, func() { a.sendReport(sessionIndex, r, false) })
 		return
 	}
@@ -299,5 +300,6 @@ func (a *simAgent) rankServer(server, sessionIndex int) int {
 	} else if o.state == clientDialling && len(o.triedServers) > 0 {
 		other = serverName(int(o.lastDialedServer()))
 	}
-	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.networkLocation == a.networkLocation}, other, a.reportCollector.IsServerUnhealthy)
+	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.networkLocation == a.networkLocation},
+		other, a.reportCollector.IsServerUnhealthy)
 }

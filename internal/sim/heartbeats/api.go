@@ -38,7 +38,13 @@ type simAPIServer struct {
 }
 
 func newSimAPIServer(cl *simCluster) *simAPIServer {
-	a := &simAPIServer{APIServer: fake.NewAPIServer(), cluster: cl, podsCreatedByServer: make([]int, cl.cfg.Servers), serverPods: make([]*corev1.Pod, cl.cfg.Servers), leaseRenewedAt: map[string]time.Duration{}}
+	a := &simAPIServer{
+		APIServer:           fake.NewAPIServer(),
+		cluster:             cl,
+		podsCreatedByServer: make([]int, cl.cfg.Servers),
+		serverPods:          make([]*corev1.Pod, cl.cfg.Servers),
+		leaseRenewedAt:      map[string]time.Duration{},
+	}
 	created := metav1.NewTime(epoch)
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: created}
@@ -160,7 +166,8 @@ func (f *trackedFailover) isFinished() bool   { return failover.IsFinished(f.obj
 func (a *simAPIServer) createFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	created := a.Create(epoch.Add(a.cluster.now), fo)
 	if !created.OfNode() {
-		a.cluster.failovers = append(a.cluster.failovers, &trackedFailover{object: created, server: a.cluster.serverIndexByName[created.Namespace+"/"+created.Spec.Server]})
+		a.cluster.failovers = append(a.cluster.failovers,
+			&trackedFailover{object: created, server: a.cluster.serverIndexByName[created.Namespace+"/"+created.Spec.Server]})
 	}
 	a.cluster.publishToControllers(core.ObjectUpdate{Failover: created})
 	return created

@@ -107,7 +107,8 @@ type runChecker struct {
 
 func newRunChecker(cl *simCluster) *runChecker {
 	return &runChecker{
-		cluster: cl, healthyServers: cl.cfg.Servers, isServerOutOfService: make([]bool, cl.cfg.Servers), lastFaultChangeAt: -time.Hour, lastTotalOutageAt: -time.Hour,
+		cluster: cl, healthyServers: cl.cfg.Servers, isServerOutOfService: make([]bool, cl.cfg.Servers),
+		lastFaultChangeAt: -time.Hour, lastTotalOutageAt: -time.Hour,
 		violatedInvariants: map[Invariant]bool{},
 		verdicts:           verdictStats{reportedFailed: map[faultTarget]bool{}, falsePositiveSince: map[faultTarget]time.Duration{}},
 	}
@@ -115,7 +116,16 @@ func newRunChecker(cl *simCluster) *runChecker {
 
 // beginFault notes that a fault begins.
 func (o *runChecker) beginFault(kind faultTargetKind, subject int, required bool) *injectedFault {
-	f := &injectedFault{targetKind: kind, targetIndex: subject, beganAt: o.cluster.now, endedAt: -1, mustBeDetected: required, detectedAt: -1, firstClientMovedAt: -1, lastClientMovedAt: -1}
+	f := &injectedFault{
+		targetKind:         kind,
+		targetIndex:        subject,
+		beganAt:            o.cluster.now,
+		endedAt:            -1,
+		mustBeDetected:     required,
+		detectedAt:         -1,
+		firstClientMovedAt: -1,
+		lastClientMovedAt:  -1,
+	}
 	o.faults = append(o.faults, f)
 	o.lastFaultChangeAt = o.cluster.now
 	if kind == kindServer {
@@ -154,7 +164,8 @@ func (o *runChecker) updateHealthyServerCount() {
 	}
 	o.healthyServers = 0
 	for i := range o.cluster.servers {
-		if !o.isServerOutOfService[i] && !slices.ContainsFunc(o.faults, func(f *injectedFault) bool { return f.targetKind == kindServer && f.targetIndex == i && f.endedAt < 0 }) {
+		if !o.isServerOutOfService[i] && !slices.ContainsFunc(o.faults,
+			func(f *injectedFault) bool { return f.targetKind == kindServer && f.targetIndex == i && f.endedAt < 0 }) {
 			o.healthyServers++
 		}
 	}
@@ -186,7 +197,8 @@ func (o *runChecker) noteClientMoved(c *simClient, to *simServer) {
 	if c.moveCount == 2 {
 		o.clientsMovedTwice++
 	}
-	if c.moveCount > 1 && c.disconnectReason == disconnectRedirected && now-c.movedAt < 30*time.Second && o.lastFaultChangeAt < c.movedAt-maxDetectionLag && !o.hasRecentFault(kindServer, int(c.serverIndex)) {
+	if c.moveCount > 1 && c.disconnectReason == disconnectRedirected && now-c.movedAt < 30*time.Second &&
+		o.lastFaultChangeAt < c.movedAt-maxDetectionLag && !o.hasRecentFault(kindServer, int(c.serverIndex)) {
 		o.noteViolation(InvariantNoClientMovedTwice, fmt.Sprintf("a client had to leave %s within 30s, for %s", serverName(int(c.serverIndex)), to.name))
 	}
 	c.movedAt = now

@@ -162,7 +162,8 @@ func (c *simClient) scheduleHeartbeat() {
 // at once, so that the simulation needs fewer events.
 func (c *simClient) sendHeartbeat() {
 	s, cl := c.cluster.servers[c.serverIndex], c.cluster
-	if len(c.unackedHeartbeatTimes) == 0 && c.lateConn == nil && cl.net.isLossless() && s.instanceID == c.connectedServerInstance && s.isResponsive() && c.sessionServerInstance == s.instanceID && s.tryProcessImmediately(pingCPUTime) {
+	if len(c.unackedHeartbeatTimes) == 0 && c.lateConn == nil && cl.net.isLossless() && s.instanceID == c.connectedServerInstance &&
+		s.isResponsive() && c.sessionServerInstance == s.instanceID && s.tryProcessImmediately(pingCPUTime) {
 		c.lastHeartbeatAt = cl.now
 		c.searchBudget.noteAnswer(cl.now, true)
 		c.missedAcks, c.hasIgnoredMissedAck = 0, false
@@ -264,7 +265,8 @@ func (c *simClient) redirect(s *simServer, to int) {
 // resetConnection sends the client a TCP reset from the server's node.
 func (c *simClient) resetConnection(s *simServer) {
 	version := c.stateVersion
-	c.cluster.sendTCP(s.networkLocation, c.networkLocation, func() bool { return c.stateVersion == version }, func() { c.handleConnBroken(int32(s.id), version) })
+	c.cluster.sendTCP(s.networkLocation, c.networkLocation,
+		func() bool { return c.stateVersion == version }, func() { c.handleConnBroken(int32(s.id), version) })
 }
 
 // handleConnBroken is called when the client's connection to a server is closed.

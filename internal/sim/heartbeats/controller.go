@@ -76,7 +76,8 @@ func (c *simController) startController() {
 }
 
 func (c *simController) handle(kind int, arg int64) {
-	if kind == eventControllerDecide && arg != c.decisionTimerGeneration || kind != eventControllerDecide && int(arg) != c.instanceID || !c.canRunElseDefer(c, kind, arg) {
+	if kind == eventControllerDecide && arg != c.decisionTimerGeneration ||
+		kind != eventControllerDecide && int(arg) != c.instanceID || !c.canRunElseDefer(c, kind, arg) {
 		return
 	}
 	switch kind {
@@ -98,7 +99,8 @@ func (c *simController) enqueueInput(in core.Input) {
 	c.pendingInputs = append(c.pendingInputs, in)
 	if !c.isInputReadScheduled {
 		c.isInputReadScheduled = true
-		c.cluster.scheduleAt(c.cluster.now+c.cluster.packetLatency(c.cluster.net.etcdLocation(), c.networkLocation), c, eventControllerReadInputs, int64(c.instanceID))
+		c.cluster.scheduleAt(c.cluster.now+c.cluster.packetLatency(c.cluster.net.etcdLocation(), c.networkLocation),
+			c, eventControllerReadInputs, int64(c.instanceID))
 	}
 }
 
@@ -176,7 +178,8 @@ func (c *simController) readKubeletLeases() {
 
 // checkStoreReachable notes whether the controller can reach etcd, and updates its term as the leader.
 func (c *simController) checkStoreReachable() {
-	unreachable := c.cluster.etcd.unavailable || c.cluster.isPartitioned(c.networkLocation, c.cluster.net.etcdLocation()) || c.cluster.isPartitioned(c.cluster.net.etcdLocation(), c.networkLocation)
+	unreachable := c.cluster.etcd.unavailable || c.cluster.isPartitioned(c.networkLocation, c.cluster.net.etcdLocation()) ||
+		c.cluster.isPartitioned(c.cluster.net.etcdLocation(), c.networkLocation)
 	switch {
 	case !unreachable:
 		c.etcdUnreachableSince = -1

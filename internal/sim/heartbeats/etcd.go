@@ -175,7 +175,8 @@ func (e *simEtcd) sendDirective(server int) {
 	e.cluster.serverList.stale = true
 	s := e.cluster.servers[server]
 	instance := s.instanceID
-	e.cluster.sendTCP(e.cluster.net.etcdLocation(), s.networkLocation, func() bool { return s.instanceID == instance && !s.dead }, func() { s.applyDirective(instance) })
+	e.cluster.sendTCP(e.cluster.net.etcdLocation(), s.networkLocation,
+		func() bool { return s.instanceID == instance && !s.dead }, func() { s.applyDirective(instance) })
 }
 
 // serverInstances returns the server processes that have clients according to etcd.
@@ -233,7 +234,12 @@ func agentSessionKey(node, sessionIndex int) record.SessionKey {
 
 // agentSessionRecord is the record of an agent's session with a server.
 func (cl *simCluster) agentSessionRecord(instance int, offline bool) record.Session {
-	return record.Session{Server: serverName(cl.serverOfInstance[instance]), Incarnation: cl.incarnationsByInstance[instance], Offline: offline, HeartbeatIntervalMillis: 1000}
+	return record.Session{
+		Server:                  serverName(cl.serverOfInstance[instance]),
+		Incarnation:             cl.incarnationsByInstance[instance],
+		Offline:                 offline,
+		HeartbeatIntervalMillis: 1000,
+	}
 }
 
 // putAgentSession writes the record of an agent's session.

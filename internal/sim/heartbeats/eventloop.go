@@ -45,7 +45,8 @@ func (s *simServer) endHang() {
 // tryProcessImmediately charges the CPU time for a packet and returns true if the server can answer the
 // packet at once, without scheduling an event. It returns false if the server is busy or slow.
 func (s *simServer) tryProcessImmediately(cost time.Duration) bool {
-	if s.cpuTimeMultiplier != 1 || s.answerDelay > 0 || len(s.packetQueue) > 0 || s.isPacketProcessingScheduled || s.handshakes.isRunning || s.busyUntil > s.cluster.now+time.Millisecond {
+	if s.cpuTimeMultiplier != 1 || s.answerDelay > 0 || len(s.packetQueue) > 0 ||
+		s.isPacketProcessingScheduled || s.handshakes.isRunning || s.busyUntil > s.cluster.now+time.Millisecond {
 		return false
 	}
 	s.busyUntil = max(s.busyUntil, s.cluster.now) + cost

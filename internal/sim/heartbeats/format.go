@@ -110,7 +110,8 @@ func WriteResultsTable(out io.Writer, names []string, results []*Result) {
 		rows = append(rows, []string{
 			names[i], r.formatMetrics("verdict.p50", "verdict.p99", "verdict.max"), r.formatMetrics("node.p50", "node.p99", "node.max"),
 			r.formatMetrics("missed"), formatNumber(r.Metrics["false.verdicts"] + r.Metrics["false.nodes"]), r.formatMetrics("false.failovers"),
-			r.formatMetrics("first.moved", "all.moved"), r.formatMetrics("peak"), r.formatMetrics("twice"), r.formatMetrics("offline"), r.formatMetrics("unevenness"), limits,
+			r.formatMetrics("first.moved", "all.moved"),
+			r.formatMetrics("peak"), r.formatMetrics("twice"), r.formatMetrics("offline"), r.formatMetrics("unevenness"), limits,
 		})
 	}
 	writeRows(out, rows)

@@ -32,7 +32,18 @@ const (
 )
 
 // Invariants lists every Invariant.
-var Invariants = []Invariant{InvariantTwoObserversAgree, InvariantNoActionWhileFrozen, InvariantFewServersOutOfService, InvariantHalfOfServersInService, InvariantServersBelowCapacity, InvariantNoClientMovedTwice, InvariantNoClientFalselyOffline, InvariantFailoversFinish, InvariantAllClientsOnline, InvariantLoadBalanced}
+var Invariants = []Invariant{
+	InvariantTwoObserversAgree,
+	InvariantNoActionWhileFrozen,
+	InvariantFewServersOutOfService,
+	InvariantHalfOfServersInService,
+	InvariantServersBelowCapacity,
+	InvariantNoClientMovedTwice,
+	InvariantNoClientFalselyOffline,
+	InvariantFailoversFinish,
+	InvariantAllClientsOnline,
+	InvariantLoadBalanced,
+}
 
 // checkNewFailover checks a Failover that the controller is about to create.
 func (o *runChecker) checkNewFailover(r *assess.Result, fo *v1alpha1.Failover) {
@@ -57,7 +68,8 @@ func (o *runChecker) checkNewFailover(r *assess.Result, fo *v1alpha1.Failover) {
 		switch {
 		case x.OutOfService && x.Verdict.IsOldFailure:
 			old++
-		case x.OutOfService || i != server && slices.ContainsFunc(o.cluster.failovers, func(f *trackedFailover) bool { return f.server == i && !f.isFinished() && f.drainsServer() }):
+		case x.OutOfService || i != server && slices.ContainsFunc(o.cluster.failovers,
+			func(f *trackedFailover) bool { return f.server == i && !f.isFinished() && f.drainsServer() }):
 			out++
 		}
 	}
@@ -94,7 +106,8 @@ func (o *runChecker) targetsHaveRoom(pop *assess.MemberGroup, fo *v1alpha1.Failo
 	clients := float64(byName[fo.Namespace+"/"+fo.Spec.Server].Sessions) // clients that haven't left yet
 	total, receivers := clients, 0.0
 	for _, x := range byName {
-		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.ExemptFromFailover && x.Address != "" && max(x.QueueDelay, x.AnswerTime) < o.cluster.cfg.OverloadAnswerTime/2 && !leaving[x.Name] {
+		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.ExemptFromFailover && x.Address != "" &&
+			max(x.QueueDelay, x.AnswerTime) < o.cluster.cfg.OverloadAnswerTime/2 && !leaving[x.Name] {
 			total += float64(x.Sessions) + incoming[x.Name]
 			receivers++
 		}

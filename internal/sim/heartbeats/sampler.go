@@ -29,7 +29,8 @@ type cgroupSampler struct {
 func (k *cgroupSampler) handle(int, int64) {
 	cl := k.server.cluster
 	throttled := k.server.totalPauseTime - max(k.server.pausedUntil-cl.now, 0)
-	pressure := k.meter.Observe(epoch.Add(cl.now), cgroup.Counters{CPUTimeUsed: cl.now - throttled, CPUThrottled: throttled}, samplerWindow, k.lastPressure.Kind)
+	pressure := k.meter.Observe(epoch.Add(cl.now),
+		cgroup.Counters{CPUTimeUsed: cl.now - throttled, CPUThrottled: throttled}, samplerWindow, k.lastPressure.Kind)
 	if pressure.Kind != k.lastPressure.Kind {
 		cl.scheduleAfter(samplerReportLatency, func() { cl.etcd.putPressureReport(k.server, pressure) })
 	}

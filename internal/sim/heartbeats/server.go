@@ -123,7 +123,8 @@ func (s *simServer) handle(kind int, arg int64) {
 	}
 	switch kind {
 	case eventServerRenewLease:
-		s.cluster.sendTCP(s.networkLocation, s.cluster.net.etcdLocation(), func() bool { return s.instanceID == instance }, func() { s.cluster.etcd.renewLease(s) })
+		s.cluster.sendTCP(s.networkLocation, s.cluster.net.etcdLocation(),
+			func() bool { return s.instanceID == instance }, func() { s.cluster.etcd.renewLease(s) })
 		s.cluster.scheduleAt(s.cluster.now+leaseKeepAliveInterval, s, eventServerRenewLease, arg)
 	case eventServerWriteRecord:
 		s.isRecordWriteScheduled = false

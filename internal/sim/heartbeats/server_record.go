@@ -46,7 +46,8 @@ func (s *simServer) buildRecord() record.Server {
 	r := record.Server{
 		Incarnation: s.cluster.incarnationsByInstance[s.instanceID], Address: s.name, Node: nodeName(s.networkLocation), Zone: zoneName(s.cluster.net.zoneOf(s.networkLocation)),
 		Capacity: s.cluster.cfg.MaxClientsPerServer, Sessions: map[string]int{installation.Namespace + "/" + clientsPresenceName: max(0, s.sessionCount)},
-		QueueDelayMillis: s.queueDelayBucket.Update(s.queueDelay(), s.currentTick()), EndedSessions: s.endedSessions, Takeovers: maps.Clone(s.takeoversByPreviousServer), Drain: s.drain.Progress(),
+		QueueDelayMillis: s.queueDelayBucket.Update(s.queueDelay(), s.currentTick()),
+		EndedSessions:    s.endedSessions, Takeovers: maps.Clone(s.takeoversByPreviousServer), Drain: s.drain.Progress(),
 	}
 	return r
 }

@@ -58,7 +58,8 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 		if f.end < 0 {
 			f.end = p.duration
 		}
-		fmt.Fprintf(buf, `<rect x="%.1f" y="%d" width="%.1f" height="%.1f" fill="%s" fill-opacity="0.07"/>`+"\n", x(f.begin), plotMarginTop, max(1, x(f.end)-x(f.begin)), height, colourFailure)
+		fmt.Fprintf(buf, `<rect x="%.1f" y="%d" width="%.1f" height="%.1f" fill="%s" fill-opacity="0.07"/>`+"\n",
+			x(f.begin), plotMarginTop, max(1, x(f.end)-x(f.begin)), height, colourFailure)
 	}
 	curve := func(s int, colour string, thick float64) {
 		var points strings.Builder
@@ -71,7 +72,8 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 	legend := func(colour, name string) {
 		py := float64(plotMarginTop + 8 + plotLineHeight*row)
 		row++
-		fmt.Fprintf(buf, `<line x1="%.1f" x2="%.1f" y1="%.1f" y2="%.1f" stroke="%s" stroke-width="3"/>`+"\n", plotMarginLeft+width+14, plotMarginLeft+width+34, py, py, colour)
+		fmt.Fprintf(buf, `<line x1="%.1f" x2="%.1f" y1="%.1f" y2="%.1f" stroke="%s" stroke-width="3"/>`+"\n",
+			plotMarginLeft+width+14, plotMarginLeft+width+34, py, py, colour)
 		text(plotMarginLeft+width+40, py+4, "start", colourText, name)
 	}
 	named := p.highlightedServers()
@@ -92,7 +94,8 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 	var ends [3]float64 // where the last text in each line ends
 	for _, n := range p.labelledNotes() {
 		px := x(n.at)
-		fmt.Fprintf(buf, `<line x1="%.1f" x2="%.1f" y1="%d" y2="%.1f" stroke="%s" stroke-dasharray="3 3"/>`+"\n", px, px, plotMarginTop, plotMarginTop+height, colourGrey)
+		fmt.Fprintf(buf, `<line x1="%.1f" x2="%.1f" y1="%d" y2="%.1f" stroke="%s" stroke-dasharray="3 3"/>`+"\n",
+			px, px, plotMarginTop, plotMarginTop+height, colourGrey)
 		line := 0
 		for line < len(ends) && px < ends[line] {
 			line++

@@ -34,7 +34,13 @@ type client struct {
 
 func (s *simulation) addClient(group Clients) *client {
 	i := len(s.clients)
-	c := &client{Clients: group, sim: s, index: i, requestRandom: newRandom(s.world.Seed, forRequests, i), dialRandom: newRandom(s.world.Seed, forReconnects, i)}
+	c := &client{
+		Clients:       group,
+		sim:           s,
+		index:         i,
+		requestRandom: newRandom(s.world.Seed, forRequests, i),
+		dialRandom:    newRandom(s.world.Seed, forReconnects, i),
+	}
 	s.clients = append(s.clients, c)
 	return c
 }
@@ -91,7 +97,15 @@ func (c *client) onRequestDue() {
 		return
 	}
 	c.dueCount++
-	r := &request{client: c, kind: usualRequest, number: c.dueCount, route: c.requestRandom.Uint64(), compute: c.Compute, wait: c.Wait, closesConn: c.Kind == Fresh}
+	r := &request{
+		client:     c,
+		kind:       usualRequest,
+		number:     c.dueCount,
+		route:      c.requestRandom.Uint64(),
+		compute:    c.Compute,
+		wait:       c.Wait,
+		closesConn: c.Kind == Fresh,
+	}
 	if c.Varies {
 		r.compute, r.wait = scale(c.Compute, c.requestRandom.ExpFloat64()), scale(c.Wait, c.requestRandom.ExpFloat64())
 	}

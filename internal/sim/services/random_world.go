@@ -98,7 +98,12 @@ func (d dice) clients(w World) (groups []Clients) {
 	load := oneOf(d, d.between(0.02, 0.3), 0.3+0.8*d.Float64())
 	n, timeout := oneOf(d, 1, 2), oneOf(d, 0, 0, 10*time.Second, 30*time.Second)
 	for range n {
-		c := Clients{Kind: oneOf(d, Fresh, KeptAlive, Pool), Every: d.duration(300*time.Millisecond, 3*time.Second), Varies: oneOf(d, true, false), Timeout: timeout}
+		c := Clients{
+			Kind:    oneOf(d, Fresh, KeptAlive, Pool),
+			Every:   d.duration(300*time.Millisecond, 3*time.Second),
+			Varies:  oneOf(d, true, false),
+			Timeout: timeout,
+		}
 		if c.Kind != KeptAlive {
 			c.Concurrency = oneOf(d, 1, 4)
 		}

@@ -241,7 +241,8 @@ func getObject[T any, P objectPointer[T]](into P, key kubeclient.ObjectKey, all 
 func listObjects[T any, P objectPointer[T]](options *kubeclient.ListOptions, all ...P) []T {
 	items := make([]T, 0, len(all))
 	for _, o := range all {
-		if (options.Namespace == "" || options.Namespace == o.GetNamespace()) && (options.LabelSelector == nil || options.LabelSelector.Matches(labels.Set(o.GetLabels()))) {
+		if (options.Namespace == "" || options.Namespace == o.GetNamespace()) &&
+			(options.LabelSelector == nil || options.LabelSelector.Matches(labels.Set(o.GetLabels()))) {
 			items = append(items, *o)
 		}
 	}

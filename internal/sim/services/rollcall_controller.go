@@ -44,7 +44,10 @@ func (c *controller) becomeLeader() {
 	for node := range c.in.sim.world.Nodes {
 		for other := range c.in.sim.world.Nodes {
 			if other != node {
-				gossip[record.SuspicionKey{Node: nodeName(other), Reporter: nodeName(node)}] = record.Suspicion{Suspicion: wire.Suspicion{State: wire.NodeAlive}, ReporterBootTime: 1}
+				gossip[record.SuspicionKey{Node: nodeName(other), Reporter: nodeName(node)}] = record.Suspicion{
+					Suspicion:        wire.Suspicion{State: wire.NodeAlive},
+					ReporterBootTime: 1,
+				}
 			}
 		}
 		for _, observer := range []string{nodeName(node), wire.KernelObserverName(nodeName(node))} {

@@ -60,7 +60,11 @@ func podObject(p *pod) *corev1.Pod {
 	o.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web-" + revision, UID: types.UID("set-" + revision), Controller: new(true)}}
 	container := corev1.Container{Name: "app", Ports: []corev1.ContainerPort{{ContainerPort: serverPort}}}
 	if r := p.sim.world.Readiness; r.Period > 0 {
-		probe := &corev1.Probe{PeriodSeconds: int32(r.Period.Seconds()), TimeoutSeconds: int32(r.Timeout.Seconds()), FailureThreshold: int32(r.FailureThreshold)}
+		probe := &corev1.Probe{
+			PeriodSeconds:    int32(r.Period.Seconds()),
+			TimeoutSeconds:   int32(r.Timeout.Seconds()),
+			FailureThreshold: int32(r.FailureThreshold),
+		}
 		container.ReadinessProbe = probe
 		if r.IsHTTP {
 			probe.HTTPGet = &corev1.HTTPGetAction{Path: "/", Port: intstr.FromInt32(serverPort)}

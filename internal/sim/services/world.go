@@ -204,7 +204,8 @@ func (w World) String() string {
 	for _, c := range w.Clients {
 		clients = append(clients, fmt.Sprint(c.Count, " ", c.Kind))
 	}
-	text := fmt.Sprintf("%s; %d pods, %s ×%d, %.0f %% load; clients: %s", w.Fault, w.Pods, w.Server.Kind, w.Server.Workers, 100*w.Load(), strings.Join(clients, ", "))
+	text := fmt.Sprintf("%s; %d pods, %s ×%d, %.0f %% load; clients: %s", w.Fault,
+		w.Pods, w.Server.Kind, w.Server.Workers, 100*w.Load(), strings.Join(clients, ", "))
 	if !w.IsProbed() {
 		text += "; probe.kernel"
 	}

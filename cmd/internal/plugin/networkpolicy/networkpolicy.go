@@ -78,7 +78,8 @@ func NewPlan(s State) (Plan, error) {
 	case len(p.Policies) == 0:
 		p.Policies, p.BlocksClients = append(p.Policies, newPolicy(s.Presence, "", *own, rule)), true
 	case len(open) > 0:
-		p.Notes = append(p.Notes, fmt.Sprintf("The output leaves out pods that no NetworkPolicy selects, such as %s. They accept all connections.", open[0].Name))
+		p.Notes = append(p.Notes, fmt.Sprintf("The output leaves out pods that no NetworkPolicy selects, such as %s. They accept all connections.",
+			open[0].Name))
 	}
 	return p, nil
 }
@@ -189,7 +190,8 @@ func (p *Plan) agentPeers(s State) []networkingv1.NetworkPolicyPeer {
 	networks := s.NodeNetworks
 	if len(networks) == 0 && slices.ContainsFunc(s.Agents, func(a corev1.Pod) bool { return a.Spec.HostNetwork }) {
 		networks = hostAddresses(s.Agents)
-		p.Notes = append(p.Notes, "The agents use hostNetwork, so the policy lists the addresses of today's nodes. To cover new nodes and tunnel addresses, set --node-cidr.")
+		p.Notes = append(p.Notes, "The agents use hostNetwork, so the policy lists the addresses of today's nodes. "+
+			"To cover new nodes and tunnel addresses, set --node-cidr.")
 	}
 	for _, n := range networks {
 		peers = append(peers, networkingv1.NetworkPolicyPeer{IPBlock: &networkingv1.IPBlock{CIDR: n.Masked().String()}})

@@ -57,13 +57,15 @@ func defaultAndValidate(spec map[string]any) (*v1alpha1.PresenceSpec, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the definition of Presences can't be read: %w", err)
 	}
-	if unknown := pruning.PruneWithOptions(spec, validator.structuralSchema, false, schema.UnknownFieldPathOptions{TrackUnknownFieldPaths: true}); len(unknown) > 0 {
+	unknown := pruning.PruneWithOptions(spec, validator.structuralSchema, false, schema.UnknownFieldPathOptions{TrackUnknownFieldPaths: true})
+	if len(unknown) > 0 {
 		return nil, fmt.Errorf("unknown field %s: see docs/reference/presence.md", strings.TrimPrefix(unknown[0], "."))
 	}
 	defaulting.Default(spec, validator.structuralSchema)
 	errs := validation.ValidateCustomResource(nil, spec, validator.openAPIValidator)
 	if len(errs) == 0 {
-		errs, _ = validator.celValidator.Validate(context.Background(), field.NewPath("spec"), validator.structuralSchema, spec, nil, celconfig.RuntimeCELCostBudget)
+		errs, _ = validator.celValidator.Validate(context.Background(), field.NewPath("spec"),
+			validator.structuralSchema, spec, nil, celconfig.RuntimeCELCostBudget)
 	}
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("%s", formatValidationError(errs[0]))

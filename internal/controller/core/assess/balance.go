@@ -21,7 +21,11 @@ func (g *MemberGroup) rebalancePolicy() plan.ConnectionRebalancePolicy {
 	if spec.Rebalance == nil || spec.Probe.Heartbeats() || spec.Rebalance.Mode == v1alpha1.ModeOff {
 		return plan.ConnectionRebalancePolicy{}
 	}
-	s := plan.ConnectionRebalancePolicy{Mode: plan.FailoverMode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rebalanceBlockedByRollout(g.Pods)}
+	s := plan.ConnectionRebalancePolicy{
+		Mode:             plan.FailoverMode(spec.Rebalance.Mode),
+		Rate:             float64(spec.Rebalance.ClientsPerSecond),
+		TemporaryBlocker: rebalanceBlockedByRollout(g.Pods),
+	}
 	switch {
 	case len(g.Diversion.SessionAffinityServices) > 0:
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(

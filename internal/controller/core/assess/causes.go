@@ -116,7 +116,8 @@ func (j *Judge) findDependency(in Input, server string, address netip.AddrPort) 
 // recheckAt is when the result may change without a new input.
 func (j *Judge) NewCause(r *Result, fo *v1alpha1.Failover) (cause *v1alpha1.HangCause, recheckAt time.Time) {
 	stored, now := fo.Status.Cause, r.Controller.Now
-	if !failover.IsForHang(fo) || stored != nil && stored.Reason != v1alpha1.CauseUnknown || failover.IsFinished(fo) && now.Sub(fo.CreationTimestamp.Time) > failover.LateCauseWindow {
+	if !failover.IsForHang(fo) || stored != nil && stored.Reason != v1alpha1.CauseUnknown ||
+		failover.IsFinished(fo) && now.Sub(fo.CreationTimestamp.Time) > failover.LateCauseWindow {
 		return nil, time.Time{}
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server

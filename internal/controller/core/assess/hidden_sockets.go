@@ -23,7 +23,8 @@ const minContradictionTime = 5 * time.Second
 func (j *Judge) markHiddenSockets(now time.Time, spec *v1alpha1.ServersSpec, p cluster.Pod, e *verdict.ServerEvidence) {
 	k := &e.Kernel
 	if k.Result == string(wire.ProbeSocketsUnreadable) && p.RuntimeClass != "" {
-		k.Detail += fmt.Sprintf(". If its RuntimeClass %q is a sandbox, such as gVisor or Kata, the severer can't reach its connections. Set servers.failover.restart to free its clients", p.RuntimeClass)
+		k.Detail += fmt.Sprintf(". If its RuntimeClass %q is a sandbox, such as gVisor or Kata, the severer can't reach its connections. "+
+			"Set servers.failover.restart to free its clients", p.RuntimeClass)
 	}
 	if k.Result != string(wire.ProbePortClosed) {
 		delete(j.podsWithHiddenSockets, p.UID)
@@ -46,5 +47,6 @@ func (j *Judge) markHiddenSockets(now time.Time, spec *v1alpha1.ServersSpec, p c
 		return
 	}
 	k.Result, k.Connections, k.OtherPortConnections = string(wire.ProbeSocketsUnreadable), -1, 0
-	k.Detail = "the pod answers, but the node's kernel sees no socket on servers.port. A sandbox such as Kata or gVisor hides its sockets, and so does a redirect to another port. Set servers.failover.restart to free its clients"
+	k.Detail = "the pod answers, but the node's kernel sees no socket on servers.port. " +
+		"A sandbox such as Kata or gVisor hides its sockets, and so does a redirect to another port. Set servers.failover.restart to free its clients"
 }

@@ -281,7 +281,8 @@ func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 	}
 	// A pod that is out of service has started, even if it isn't ready any more: Rollcall only takes started
 	// pods out of service.
-	if p.WasEverReady || p.ReadinessGateStatus == corev1.ConditionFalse || p.AcceptingLabelValue == "false" || s.RecordEverSeen && !p.IsOtherPodsIncarnation(s.Record.Incarnation) {
+	if p.WasEverReady || p.ReadinessGateStatus == corev1.ConditionFalse ||
+		p.AcceptingLabelValue == "false" || s.RecordEverSeen && !p.IsOtherPodsIncarnation(s.Record.Incarnation) {
 		j.startedPods[p.UID] = true
 	}
 	return j.startedPods[p.UID]

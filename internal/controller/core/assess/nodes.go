@@ -34,7 +34,8 @@ func (j *Judge) judgeNodes(controller verdict.ControllerState, ch *changes, isRe
 		all = append(all, verdict.NodeEvidence{
 			Name: name, Zone: n.Zone, Deleted: !exists, IsRetiring: isRetiring != nil && isRetiring(name), Reporters: reporters,
 			AgentSessions: cache.AgentSessions(controller.Now, name, j.lastServerState),
-			Reports:       append(cache.NodeReports(controller.Now, name, reporters, j.isServerFailing), j.indirectNodeReports(controller.Now, name, servers[name])...),
+			Reports: append(cache.NodeReports(controller.Now, name, reporters, j.isServerFailing),
+				j.indirectNodeReports(controller.Now, name, servers[name])...),
 		})
 	}
 	judgement := verdict.JudgeNodes(controller, all, quietCount, j.nodeJudgement.Verdicts, j.nodeJudgement.Brake)

@@ -52,7 +52,8 @@ func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evid
 	if last != inventory {
 		o.pruneUnselected()
 	}
-	if o.pool != nil && o.agentSetGeneration == cache.AgentSetGeneration() && (last == inventory || slices.Equal(last.ObserverCandidates, inventory.ObserverCandidates)) {
+	if o.pool != nil && o.agentSetGeneration == cache.AgentSetGeneration() &&
+		(last == inventory || slices.Equal(last.ObserverCandidates, inventory.ObserverCandidates)) {
 		return nil
 	}
 	var all []verdict.ObserverCandidate

@@ -28,7 +28,12 @@ func (j *Judge) judgeOutages(r *Result, judged []verdict.NodeEvidence) {
 	servers := r.verdictsByNode(doubtful)
 	for name, node := range doubtful {
 		v, last := r.NodeJudgement.Verdicts[name], before[name]
-		e := verdict.OutageEvidence{Node: v, IsRetiring: node.IsRetiring, Servers: servers[name], AgentDownCauseKnown: r.Inventory.AgentProblemByNode[name] != ""}
+		e := verdict.OutageEvidence{
+			Node:                v,
+			IsRetiring:          node.IsRetiring,
+			Servers:             servers[name],
+			AgentDownCauseKnown: r.Inventory.AgentProblemByNode[name] != "",
+		}
 		online, ended := j.severerSessionState(now, name)
 		e.SevererSilent, e.SevererSessionEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserverName(name)), ended
 		e.KubeletRenewedAt, e.KubeletSilentFor = j.cfg.Evidence.LastKubeletLeaseRenewal(now, name)

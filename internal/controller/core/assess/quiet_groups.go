@@ -116,7 +116,8 @@ func (j *Judge) rememberIfQuiet(r *Result, group *MemberGroup, failovers []*v1al
 //
 // Heartbeat servers and groups that rebalance are never quiet, because their plans depend on the time.
 func (j *Judge) isGroupQuiet(r *Result, group *MemberGroup, failovers []*v1alpha1.Failover) bool {
-	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() || group.planPolicy.ConnectionRebalance.Mode != "" || j.lastResult == nil {
+	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() ||
+		group.planPolicy.ConnectionRebalance.Mode != "" || j.lastResult == nil {
 		return false
 	}
 	before := j.lastResult.Groups[group.Key()]

@@ -91,7 +91,8 @@ func (g *MemberGroup) readmitServersWithSharedDependency() {
 	}
 	for _, s := range g.PlanServerStates {
 		isMoving := slices.ContainsFunc(g.ActiveFailovers, func(a plan.ActiveFailover) bool { return a.Server == s.Name })
-		if g.Hangs[s.Name].IsDependencyShared && s.OutOfService && !s.Drained && !s.ExemptFromFailover && !isMoving && !slices.Contains(g.PlanDecision.ServersToReadmit, s.Name) {
+		if g.Hangs[s.Name].IsDependencyShared && s.OutOfService && !s.Drained &&
+			!s.ExemptFromFailover && !isMoving && !slices.Contains(g.PlanDecision.ServersToReadmit, s.Name) {
 			g.PlanDecision.ServersToReadmit = append(g.PlanDecision.ServersToReadmit, s.Name)
 		}
 	}

@@ -46,7 +46,12 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 			in.ClientsPerSecond = float64(rebalance.ClientsPerSecond)
 		}
 	}
-	in.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.FailoverBrake(r), Servers: group.PlanServerStates, ActiveFailovers: group.ActiveFailovers}
+	in.Plan = failover.PlanInput{
+		Policy:          group.planPolicy,
+		Brake:           group.FailoverBrake(r),
+		Servers:         group.PlanServerStates,
+		ActiveFailovers: group.ActiveFailovers,
+	}
 	pod, exists := r.Pod(server)
 	canDivert, outOfService := true, pod.AcceptingLabelValue == "false"
 	if !group.Presence.Spec.Servers.Probe.Heartbeats() {

@@ -47,7 +47,8 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 	case brake.FailoverStopped:
 		g.StuckBlockedReason = failover.StoppedProblem(brake).Cause
 	case closable > limit:
-		g.StuckBlockedReason = fmt.Sprintf("Processes hang in %d of %d pods, and the limit is %d (servers.failover.maxFailed). Look for a common cause, such as a database.", closable, len(g.Pods), limit)
+		g.StuckBlockedReason = fmt.Sprintf("Processes hang in %d of %d pods, and the limit is %d (servers.failover.maxFailed). "+
+			"Look for a common cause, such as a database.", closable, len(g.Pods), limit)
 	}
 	if g.StuckBlockedReason != "" || policy.Mode == v1alpha1.ModeOff || !policy.Sever.Severs() {
 		return

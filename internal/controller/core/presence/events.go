@@ -29,10 +29,18 @@ func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effe
 		if !known || previous.State == v.State {
 			continue
 		}
-		e := effect.StateChanged{Presence: group.Key().String(), Server: name, OldState: string(previous.State), NewState: string(v.State), Reason: v.Reason, Evidence: v.Message}
+		e := effect.StateChanged{
+			Presence: group.Key().String(),
+			Server:   name,
+			OldState: string(previous.State),
+			NewState: string(v.State),
+			Reason:   v.Reason,
+			Evidence: v.Message,
+		}
 		if pod, ok := current.Pod(name); ok {
 			_, short, _ := strings.Cut(name, "/")
-			e.Event = stateChangeEvent(group.Presence, effect.ObjectRef{Kind: "Pod", Namespace: group.Presence.Namespace, Name: short, UID: pod.UID}, previous, v)
+			e.Event = stateChangeEvent(group.Presence,
+				effect.ObjectRef{Kind: "Pod", Namespace: group.Presence.Namespace, Name: short, UID: pod.UID}, previous, v)
 		}
 		effects = append(effects, e)
 	}

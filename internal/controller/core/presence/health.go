@@ -96,7 +96,8 @@ func (s statusEditor) setHealth(group *assess.MemberGroup) {
 			status = metav1.ConditionUnknown
 		}
 		s.set(v1alpha1.ConditionHealthy, status, string(state),
-			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.", countByState[state], s.Counts.Members, strings.ToLower(group.MemberKind), state, s.NotAlive[0].Name))
+			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.",
+				countByState[state], s.Counts.Members, strings.ToLower(group.MemberKind), state, s.NotAlive[0].Name))
 		return
 	}
 	s.set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(group.MemberKind)+" are alive.")

@@ -26,7 +26,8 @@ func kernelOnlyProblem(p *v1alpha1.Presence) problem.Problem {
 // missingKernelReason returns why servers that get no probes have no evidence at all, or "".
 func missingKernelReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	c := meta.FindStatusCondition(conditions, v1alpha1.ConditionKernelAsked)
-	if c != nil && (c.Reason == v1alpha1.ReasonNoSeverer || c.Reason == v1alpha1.ReasonKernelBlind || c.Reason == v1alpha1.ReasonPortClosed) && isKernelOnly(p) {
+	if c != nil && (c.Reason == v1alpha1.ReasonNoSeverer || c.Reason == v1alpha1.ReasonKernelBlind || c.Reason == v1alpha1.ReasonPortClosed) &&
+		isKernelOnly(p) {
 		return c.Reason
 	}
 	return ""

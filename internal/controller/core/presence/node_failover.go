@@ -48,14 +48,18 @@ func (s statusEditor) setNodeFailoverConditions(group *assess.MemberGroup) {
 	case reporting >= 0:
 		first := impaired[reporting]
 		s.set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, reasonForSevererProblem(first.SweepFailureReason),
-			fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(impaired), nodes, consequence, first.Node, first.Detail))
+			fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.",
+				len(impaired), nodes, consequence, first.Node, first.Detail))
 	case !hasAutomaticNodeFailover(group.Presence): // without failover of nodes, the severer is optional
 		s.remove(v1alpha1.ConditionKernelAsked)
 	case len(impaired) > 0:
-		p := problem.Newf(v1alpha1.ReasonNoSeverer, "No severer is reporting from %d of %d nodes, for example %s. %s", len(impaired), nodes, impaired[0].Node, consequence)
-		s.report(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, p.WithFix("Set the Helm values agent.sever.enabled=true and agent.sever.askKernel=true."))
+		p := problem.Newf(v1alpha1.ReasonNoSeverer, "No severer is reporting from %d of %d nodes, for example %s. %s",
+			len(impaired), nodes, impaired[0].Node, consequence)
+		s.report(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse,
+			p.WithFix("Set the Helm values agent.sever.enabled=true and agent.sever.askKernel=true."))
 	default:
-		s.set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonKernelAsked, "The severer on every node can close the connections to a failed node.")
+		s.set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonKernelAsked,
+			"The severer on every node can close the connections to a failed node.")
 	}
 }
 

@@ -52,7 +52,8 @@ func enoughObserversMessage(group *assess.MemberGroup, c assess.ObserverCoverage
 	case !c.LimitedByClusterSize:
 		return fmt.Sprintf("%d agents observe each server.", c.WantedObservers)
 	case c.NodeCount == 1 && areHeartbeatServers:
-		return "The cluster has one node, so the heartbeat servers and the controller observe each server. With its record in etcd, that is enough for failover."
+		return "The cluster has one node, so the heartbeat servers and the controller observe each server. " +
+			"With its record in etcd, that is enough for failover."
 	case c.NodeCount == 1:
 		return "The cluster has one node, so its agent and its severer observe each server. That is enough for failover."
 	case c.NodeCount == 2 && !areHeartbeatServers:

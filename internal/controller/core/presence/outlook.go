@@ -43,7 +43,8 @@ func (s statusEditor) addOutlook(in Input, group *assess.MemberGroup) {
 	case policy.Restart == nil:
 		frozen.Message += " To have a hung pod restarted instead, set servers.failover.restart."
 	default:
-		frozen.Message = fmt.Sprintf("Nothing stops a restart. If a pod can't be taken out of service, Rollcall evicts it once it has answered nothing for %v.", policy.Restart.After.Duration)
+		frozen.Message = fmt.Sprintf("Nothing stops a restart. If a pod can't be taken out of service, Rollcall evicts it once it has answered nothing for %v.",
+			policy.Restart.After.Duration)
 	}
 }
 

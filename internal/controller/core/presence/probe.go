@@ -74,7 +74,8 @@ func (p probeProblems) worst() problem.Problem {
 		worst = problem.Newf(v1alpha1.ReasonProbeRefused, "%d of %d servers refuse the probe, so Rollcall only acts if they stop answering at all. %s",
 			len(p.refusals), p.members, formatExamples(p.refusals))
 	case len(p.unmeasured) > 0:
-		worst = problem.Newf(v1alpha1.ReasonProgressUnknown, "Rollcall can't tell whether %d of %d servers get work done, so only their health check counts. %s",
+		worst = problem.Newf(v1alpha1.ReasonProgressUnknown, "Rollcall can't tell whether %d of %d servers get work done, "+
+			"so only their health check counts. %s",
 			len(p.unmeasured), p.members, formatExamples(p.unmeasured))
 	}
 	if worst.Exists() && p.areMetricsRefused {

@@ -209,7 +209,8 @@ func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v
 			status.Reason = blocked.Reason
 		}
 	}
-	if group.MemberKind == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil && in.EvictionPermissionDenied && status.Reason == "" {
+	if group.MemberKind == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil &&
+		in.EvictionPermissionDenied && status.Reason == "" {
 		status.Reason = v1alpha1.ReasonMayNotEvict
 	}
 	if group.MemberKind == v1alpha1.SubjectClients && sw.lastStableClientCount > 0 {

@@ -48,10 +48,12 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *assess.Result, group *assess.M
 	switch {
 	case w.StoreUnavailableFor >= verdict.StoreOutageLimit:
 		ready = false
-		s.set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonStoreAway, "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The counts are the last known.")
+		s.set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonStoreAway, "Rollcall's etcd doesn't answer, so Rollcall moves no clients. "+
+			"The counts are the last known.")
 	case !w.WarmedUp:
 		ready = false
-		s.set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonWarmingUp, "The controller has just started. It detects failures and moves clients in a few seconds.")
+		s.set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonWarmingUp, "The controller has just started. "+
+			"It detects failures and moves clients in a few seconds.")
 	default:
 		s.set(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "The controller receives reports and detects failures.")
 	}
@@ -131,7 +133,8 @@ func notFrozenMessage(group *assess.MemberGroup) string {
 func (s statusEditor) setFrozenCondition(group *assess.MemberGroup, brake verdict.Brake) {
 	switch shared := group.SharedDependencyProblem(); {
 	case group.MemberKind == v1alpha1.SubjectClients:
-		s.set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
+		s.set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. "+
+			"The Presence of their servers says whether clients are moved.")
 	case shared.Exists() && (!brake.FailoverStopped || brake.IsStoppedByLimit()):
 		shared.Cause = strings.TrimSpace(brake.Message + " " + shared.Cause) // the dependency explains why many servers have failed
 		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, shared)
@@ -159,7 +162,8 @@ func (s statusEditor) setCalibratingCondition(group *assess.MemberGroup) {
 	switch {
 	case c.UsualAnswerTime == 0:
 		s.set(v1alpha1.ConditionCalibrating, metav1.ConditionTrue, v1alpha1.ReasonMeasuring,
-			fmt.Sprintf("Measuring how long healthy servers take to answer. This needs %v of steady answers. Failover works meanwhile.", verdict.AnswerTimeSettlePeriod))
+			fmt.Sprintf("Measuring how long healthy servers take to answer. This needs %v of steady answers. Failover works meanwhile.",
+				verdict.AnswerTimeSettlePeriod))
 	case !c.FitsLimit(limit):
 		p := problem.Newf(v1alpha1.ReasonAnswerTimeTooShort,
 			"Healthy servers take up to %v to answer. That is close to the limit of %v, so a busy server may count as overloaded.", usual, limit)
