@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// catchUpDelay is how soon a client that was held up sends the last request that it has missed.
+	// catchUpDelay is the time from the end of one request until the client sends its pending request.
 	catchUpDelay = 50 * time.Millisecond
 	// maxReconnectDelay limits the random wait before a Stream or a Channel connects again.
 	maxReconnectDelay = time.Second
@@ -23,10 +23,12 @@ type client struct {
 
 	// sent has all requests that the client has sent, by rising number. open has the unanswered ones.
 	sent, open []*request
-	dueCount   int
-	// missed is the last request that was due while the client had too many open.
-	missed *request
-	idle   []*conn
+	// dueCount is how many requests have been due, including the skipped ones.
+	dueCount int
+	// pending is the request that is due, but that the client can't send yet. If the next request becomes due first,
+	// it replaces this one, which is then skipped.
+	pending *request
+	idle    []*conn
 	// channel is the connection of a Channel, or nil while it waits to connect again.
 	channel *conn
 	lastPod *pod
@@ -114,13 +116,15 @@ func (c *client) onRequestDue() {
 		gap = scale(gap, 0.5+c.requestRandom.Float64())
 	}
 	c.sim.after(gap, c.onRequestDue)
-	c.missed = r
-	c.sendMissed()
+	c.pending = r
+	c.sendPending()
 }
 
-func (c *client) sendMissed() {
-	if r := c.missed; r != nil && len(c.open) < max(c.Concurrency, 1) && (c.Kind != Channel || len(c.idle) > 0) {
-		c.missed = nil
+// sendPending sends the pending request, unless the client has too many open, or is a Channel without an idle
+// connection.
+func (c *client) sendPending() {
+	if r := c.pending; r != nil && len(c.open) < max(c.Concurrency, 1) && (c.Kind != Channel || len(c.idle) > 0) {
+		c.pending = nil
 		c.send(r)
 	}
 }
@@ -137,7 +141,7 @@ func (c *client) send(r *request) {
 		}
 	case r.conn.isOpen:
 		r.conn.send(r)
-	default:
+	default: // the connection was reset while it was idle, and the client hasn't noticed
 		c.end(r, wasReset)
 	}
 	if c.Timeout > 0 {
@@ -150,7 +154,8 @@ func (c *client) send(r *request) {
 	}
 }
 
-// takeIdleConn returns the connection that was used last, or nil.
+// takeIdleConn returns the idle connection that was used last, or nil. It closes those that it finds to be older
+// than MaxConnAge.
 func (c *client) takeIdleConn() *conn {
 	for len(c.idle) > 0 {
 		last := c.idle[len(c.idle)-1]
@@ -215,8 +220,8 @@ func (c *client) end(r *request, how outcome) {
 	}
 	if c.Kind == Stream {
 		c.reconnectSoon()
-	} else if c.missed != nil {
-		c.sim.after(catchUpDelay, c.sendMissed)
+	} else if c.pending != nil {
+		c.sim.after(catchUpDelay, c.sendPending)
 	}
 }
 

@@ -49,8 +49,9 @@ const (
 	Worse  Verdict = "worse"
 )
 
-// Verdict judges a world. Harm to a single request makes it worse, whatever the others gain. Without harm, it
-// is better if fewer clients fail or still wait. Otherwise the time waited decides, if it clearly differs.
+// Verdict judges a world. A single harmed request makes the verdict Worse, whatever the other requests gain. Without
+// harm, the verdict is Better if fewer clients still wait, or if errors and waiting clients together are fewer.
+// Otherwise the total time waited decides, if it clearly differs.
 func (r Result) Verdict() Verdict {
 	clearlyExceeds := func(a, b time.Duration) bool { return a > b+b/10+5*time.Second }
 	switch {

@@ -17,7 +17,8 @@ const (
 	requestSize, answerSize, eventSize = 150, 200, 40
 )
 
-// caller is the program that has dialed a connection. Its methods are called from events of their own.
+// caller is the program that has dialed a connection. Its methods are called from a later event of the clock, and
+// never from within its own call to dial or send.
 type caller interface {
 	onConnected(*conn)
 	// onAnswer is also called for each event of a stream.
@@ -37,15 +38,16 @@ type conn struct {
 	// route is a random number that picks the worker.
 	route uint64
 
-	// isOpen is true while the pod's kernel lists the socket, at indexInPod.
+	// isOpen is true while the pod's kernel lists the socket. The connection is then pod.conns[indexInPod].
 	isOpen     bool
 	indexInPod int
-	// hasFIN is true after the caller has ended its side. hasCallerLeft is true if it no longer listens either.
+	// hasFIN is true after the caller has closed its sending side. hasCallerLeft is true after the caller has closed
+	// the whole connection, and so reads no answer.
 	hasFIN, hasCallerLeft bool
 	// wasStalled is true if the connection was reset while a fault kept its server from serving it.
 	wasStalled         bool
 	isClosedByRollcall bool
-	// stallAtReset is how long the stall had lasted then.
+	// stallAtReset is how long the server had stalled when the connection was reset.
 	stallAtReset time.Duration
 
 	owner *process // nil in the accept queue
@@ -148,7 +150,7 @@ func (c *conn) close() {
 
 // reset aborts the connection. As on Linux, the server can still read a request that has arrived.
 func (c *conn) reset() {
-	c.wasStalled, c.stallAtReset = c.pod.isStalledFor(c), c.pod.stalledFor(c)
+	c.wasStalled, c.stallAtReset = c.pod.isStalledFor(c), c.pod.stallLength(c)
 	c.close()
 	c.pod.sim.after(roundTrip, func() {
 		if !c.hasCallerLeft {

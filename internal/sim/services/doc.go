@@ -15,8 +15,9 @@
 //
 //   - The pods: accept queue, TCP counters, processes, and three kinds of server.
 //   - The clients, the faults, the kubelet's readiness probe, and kube-proxy.
-//   - The Kubernetes API, etcd, the controller's executor, the way of a report, and the way of a probe list.
-//     They only add a fixed delay, and never fail. A probe is a request without HTTP text.
+//   - The Kubernetes API, etcd, the controller's executor, and the delivery of reports and probe lists. They only
+//     add a fixed delay, and never fail.
+//   - An agent's probe, which is a modelled request and has no HTTP text.
 //
 // These are left out: cgroups and CPU limits, servers that compete for a processor, packet loss, failed nodes,
 // sidecars, TLS, HTTP/2, liveness probes, evictions, derived Presences, and clients that repeat a request.

@@ -22,9 +22,10 @@ func (s *simulation) scheduleFault() {
 	}
 }
 
-// stalledFor returns the longest time for which a stall can have kept the server from serving a connection.
-// Rollcall can't see this.
-func (p *pod) stalledFor(c *conn) time.Duration {
+// stallLength returns the longest time for which a stall can have kept the server from serving a connection. The
+// time counts from the beginning of the fault, or from the server's last work if that is later. Only the score uses
+// this knowledge. Rollcall doesn't get it.
+func (p *pod) stallLength(c *conn) time.Duration {
 	f, now := p.sim.world.Fault, p.sim.now
 	beganAt := f.At
 	if f.Repeats > 0 && f.isStall() && f.Kind != LongRequests {
@@ -33,7 +34,8 @@ func (p *pod) stalledFor(c *conn) time.Duration {
 	if c.owner != nil {
 		return now - max(beganAt, c.owner.answeredAt)
 	}
-	// A connection in the accept queue is stalled if the queue stands still, or if the whole pod answers no client.
+	// A connection in the accept queue has no worker yet. Its stall counts from the pod's last accept or from the pod's
+	// last answer, whichever is earlier.
 	var answeredAt time.Duration
 	for _, w := range p.workers {
 		answeredAt = max(answeredAt, w.answeredAt)

@@ -6,7 +6,8 @@ import "time"
 type process struct {
 	sim   *simulation
 	tasks []func()
-	// isBusy is true while a task occupies the process. isInTask is true while a task's code runs.
+	// isBusy is true while a task occupies the process for some simulated time, until release. isInTask is true during
+	// the call of a task's function. It keeps a task that enqueues another from running that one at once.
 	isBusy, isInTask bool
 	// willAccept is true while one of the tasks is to accept a connection.
 	willAccept           bool
@@ -15,7 +16,7 @@ type process struct {
 	overdue []func()
 	// isInLongRequest is true while one of the fault's long requests occupies the process.
 	isInLongRequest bool
-	// answeredAt is when it last answered a client that still waited.
+	// answeredAt is when the process last answered a client that still waited.
 	answeredAt time.Duration
 
 	// computing is the number of threads that use a processor. cpuTime is counted up to cpuCountedAt.
@@ -84,7 +85,7 @@ func (p *process) setPaused(isStopped, isBlocked bool) {
 	p.runTasks()
 }
 
-// isRunning reports whether the process uses a processor.
+// isRunning reports whether the process uses a processor. A blocked process does, as in an endless loop.
 func (p *process) isRunning() bool { return !p.isStopped && (p.isBlocked || p.computing > 0) }
 
 // countCPUTime brings cpuTime up to date, and returns it.

@@ -10,8 +10,8 @@ const (
 	// maxRequestRate limits the requests per second in a random world, so that it runs quickly. Load comes from
 	// the cost of a request instead.
 	maxRequestRate = 80.0
-	// A world goes on for afterFault when its fault has ended. One that never ends is watched for afterHang,
-	// which is longer than longestStall.
+	// A world goes on for afterFault when its fault has ended. If the fault never ends, the world goes on for afterHang
+	// from the fault's beginning. afterHang is longer than longestStall.
 	afterFault, afterHang = 20 * time.Second, 120 * time.Second
 )
 
@@ -52,8 +52,8 @@ func RecurringWorld(seed uint64) World {
 	return w
 }
 
-// ImpatientWorld returns a RandomWorld with clients that give up after 1 to 5 s. In half of these worlds, only a part
-// of the pod's requests hangs.
+// ImpatientWorld returns a RandomWorld with clients that give up after 1 to 5 s. In half of these worlds, the fault
+// is a BrokenRoute, which hits all, half or a third of the pod's requests.
 func ImpatientWorld(seed uint64) World {
 	w, d := RandomWorld(seed), dice{newRandom(seed, forWorld, 2)}
 	timeout := d.duration(time.Second, 5*time.Second)
@@ -72,11 +72,11 @@ type dice struct{ *rand.Rand }
 
 func oneOf[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] }
 
-// between returns a number whose logarithm is evenly distributed.
-func (d dice) between(low, high float64) float64 { return low * math.Pow(high/low, d.Float64()) }
+// logUniform returns a number between low and high whose logarithm is evenly distributed.
+func (d dice) logUniform(low, high float64) float64 { return low * math.Pow(high/low, d.Float64()) }
 
 func (d dice) duration(low, high time.Duration) time.Duration {
-	return time.Duration(d.between(float64(low), float64(high))).Round(time.Millisecond)
+	return time.Duration(d.logUniform(float64(low), float64(high))).Round(time.Millisecond)
 }
 
 func (d dice) server() Server {
@@ -95,7 +95,7 @@ func (d dice) server() Server {
 // clients returns one or two groups that send requests, and sometimes streams. Half of the worlds have less than
 // 30 % load, and the others up to 110 %.
 func (d dice) clients(w World) (groups []Clients) {
-	load := oneOf(d, d.between(0.02, 0.3), 0.3+0.8*d.Float64())
+	load := oneOf(d, d.logUniform(0.02, 0.3), 0.3+0.8*d.Float64())
 	n, timeout := oneOf(d, 1, 2), oneOf(d, 0, 0, 10*time.Second, 30*time.Second)
 	for range n {
 		c := Clients{
@@ -107,7 +107,8 @@ func (d dice) clients(w World) (groups []Clients) {
 		if c.Kind != KeptAlive {
 			c.Concurrency = oneOf(d, 1, 4)
 		}
-		c.Count = max(1, int(d.between(10, maxRequestRate)/float64(n)*c.Every.Seconds()))
+		c.Count = max(1, int(d.logUniform(10, maxRequestRate)/float64(n)*c.Every.Seconds()))
+		// work is the time per request with which this group causes its share of the load: see World.Load.
 		work := scale(c.Every, load/float64(n)*float64(w.Pods*w.Server.Workers)/float64(c.Count))
 		c.Compute, c.Wait = work, oneOf(d, 0, d.duration(5*time.Millisecond, 500*time.Millisecond))
 		if w.Server.Kind == SyncWorkers {
@@ -142,7 +143,7 @@ func (d dice) fault(s Server) Fault {
 			f.Length /= 2
 		}
 	case Slow:
-		f.Size = int(d.between(2, 30))
+		f.Size = int(d.logUniform(2, 30))
 	}
 	return f
 }

@@ -9,7 +9,7 @@ import (
 const (
 	// rebalancePresence only rebalances, so that no Failover has another cause.
 	rebalancePresence = "{probe: {http: {path: /}}, rebalance: {mode: Automatic}}"
-	// manyClients is the number of clients in a PodChange, which happens after settleTime.
+	// A PodChange runs with manyClients clients. The pods begin to change when the world has run for settleTime.
 	manyClients, settleTime = 2000, 2 * time.Minute
 	// Connections are even if no pod has more than maxEvenRatio times the mean.
 	maxEvenRatio = 1.1
@@ -46,12 +46,12 @@ func PodChanges() []PodChange {
 type Balance struct {
 	// EvenAfter is the time from the last change of the pods until the connections were even, or Forever.
 	EvenAfter time.Duration
-	// Closed is how many connections Rollcall has closed. MostPerClient is the most of one client.
+	// Closed is how many connections Rollcall has closed. MostPerClient is the most that one client has lost.
 	Closed, MostPerClient int
 }
 
-// Rebalance changes the pods of a Service with 2,000 idle connections, and watches for a time. It does that
-// with servers.rebalance, and in a twin without Rollcall.
+// Rebalance changes the pods of a Service with 2,000 idle connections, and then watches the connections for watchFor.
+// It does that twice: with servers.rebalance, and in a twin without Rollcall.
 func Rebalance(ctx context.Context, change PodChange, seed uint64, watchFor time.Duration) (with, twin Balance, err error) {
 	w := rebalanceWorld(seed, change.initialPods, Clients{Kind: Channel, Count: manyClients})
 	s := newSimulation(w, nil)
@@ -75,7 +75,8 @@ func (c PodChange) run(s *simulation, watchFor time.Duration) Balance {
 	return s.watchBalance(watchFor)
 }
 
-// watchBalance runs the simulation for a time.
+// watchBalance runs the simulation for watchFor, and checks each second whether the connections are even. They count
+// as even only while all pods are ready, and 99 % of the clients are connected.
 func (s *simulation) watchBalance(watchFor time.Duration) Balance {
 	b, began := Balance{EvenAfter: Forever}, s.now
 	for s.now < began+watchFor && b.EvenAfter == Forever {

@@ -6,7 +6,7 @@ type requestKind uint8
 
 const (
 	usualRequest requestKind = iota
-	// longRequest is one of the fault LongRequests.
+	// longRequest is a request that the fault LongRequests sends.
 	longRequest
 	// streamRequest stays unanswered for as long as its stream is open.
 	streamRequest
@@ -33,8 +33,10 @@ type request struct {
 	// times and the same route in the twin.
 	number        int
 	compute, wait time.Duration
-	route         uint64
-	closesConn    bool
+	// route is a random number. It picks the pod and the worker of a new connection, and decides whether a
+	// BrokenRoute hits the request.
+	route      uint64
+	closesConn bool
 
 	conn            *conn
 	outcome         outcome
@@ -43,11 +45,12 @@ type request struct {
 	isRead bool
 	// isRefusedByServer is true if the answer is 503.
 	isRefusedByServer bool
-	// wasStalled is true if the request failed while a fault kept its server from serving it.
+	// wasStalled is true if the request ended without an answer while a fault kept its server from serving it.
 	wasStalled bool
 	// firstAnswerAt is zero without an answer. For a stream, nextEventAt is when the next event is due.
 	firstAnswerAt, nextEventAt time.Duration
-	// waited is the time beyond the request's own work, or the time for which a stream's events were late.
+	// waited is how much longer an answered request took than compute and wait together. Without an answer, the
+	// whole time counts. For a stream, waited is the sum of the delays of its events.
 	waited time.Duration
 }
 

@@ -99,7 +99,7 @@ func (w logWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// alarm calls ring at the time that was set last.
+// alarm is a timer that calls ring. Each call of set replaces the earlier time.
 type alarm struct {
 	sim  *simulation
 	ring func()

@@ -32,8 +32,8 @@ func newAgent(in *installation, node int) (*agent, error) {
 	}}, err
 }
 
-// waitForProcessor returns how long the agent takes to run this time.
-func (a *agent) waitForProcessor() time.Duration {
+// processorDelay draws a random time for which the agent waits for a processor: see World.AgentDelay.
+func (a *agent) processorDelay() time.Duration {
 	return scale(a.in.sim.world.AgentDelay, a.in.source.Random.ExpFloat64())
 }
 
@@ -75,7 +75,8 @@ func (a *agent) stopProbing(p *pod) {
 	}
 }
 
-// step calls the prober, unless it has stopped.
+// step runs call, which must call the prober. It then schedules the prober's next step, and reports what has changed.
+// It does nothing after the pod was deleted.
 func (pp *podProber) step(call func()) {
 	if !pp.pod.isDeleted {
 		call()
@@ -86,7 +87,7 @@ func (pp *podProber) step(call func()) {
 
 func (pp *podProber) dial(events prober.SimulatedEvents) prober.SimulatedConn {
 	s, c := pp.pod.sim, &probeConn{podProber: pp, events: events}
-	c.conn = s.dialAfter(pp.agent.waitForProcessor(), addressOf(agentNetwork, pp.agent.node), pp.pod, c)
+	c.conn = s.dialAfter(pp.agent.processorDelay(), addressOf(agentNetwork, pp.agent.node), pp.pod, c)
 	s.after(probe.DialTimeout, func() {
 		if !c.isConnected && !c.conn.hasCallerLeft {
 			pp.step(func() { events.DialFailed(os.ErrDeadlineExceeded) })
@@ -123,7 +124,7 @@ func (c *probeConn) onAnswer(_ *conn, r *request) {
 	if r.isRefusedByServer {
 		err = &prober.ServerError{Status: "503"}
 	}
-	c.pod.sim.after(c.agent.waitForProcessor(), func() { c.step(func() { c.events.Ended(err) }) })
+	c.pod.sim.after(c.agent.processorDelay(), func() { c.step(func() { c.events.Ended(err) }) })
 }
 
 func (c *probeConn) onLost(*conn) { c.step(func() { c.events.Ended(syscall.ECONNRESET) }) }

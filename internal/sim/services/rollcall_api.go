@@ -32,7 +32,7 @@ type apiServer struct {
 	service  *corev1.Service
 	slice    *discoveryv1.EndpointSlice
 	presence *v1alpha1.Presence
-	// outOfService is Rollcall's annotation of the slice.
+	// outOfService has the pods that Rollcall's annotation of the slice lists.
 	outOfService []types.UID
 
 	failoverStore    *fake.APIServer
@@ -64,7 +64,7 @@ func (a *apiServer) snapshot() []core.Input {
 	return all
 }
 
-// failovers returns the Failovers by name.
+// failovers returns the Failovers, sorted by name.
 func (a *apiServer) failovers() (all []*v1alpha1.Failover) {
 	for _, fo := range a.failoverStore.Failovers {
 		all = append(all, fo)
@@ -174,7 +174,8 @@ func (a *apiServer) deleteFailover(uid types.UID) {
 	}
 }
 
-// apiReader reads the objects of an apiServer. It has no other method of a client.
+// apiReader reads the objects of an apiServer. It implements only Get and List. The embedded Client is nil, so the
+// other methods panic.
 type apiReader struct {
 	kubeclient.Client
 	api *apiServer

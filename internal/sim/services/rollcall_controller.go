@@ -91,7 +91,8 @@ func (c *controller) writeObservations(u core.ObservationUpdate) {
 	c.watch(u)
 }
 
-// decide ignores the effects to stop, because each effect ends within writeDelay anyway.
+// decide lets the core decide, and carries its effects out after writeDelay. If a new leader has started by then, the
+// effects are dropped. decide ignores Decision.EffectKeysToStop, because each effect ends within writeDelay anyway.
 func (c *controller) decide() {
 	d, term := c.core.Decide(c.in.now(), 0), c.term
 	c.nextDecision.set(c.core.NextDecisionAt())

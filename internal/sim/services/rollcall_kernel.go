@@ -19,7 +19,8 @@ const (
 	listenerID, firstConnID = 1, 2
 )
 
-// kernel shows the pods of a node as Linux does. The inode of a pod's network namespace is the pod's index.
+// kernel shows the severer the pods of a node, as Linux would. The inode of a pod's network namespace is the
+// pod's index.
 type kernel struct {
 	sim  *simulation
 	node int
@@ -93,7 +94,7 @@ func (n namespace) List(_ context.Context, q sockets.Query, visit func(sockets.S
 func (n namespace) Refresh(_ context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error {
 	for _, s := range connections {
 		if s.State == sockets.Listen {
-			continue // as if it shared its port
+			continue // as if the lookup missed this listener, which can happen when sockets share a port
 		}
 		if c := n.connOf(s); c.isOpen && stateOf(c) == sockets.Established {
 			visit(socketOf(c, true))

@@ -9,38 +9,49 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 )
 
-// These are the constants of the kernel's program, which this file models for protocols that take turns, without
-// TLS. Both pass the traces of package outcomestest.
+// This file models the eBPF program of package outcomes, but only for protocols in which client and server take turns,
+// and without TLS. Tests run the model and the program on the same traces, those of package outcomestest.
+
+// These constants have the same values as in the eBPF program.
 const (
+	// A client that leaves has abandoned its request only if it has waited for minTimeout. Data that a client sends
+	// within burstTime belongs to one request.
 	minTimeout, burstTime = 500 * time.Millisecond, 250 * time.Millisecond
-	shortSize             = 48
+	// A message of up to shortSize bytes may be only a ping.
+	shortSize = 48
 )
 
 // tap counts the requests of a pod's clients. A nil tap counts nothing.
 type tap struct {
 	outcomes.Target
 	counts outcomes.Counts
-	turns  map[netip.AddrPort]*turn
+	conns  map[netip.AddrPort]*tappedConn
 	// clock is the time of the simulation. answeredAt is zero before the first answer.
 	clock      *time.Duration
 	answeredAt time.Duration
 }
 
-// turn is the state of one connection.
-type turn struct {
-	askedAt, sentAt                   time.Duration
-	waits, isShort, isReply           bool
+// tappedConn is what a tap knows about one connection.
+type tappedConn struct {
+	// askedAt is when the client's last request began. sentAt is when the server last sent data, or else when the tap
+	// first saw the connection.
+	askedAt, sentAt time.Duration
+	// waits is true while the last request has no answer. isShort is true if that request may be only a ping. isReply
+	// is true if it is short, and came within burstTime after the server's data. It then probably needs no answer.
+	waits, isShort, isReply bool
+	// isNew is true from the handshake until the server first sends data. isOneWay is true once the client has sent a
+	// request while an earlier one had no answer, as a publisher does.
 	isNew, isOneWay, isClosedByServer bool
-	// isAbandoned is true if the client has left at askedAt, without its answer.
+	// isAbandoned is true if the client has left without its answer. askedAt is then the time at which it left.
 	isAbandoned bool
 }
 
-func (c *turn) waitsAt(now time.Duration) bool {
+func (c *tappedConn) waitsAt(now time.Duration) bool {
 	return c.waits && !c.isOneWay && now-c.askedAt <= policy.MaxWait
 }
 
 func newTap(t outcomes.Target, clock *time.Duration) *tap {
-	return &tap{Target: t, turns: map[netip.AddrPort]*turn{}, clock: clock}
+	return &tap{Target: t, conns: map[netip.AddrPort]*tappedConn{}, clock: clock}
 }
 
 func (t *tap) Read(_ uint16, counts *outcomes.Counts) error {
@@ -51,7 +62,7 @@ func (t *tap) Read(_ uint16, counts *outcomes.Counts) error {
 func (t *tap) Waits(uint16) (outcomes.Waits, error) {
 	now := *t.clock
 	w := outcomes.Waits{SinceAnswer: now - t.answeredAt, HasAnswered: t.answeredAt > 0}
-	for _, c := range t.turns {
+	for _, c := range t.conns {
 		if c.waitsAt(now) && !c.isReply && !c.isClosedByServer {
 			w.Open = append(w.Open, now-c.askedAt)
 		} else if c.isAbandoned && now-c.askedAt <= policy.MaxWait {
@@ -69,25 +80,25 @@ func (t *tap) ignores(client netip.AddrPort) bool {
 	return t == nil || client.Addr().As4()[1] == agentNetwork || slices.ContainsFunc(t.KubeletAddresses, isKubelet)
 }
 
-// turnOf returns nil unless the tap follows a connection.
-func (t *tap) turnOf(client netip.AddrPort) *turn {
-	if t == nil || t.turns[client] == nil || t.turns[client].isClosedByServer {
+// connOf returns nil unless the tap follows a connection.
+func (t *tap) connOf(client netip.AddrPort) *tappedConn {
+	if t == nil || t.conns[client] == nil || t.conns[client].isClosedByServer {
 		return nil
 	}
-	return t.turns[client]
+	return t.conns[client]
 }
 
 func (t *tap) onAccept(now time.Duration, client netip.AddrPort) {
 	if !t.ignores(client) {
-		t.turns[client] = &turn{sentAt: now, isNew: true}
+		t.conns[client] = &tappedConn{sentAt: now, isNew: true}
 	}
 }
 
 func (t *tap) onClientData(now time.Duration, client netip.AddrPort, size int) {
-	if !t.ignores(client) && t.turns[client] == nil {
-		t.turns[client] = &turn{sentAt: now}
+	if !t.ignores(client) && t.conns[client] == nil {
+		t.conns[client] = &tappedConn{sentAt: now}
 	}
-	c := t.turnOf(client)
+	c := t.connOf(client)
 	switch {
 	case c == nil:
 	case c.waits && now-c.askedAt <= burstTime:
@@ -99,15 +110,17 @@ func (t *tap) onClientData(now time.Duration, client netip.AddrPort, size int) {
 	}
 }
 
-// onServerData takes the status of an HTTP answer, or 0.
+// onServerData notes that the server has sent data. status is that of an HTTP answer, or 0 for other data.
 func (t *tap) onServerData(now time.Duration, client netip.AddrPort, status int) {
-	c := t.turnOf(client)
+	c := t.connOf(client)
 	if c == nil {
 		return
 	}
 	switch wait := now - c.askedAt; {
 	case c.isAbandoned:
-		delete(t.turns, client)
+		delete(t.conns, client)
+		// A late answer shows that the server works. An answer right after the client has left is only the error of a
+		// cancelled handler.
 		if wait > burstTime {
 			t.answeredAt = now
 		}
@@ -119,10 +132,10 @@ func (t *tap) onServerData(now time.Duration, client netip.AddrPort, status int)
 }
 
 func (t *tap) onClientEnd(now time.Duration, client netip.AddrPort) {
-	c := t.turnOf(client)
+	c := t.connOf(client)
 	if c == nil || !c.waits || c.isOneWay || c.isReply {
 		if t != nil {
-			delete(t.turns, client)
+			delete(t.conns, client)
 		}
 		return
 	}
@@ -135,14 +148,15 @@ func (t *tap) onClientEnd(now time.Duration, client netip.AddrPort) {
 }
 
 func (t *tap) onServerEnd(now time.Duration, client netip.AddrPort) {
-	c := t.turnOf(client)
+	c := t.connOf(client)
 	if c == nil {
 		return
 	}
 	if c.isAbandoned {
-		delete(t.turns, client)
+		delete(t.conns, client)
 		return
 	}
+	// A server without file descriptors closes a new connection before its request arrives. That counts as dropped.
 	if isRefusal := c.isNew && now-c.sentAt < time.Second; isRefusal && !c.isOneWay || c.waitsAt(now) && !c.isShort {
 		t.counts.Dropped++
 		t.tally(client, true)

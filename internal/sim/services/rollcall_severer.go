@@ -14,7 +14,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// cacheDelay is how long after a change in the API the sampler reads its caches, as in package kube.
+// cacheDelay is the time from a change in the API until the sampler reads its caches. It is the delay of the watch,
+// plus the time for which package agent/kube collects changes.
 const cacheDelay = watchDelay + 50*time.Millisecond
 
 // severer runs the sampler and the severer of one node.

@@ -15,8 +15,10 @@ type service struct {
 	hasAffinity bool
 }
 
-// pick returns the pod for a new connection, or nil. Each pod has the same chance. The pod with the highest
-// hash wins, so a connection goes to the same pod as in the twin, unless one of the two doesn't route there.
+// pick returns the pod for a new connection, or nil. last is the pod of the client's last connection.
+//
+// pick hashes the route with each pod, and the highest hash wins. So each pod has the same chance, and removing a pod
+// redirects only the connections that would have gone to it. All others go to the same pod as in the twin.
 func (s *service) pick(route uint64, last *pod) (picked *pod) {
 	if s.hasAffinity && slices.Contains(s.routed, last) {
 		return last

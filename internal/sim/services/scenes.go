@@ -10,7 +10,7 @@ type Scene struct {
 	World
 }
 
-// The servers of the scenes, with their default backlogs. quickRequest is what a trivial handler computes.
+// The servers of the scenes, with their default backlogs.
 var (
 	nodeJS   = Server{Kind: EventLoop, Workers: 1, Backlog: 511}
 	uvicorn  = Server{Kind: EventLoop, Workers: 1, Backlog: 2048}
@@ -18,9 +18,10 @@ var (
 	goServer = Server{Kind: Goroutines, Workers: 2, Backlog: 4096}
 )
 
+// quickRequest is how long a trivial handler computes.
 const quickRequest = 500 * time.Microsecond
 
-// Scenes returns the scenes with a seed. Their numbers are those of the runs on the cluster.
+// Scenes returns all scenes, each with the given seed. Their counts and times are those of the runs on the cluster.
 func Scenes(seed uint64) []Scene {
 	const s = time.Second
 	everySecond := func(kind ClientKind, count int) []Clients {

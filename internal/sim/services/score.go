@@ -8,9 +8,11 @@ import (
 )
 
 const (
-	// longestStall divides stalls from real hangs.
+	// A fault that keeps a server from answering is a stall if it is shorter than longestStall. Otherwise it is a real
+	// hang.
 	longestStall = time.Minute
-	// maxEventDelay is how late the next event of a stream may be at the end. After that, its client still waits.
+	// maxEventDelay is how late the next event of a stream may be at the end of a run. If the event is later, the
+	// stream's client counts in Score.StillWaiting.
 	maxEventDelay = 5 * time.Second
 )
 
@@ -123,7 +125,7 @@ func (c *client) servedAgainAt() (at time.Duration, wasHeldUp bool) {
 func countHarmed(with, twin *simulation) (harmed int) {
 	for i, c := range with.clients {
 		for _, r := range c.sent {
-			if r.outcome != answered && twin.clients[i].hasFinished(r.number) {
+			if r.outcome != answered && twin.clients[i].wasAnswered(r.number) {
 				harmed++
 			}
 		}
@@ -131,9 +133,9 @@ func countHarmed(with, twin *simulation) (harmed int) {
 	return harmed
 }
 
-// hasFinished reports whether a request got its answer. If the client has skipped the request, the one counts
-// that it was waiting for instead.
-func (c *client) hasFinished(number int) bool {
+// wasAnswered reports whether the request with a number got its answer. A client skips requests while it waits for
+// an earlier one. For a skipped request, wasAnswered looks at the last one that the client sent before it.
+func (c *client) wasAnswered(number int) bool {
 	i, wasSent := slices.BinarySearchFunc(c.sent, number, func(r *request, n int) int { return cmp.Compare(r.number, n) })
 	if !wasSent {
 		i--
@@ -141,7 +143,7 @@ func (c *client) hasFinished(number int) bool {
 	return i >= 0 && c.sent[i].outcome == answered
 }
 
-// countResets returns how many connections of clients Rollcall has reset that match.
+// countResets counts the connections of clients that Rollcall has reset, and for which matches returns true.
 func (s *simulation) countResets(matches func(*conn) bool) (resets int) {
 	for _, c := range s.conns {
 		if _, isClient := c.caller.(*client); isClient && c.isClosedByRollcall && matches(c) {
@@ -151,7 +153,8 @@ func (s *simulation) countResets(matches func(*conn) bool) (resets int) {
 	return resets
 }
 
-// countLostBegun returns how many requests that the server had read were reset in a stall of less than longestStall.
+// countLostBegun counts the requests that the server had read, and that were reset before the stall had lasted for
+// longestStall.
 // Streams don't count, because a server never finishes them.
 func (s *simulation) countLostBegun() (lost int) {
 	for _, c := range s.clients {

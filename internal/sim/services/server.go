@@ -16,8 +16,8 @@ type server struct {
 	// acceptedAt is when a worker last accepted a connection.
 	acceptedAt time.Duration
 
-	// These are only for Goroutines. takenSlots counts the requests that compute, and longInSlots the long ones
-	// among them.
+	// These are only for Goroutines. Such a server has Server.Workers slots, and a request needs one to compute.
+	// longInSlots counts the taken slots that hold a longRequest.
 	takenSlots, longInSlots int
 	waitingForSlot          []func()
 
@@ -51,8 +51,9 @@ func (p *pod) processes() []*process {
 	return append(slices.Clip(p.workers), p.primary)
 }
 
-// offerConns tells the workers that a connection has arrived. The first that is free accepts it. The
-// connection's route decides their order, so that probes don't change which worker gets a client.
+// offerConns tells the workers that a connection has arrived. The first free worker accepts it. The connection's
+// route decides which worker is asked first. The order therefore doesn't depend on earlier connections, and Rollcall's
+// probes don't change it.
 func (p *pod) offerConns(route uint64) {
 	first := int(route % uint64(len(p.workers)))
 	for i := range p.workers {
@@ -102,11 +103,11 @@ func (p *pod) handle(c *conn, r *request) {
 	switch {
 	case p.waitsForLock(r) && p.kind() == SyncWorkers:
 		w.isBusy = true
-		p.waitingForLock = append(p.waitingForLock, func() { p.handleAlone(c, r) })
+		p.waitingForLock = append(p.waitingForLock, func() { p.handleExclusively(c, r) })
 	case p.waitsForLock(r):
 		p.waitingForLock = append(p.waitingForLock, func() { w.enqueue(func() { p.handle(c, r) }) })
 	case p.kind() != Goroutines:
-		p.handleAlone(c, r)
+		p.handleExclusively(c, r)
 	case r.kind == healthCheck:
 		p.work(w, r, func() { p.answer(c, r) })
 	default:
@@ -122,8 +123,8 @@ func (p *pod) waitsForLock(r *request) bool {
 	return p.isLocked && (r == nil || r.kind != healthCheck)
 }
 
-// handleAlone occupies the process with a request.
-func (p *pod) handleAlone(c *conn, r *request) {
+// handleExclusively works on a request, and keeps the process from all other tasks meanwhile.
+func (p *pod) handleExclusively(c *conn, r *request) {
 	w := c.owner
 	w.isBusy, w.isInLongRequest = true, r.kind == longRequest
 	p.work(w, r, func() {
@@ -162,7 +163,8 @@ func (p *pod) handleInSlot(c *conn, r *request) {
 	})
 }
 
-// work spends the time for which a request occupies a worker. A long request sleeps, as in a blocking call.
+// work calls then when a request has occupied its worker for long enough. A long request uses no processor in that
+// time: it sleeps, as in a blocking call.
 func (p *pod) work(w *process, r *request, then func()) {
 	if r.kind == longRequest {
 		w.after(r.compute, then)
@@ -196,7 +198,7 @@ func (p *pod) answer(c *conn, r *request) {
 	}
 }
 
-// scheduleEvent sends the next event of a stream when it is due. An event needs the lock, too.
+// scheduleEvent sends the next event of a stream when it is due. A Deadlock holds events up, too.
 func (p *pod) scheduleEvent(c *conn, r *request) {
 	var send func()
 	send = func() {
@@ -210,7 +212,8 @@ func (p *pod) scheduleEvent(c *conn, r *request) {
 	p.sim.after(r.client.Every, func() { c.owner.enqueue(send) })
 }
 
-// isStalledFor reports whether a fault keeps the server from serving a connection now. Rollcall can't see this.
+// isStalledFor reports whether a fault keeps the server from serving a connection now. Only the score uses this
+// knowledge. Rollcall doesn't get it.
 func (p *pod) isStalledFor(c *conn) bool {
 	canWork := func(w *process) bool { return !w.isPaused() && !w.isInLongRequest }
 	switch r := c.serving; {

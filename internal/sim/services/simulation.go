@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// drainTime is how long a world goes on after the last request was due. A client without an answer by then
-// still waits.
-const drainTime = 15 * time.Second
+// answerGracePeriod is how long a world goes on after the last request was due. A client that has no answer by then
+// counts in Score.StillWaiting.
+const answerGracePeriod = 15 * time.Second
 
 // simulation is one run of a World.
 type simulation struct {
@@ -41,9 +41,9 @@ func newSimulation(w World, timeline io.Writer) *simulation {
 	return s
 }
 
-func (s *simulation) run() { s.runUntil(s.world.Duration + drainTime) }
+func (s *simulation) run() { s.runUntil(s.world.Duration + answerGracePeriod) }
 
-// A randomUse names the user of a stream of random numbers.
+// A randomUse says what a stream of random numbers is for.
 type randomUse uint64
 
 const (
@@ -54,8 +54,8 @@ const (
 	forRollcall
 )
 
-// newRandom returns a stream of random numbers. Each user has its own, so that it draws the same numbers with
-// and without Rollcall.
+// newRandom returns the stream of random numbers for one use. index tells clients or pods apart. Each use has its
+// own stream, so that it gets the same numbers with and without Rollcall.
 func newRandom(seed uint64, use randomUse, index int) *rand.Rand {
 	return rand.New(rand.NewPCG(mix(seed), mix(uint64(use)<<32|uint64(index))))
 }

@@ -21,7 +21,7 @@ type World struct {
 	AgentDelay time.Duration
 	Clients    []Clients
 	Fault      Fault
-	// Duration is how long the clients send requests. They then get another drainTime for their answers.
+	// Duration is how long the clients send requests. The run then goes on for answerGracePeriod.
 	Duration time.Duration
 	// Presence is spec.servers of the Presence as YAML, without the selector and the port.
 	Presence string
@@ -35,10 +35,10 @@ const (
 	kernelPresence = "{probe: {kernel: {}}, failover: {mode: Automatic}}"
 )
 
-// defaultDeadline is what the manual promises.
+// defaultDeadline is the default of failover.sever.after that the manual promises.
 const defaultDeadline = 30 * time.Second
 
-// Deadline returns how long a stall may last without a reset.
+// Deadline returns how long a stall must last before Rollcall may reset a connection.
 func (w World) Deadline() time.Duration { return cmp.Or(w.SeverAfter, defaultDeadline) }
 
 // ServerKind is how a server divides its work.
@@ -59,7 +59,7 @@ type Server struct {
 	Kind ServerKind
 	// Workers is the number of processes. For Goroutines, it is the number of requests that compute at once.
 	Workers int
-	// Backlog is the limit of the accept queue.
+	// Backlog is the limit of the accept queue. As on Linux, the queue holds one connection more than that.
 	Backlog int
 }
 
@@ -71,7 +71,7 @@ type Readiness struct {
 	FailureThreshold int
 }
 
-// httpReadiness has Kubernetes' defaults. tcpReadiness is the probe of the lab's pods that name no other.
+// httpReadiness has Kubernetes' defaults. tcpReadiness is the default probe of the pods in the lab, the test cluster.
 var (
 	httpReadiness = Readiness{IsHTTP: true, Period: 10 * time.Second, Timeout: time.Second, FailureThreshold: 3}
 	tcpReadiness  = Readiness{Period: 2 * time.Second, Timeout: time.Second, FailureThreshold: 3}
@@ -102,10 +102,11 @@ type Clients struct {
 	Every time.Duration
 	// Concurrency is how many requests a client may have open. Zero means one. At that limit, it skips requests.
 	Concurrency int
-	// Compute is how long a request occupies a worker. It then waits for Wait, as for a database. That
-	// occupies only a sync worker.
+	// Compute is how long a request occupies a worker. Wait is how long the request then waits, as for a database.
+	// A sync worker stays occupied during Wait. The other kinds of server are free for other requests.
 	Compute, Wait time.Duration
-	// Varies makes these two times exponentially distributed.
+	// Varies makes both times random for each request. They are exponentially distributed, with Compute and Wait as
+	// their means.
 	Varies bool
 	// Timeout is when a client gives a request up. Zero: never.
 	Timeout time.Duration
@@ -127,9 +128,9 @@ const (
 	Block FaultKind = "blocked"
 	// LongRequests are requests that each occupy a worker for the fault's length.
 	LongRequests FaultKind = "long requests"
-	// Deadlock makes all requests wait for a lock. The health check doesn't take it.
+	// Deadlock makes all requests wait for a lock. The health check doesn't need the lock.
 	Deadlock FaultKind = "deadlock"
-	// BrokenRoute is a Deadlock for one request in Fault.Size, as if they needed a pool that is exhausted.
+	// BrokenRoute is a Deadlock for one in Fault.Size requests, as if these requests needed an exhausted pool.
 	BrokenRoute FaultKind = "broken route"
 	// Slow makes all computing take longer.
 	Slow FaultKind = "slow"
@@ -146,9 +147,11 @@ type Fault struct {
 	At, Length time.Duration
 	// HitsOneWorker limits Stop and Block to one process.
 	HitsOneWorker bool
-	// Size is the number of LongRequests, the factor of Slow, or the divisor of BrokenRoute.
+	// Size depends on Kind. For LongRequests, it is the number of requests. For Slow, computing takes Size times as
+	// long. For BrokenRoute, one in Size requests hangs.
 	Size int
-	// The fault begins again Repeats times, Every apart. Only LongRequests may overlap.
+	// Repeats is how often the fault begins again, and Every is the time from one beginning to the next. Every may be
+	// shorter than Length only for LongRequests.
 	Repeats int
 	Every   time.Duration
 }
@@ -182,14 +185,14 @@ func (f Fault) String() string {
 func (w World) Load() (load float64) {
 	for _, c := range w.Clients {
 		if c.Kind != Stream && c.Every > 0 {
-			load += float64(c.Count) * float64(w.Server.timeOfWorker(c)) / float64(c.Every)
+			load += float64(c.Count) * float64(w.Server.workerTimePerRequest(c)) / float64(c.Every)
 		}
 	}
 	return load / float64(w.Pods*w.Server.Workers)
 }
 
-// timeOfWorker returns how long one request occupies a worker.
-func (s Server) timeOfWorker(c Clients) time.Duration {
+// workerTimePerRequest returns how long one request occupies a worker.
+func (s Server) workerTimePerRequest(c Clients) time.Duration {
 	if s.Kind == SyncWorkers {
 		return c.Compute + c.Wait
 	}
