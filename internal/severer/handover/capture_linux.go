@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// The reader rests for minRest after each pass, and for restRatio times the duration of the pass. So it uses at
-	// most a quarter of a core. The kernel drops the copies that exceed tapBufferSize meanwhile.
+	// After each pass, the reader rests for restRatio times the duration of the pass, within minRest and maxRest. That
+	// ratio keeps the reader to a quarter of a core. Meanwhile the kernel buffers the copies of packets, and drops
+	// those that exceed tapBufferSize.
 	minRest, maxRest, restRatio = 20 * time.Millisecond, 200 * time.Millisecond, 3
 	tapBufferSize               = 16 << 20
 	maxPacketsPerPass           = 8192
@@ -47,7 +48,8 @@ type tap struct {
 	// interfaceIndex is 0 if the pod has its addresses on several interfaces.
 	interfaceIndex int
 	flows          *httpflow.Table
-	// releaseFilter is nil unless the filter is that of package outcomes.
+	// releaseFilter releases the eBPF filter of package outcomes. It is nil if the socket has the filter of
+	// attachFilter.
 	releaseFilter func()
 }
 
@@ -75,15 +77,16 @@ func (c *capture) run(ctx context.Context) {
 	for events := make([]unix.EpollEvent, 256); ; {
 		n, _ := unix.EpollWait(c.epoll, events, -1) // only a signal makes it fail
 		began := time.Now()
-		c.share(events[:max(n, 0)])
+		c.readPass(events[:max(n, 0)])
 		if timing.Sleep(ctx, min(max(minRest, restRatio*time.Since(began)), maxRest)) != nil {
 			return
 		}
 	}
 }
 
-// share reads one pass. The taps that have more than their share then get what the others have left.
-func (c *capture) share(ready []unix.EpollEvent) {
+// readPass reads about maxPacketsPerPass packets at most from the taps that are ready. Each tap first gets an equal
+// share of that number. The taps that still have packets then divide what the others haven't used.
+func (c *capture) readPass(ready []unix.EpollEvent) {
 	for left := maxPacketsPerPass; len(ready) > 0 && left >= len(ready)*packetsPerRead; {
 		each := left / len(ready)
 		ready = slices.DeleteFunc(ready, func(e unix.EpollEvent) (isEmpty bool) {
@@ -91,7 +94,7 @@ func (c *capture) share(ready []unix.EpollEvent) {
 			defer c.mu.Unlock()
 			read := 0
 			if t := c.taps[e.Fd]; t != nil {
-				read = c.drain(t, each)
+				read = c.readPackets(t, each)
 			}
 			left -= read
 			return read < each
@@ -103,7 +106,8 @@ func (c *capture) share(ready []unix.EpollEvent) {
 func (c *capture) addTap(t *tap, target Target) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_ = unix.SetsockoptInt(t.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, tapBufferSize/2) // the kernel doubles it. In a user namespace, the default stays
+	// The kernel doubles the size. The call fails in a user namespace, and the socket then keeps the default size.
+	_ = unix.SetsockoptInt(t.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, tapBufferSize/2)
 	allProtocols := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ALL))
 	address := &unix.SockaddrLinklayer{Protocol: allProtocols, Ifindex: t.interfaceIndex}
 	if err := errors.Join(c.setFilter(t, target), unix.Bind(t.fd, address), c.register(t.fd)); err != nil {
@@ -115,7 +119,8 @@ func (c *capture) addTap(t *tap, target Target) error {
 	return nil
 }
 
-// setFilter prefers the filter of package outcomes, which drops more packets. Only the goroutine of Node.Run calls it.
+// setFilter sets which packets a tap gets. It prefers the eBPF filter of package outcomes, which also drops
+// acknowledgements, TLS and HTTP/2. Only the goroutine of Node.Run calls it.
 func (c *capture) setFilter(t *tap, target Target) (err error) {
 	if t.releaseFilter != nil {
 		defer t.releaseFilter()
@@ -144,16 +149,17 @@ func (c *capture) removeTap(t *tap) {
 	t.close()
 }
 
-// withFlows calls use with a table that includes the packets that have arrived.
+// withFlows first reads the packets that wait on a tap, so that the tap's table is up to date. It then calls use with
+// that table.
 func (c *capture) withFlows(t *tap, use func(*httpflow.Table)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.drain(t, maxPacketsPerPass)
+	c.readPackets(t, maxPacketsPerPass)
 	use(t.flows)
 }
 
-// drain reads about limit packets at most, and returns their number. The caller holds mu.
-func (c *capture) drain(t *tap, limit int) (read int) {
+// readPackets reads about limit packets at most, and returns their number. The caller holds mu.
+func (c *capture) readPackets(t *tap, limit int) (read int) {
 	b := &c.batch
 	for n := packetsPerRead; n == packetsPerRead && read < limit; read += n {
 		n = b.read(t.fd)
@@ -178,7 +184,8 @@ type packetBatch struct {
 	packets [packetsPerRead][maxPacketSize]byte
 }
 
-// read returns the number of packets. After an error, connections lose their proof like after any missed packet.
+// read fills the batch, and returns the number of packets. It returns 0 after an error. That is safe, because a
+// connection loses its proof if a needed packet is missing.
 func (b *packetBatch) read(fd int) int {
 	for i := range b.headers {
 		b.vectors[i] = unix.Iovec{Base: &b.packets[i][0], Len: maxPacketSize}

@@ -17,7 +17,8 @@ const minStreamTime = 30 * time.Second
 
 // Protocol returns how a connection can be moved.
 func (n *Node) Protocol(uid types.UID, s sockets.Socket) Protocol {
-	p, _ := n.findPod(uid) // Drain returns the error
+	// The error is left to Drain, which returns it.
+	p, _ := n.findPod(uid)
 	if p == nil {
 		return Other
 	}
@@ -49,9 +50,15 @@ func (p *pod) protocolOf(s sockets.Socket) Protocol {
 	return Other
 }
 
-// Drain moves the clients of up to o.Limit connections, and fails none of their requests. It tries them in order, and
-// returns the cookies of those that it has drained. The others may be ready later. It needs a call every few seconds,
-// also without connections, for as long as the severer should hold idle ones.
+// Drain moves the clients of up to o.Limit connections to other pods, without failing any of their requests. An HTTP/2
+// client gets a GOAWAY. An idle HTTP/1.x connection is taken from the server, and held until its next request can be
+// handed over.
+//
+// Drain tries the connections in order, and returns the cookies of those that it has drained. A later call may succeed
+// with the others.
+//
+// Call Drain every few seconds for as long as the severer should hold idle connections, even if conns is empty. Without
+// a call for maxOrderAge, the severer closes them.
 func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drained []uint64, err error) {
 	p, err := n.beginRound(o.UID)
 	if err != nil {
@@ -100,16 +107,17 @@ func (n *Node) beginRound(uid types.UID) (*pod, error) {
 
 // ownWrite is a frame that the severer has written into a server's socket.
 type ownWrite struct {
-	// after is the number of bytes before it, and lastSendAt is when the server had sent the last of them.
-	after      uint64
-	size       uint32
+	// after is how many bytes the server had written before the frame.
+	after uint64
+	size  uint32
+	// lastSendAt is when the server itself had last sent data.
 	lastSendAt time.Time
 	// at is when the severer wrote the frame.
 	at time.Time
 }
 
-// Conceal removes the severer's traces from a socket, so that they don't look like the server's work. It returns false
-// if the whole socket is the severer's.
+// Conceal removes the severer's own writes from the counters of a socket, so that they don't look like the server's
+// work. It returns false if the socket belongs to the severer, and the caller should then skip it.
 func (n *Node) Conceal(s *sockets.Socket) (isServers bool) {
 	if n == nil {
 		return true
@@ -120,6 +128,7 @@ func (n *Node) Conceal(s *sockets.Socket) (isServers bool) {
 	return !n.owns(s.Cookie)
 }
 
+// subtractFrom changes the counters of a socket to what they would be without the frame.
 func (w ownWrite) subtractFrom(s *sockets.Socket) {
 	info := s.TCPInfo
 	written := info.BytesAcked + uint64(s.WriteQueue)
@@ -129,6 +138,7 @@ func (w ownWrite) subtractFrom(s *sockets.Socket) {
 	queued := min(s.WriteQueue, w.size)
 	s.WriteQueue, info.BytesAcked = s.WriteQueue-queued, info.BytesAcked-uint64(w.size-queued)
 	info.DataSegmentsSent--
+	// If the server has written nothing since the frame, the kernel's time of the last send is that of the frame.
 	if written == w.after+uint64(w.size) {
 		info.TimeSinceLastSend = time.Since(w.lastSendAt)
 	}

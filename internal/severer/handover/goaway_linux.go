@@ -19,7 +19,8 @@ import (
 const (
 	// maxGoAwaysPerPause keeps a pause to a few milliseconds.
 	maxGoAwaysPerPause = 128
-	// concealTime outlasts the deadlines of a stall.
+	// concealTime is how long Conceal hides a GOAWAY that the severer has written. It outlasts the deadlines after
+	// which the connections of a hung pod are reset.
 	concealTime = 15 * time.Minute
 )
 
@@ -36,8 +37,9 @@ type goAway struct {
 	listedAt time.Time
 }
 
-// prepareGoAway reports whether a pause is likely to find the server at the end of a frame. A server is usually
-// within a frame while its client doesn't keep up with a download.
+// prepareGoAway reports whether a connection is worth a pause of the server. The severer can insert a GOAWAY only
+// between two of the server's frames, so the pause must be likely to find the server at the end of one. A server is
+// usually in the middle of a frame while its client doesn't keep up with a download.
 func (p *pod) prepareGoAway(s sockets.Socket) (_ goAway, isReady bool) {
 	h, _ := p.node.counter.HTTP2(s.Local, s.Remote)
 	if !h.IsProven || h.IsDraining || h.Boundary == 0 || s.TCPInfo == nil || s.Inode == 0 {
@@ -46,8 +48,9 @@ func (p *pod) prepareGoAway(s sockets.Socket) (_ goAway, isReady bool) {
 	return goAway{s, time.Now()}, h.Boundary == podconns.Counters(s).Written || s.WriteQueue == 0 && s.TCPInfo.TimeSinceLastSend < meter.PromptTime
 }
 
-// sendGoAways tells clients to send their next calls elsewhere. It pauses the server, which must not write at the same
-// moment. It returns the cookies of the connections that have got the frame. The caller holds roundMu.
+// sendGoAways tells clients to send their next calls elsewhere. It writes into the server's own sockets, so it pauses
+// the server to keep it from writing at the same moment. It returns the cookies of the connections that have got the
+// frame. The caller holds roundMu.
 func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 	if len(all) == 0 {
 		return nil, nil
@@ -71,15 +74,15 @@ func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
 	var processes []int
 	copies := map[int]goAway{}
 	for _, g := range batch {
-		held, err := p.copySocket(g.Inode)
+		copied, err := p.copySocket(g.Inode)
 		if errors.Is(err, takeover.ErrChanged) {
 			continue
 		} else if err != nil {
 			return nil, err
 		}
-		defer unix.Close(held.fd)
-		if isPlainTCP(held.fd) {
-			copies[held.fd], processes = g, append(processes, p.holders.sharing[g.Inode]...)
+		defer unix.Close(copied.fd)
+		if isPlainTCP(copied.fd) {
+			copies[copied.fd], processes = g, append(processes, p.holders.sharing[g.Inode]...)
 		}
 	}
 	if len(copies) == 0 {
@@ -98,7 +101,8 @@ func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
 	return sent, errors.Join(err, insertErr)
 }
 
-// insertGoAway writes a GOAWAY that refuses nothing. The server is paused, so the proof can't become outdated.
+// insertGoAway writes a GOAWAY that refuses nothing. The caller has paused the server, so the server can't begin
+// another frame between the check of the boundary and the write.
 func (p *pod) insertGoAway(fd int, g goAway) error {
 	h, _ := p.node.counter.HTTP2(g.Local, g.Remote)
 	if !h.IsProven || h.IsDraining {

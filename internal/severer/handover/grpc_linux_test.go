@@ -351,7 +351,7 @@ func (d *grpcDisturber) stopAndWake(ctx context.Context, server child, endedCall
 	for ; ctx.Err() == nil; d.stops++ {
 		stop := upTo(40 * time.Millisecond)
 		if d.stops%4 == 3 {
-			stop = goAwayTime + upTo(100*time.Millisecond)
+			stop = goAwayGrace + upTo(100*time.Millisecond)
 		}
 		server.Process.Signal(syscall.SIGSTOP)
 		timing.Sleep(ctx, stop)

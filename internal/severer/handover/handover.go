@@ -1,14 +1,18 @@
-// Package handover passes the unread HTTP requests of a hung pod to a pod that works. Such a request has had no
-// effect yet, so this is safe for every method.
+// Package handover passes the unread HTTP requests of a hung pod to a pod that works, the receiver. An unread request
+// has had no effect yet, so passing it on is safe for every HTTP method.
 //
-// Package httpflow proves that the unread bytes begin a request, from the packets that this package captures.
-// Package takeover takes the connection from the server. This package then relays one request and its answer. It
-// takes a connection only when a request waits on it, and a receiver is connected. Until then, the server keeps it.
+// A handover has three steps:
 //
-// It also drains connections, so that their clients go elsewhere with their next requests: see Node.Drain. HTTP/2 gets
-// a GOAWAY, with the proofs of package outcomes. Node.Refuse does the same for calls that the server hasn't read.
+//  1. This package captures the pod's packets. From them, package httpflow proves that a connection's unread bytes
+//     begin a request, and aren't the rest of an earlier one. The comments call this knowledge the proof.
+//  2. This package connects to a receiver. Only then does package takeover take the connection from the server.
+//  3. This package relays one request and its answer, and closes the connection.
 //
-// No error of this package quotes a message. It doesn't decide which pod hangs.
+// The package also drains connections, so that their clients send their next requests elsewhere: see Node.Drain. An
+// HTTP/2 client gets a GOAWAY frame. Here the proof comes from package outcomes, which knows where the server's frames
+// end. Node.Refuse sends a GOAWAY that also refuses the calls that the server hasn't read.
+//
+// No error of this package quotes an HTTP message. The package doesn't decide which pod hangs.
 package handover
 
 import (
@@ -26,7 +30,7 @@ const (
 	maxRelays = 512
 	// maxUnreadBytes limits what the severer has taken from sockets, and not passed on yet.
 	maxUnreadBytes = 16 << 20
-	// maxProofBytes is enough for 32,768 connections.
+	// maxProofBytes limits the memory of all httpflow tables. It is enough for 32,768 connections.
 	maxProofBytes = 16 << 20
 	maxRelayTime  = time.Hour
 )
@@ -34,7 +38,7 @@ const (
 // ErrNotGranted is the Problem of a nil Node.
 var ErrNotGranted = errors.New("the severer lacks the privileges. Set the Helm value agent.sever.handover=true")
 
-// ErrNoRequest means that the severer has held a connection, and its client has sent no further request.
+// ErrNoRequest means that Drain has taken an idle connection, and that its client has sent no further request.
 var ErrNoRequest = errors.New("the client has sent no request")
 
 // Target is a pod with requests that may have to be handed over.
@@ -49,31 +53,34 @@ type Target struct {
 type Order struct {
 	UID types.UID
 	Pod podconns.Pod
-	// TrustedObservers are the observers with an address of their own. Clients of a NodePort can have a node's.
+	// TrustedObservers has the addresses of the observers that don't share their node's address. A node's address
+	// identifies no observer, because the clients of a NodePort can arrive with it.
 	TrustedObservers map[netip.Addr]bool
 	// Receivers are the ready endpoints of other pods, by the port of this pod.
 	Receivers map[uint16][]netip.AddrPort
-	// Limit is how many requests the round may begin. Each must have been unread for MinWait.
-	Limit   int
+	// Limit is how many handovers or drains the round may begin.
+	Limit int
+	// MinWait is how long a request must have been unread before it is handed over or refused.
 	MinWait time.Duration
 	// MaxSilence is how long a client and its receiver may both send nothing. Then both get a reset.
 	MaxSilence time.Duration
 	// MaxHold is how long a drained HTTP/1.x connection may stay open without a request.
 	MaxHold time.Duration
-	// OnTaken is called for each connection that the server loses, and OnEnd when its request has ended. Any goroutine may
-	// call them, and they must not use the Node.
+	// OnTaken is called for each connection that the severer takes from the server. OnEnd is called when the request on
+	// that connection has ended. Any goroutine may call them, and they must not use the Node.
 	OnTaken func()
 	OnEnd   func(error)
 }
 
-// Prospect says whether a connection can be saved.
+// Prospect says whether a handover can save a connection from being reset.
 type Prospect uint8
 
 // The prospects of a connection.
 const (
-	// None means that there is no proof, that the server has begun a request, or that the request is for this pod.
+	// None means that no handover is possible. The connection has no proof, or the server has begun to read a request,
+	// or the request isn't an ordinary one that any pod can answer.
 	None Prospect = iota
-	// Idle means that the next request can be handed over.
+	// Idle means that no request waits yet. The next one can be handed over.
 	Idle
 	// Waiting means that a request waits for its handover.
 	Waiting
@@ -84,7 +91,8 @@ type Protocol uint8
 
 // The protocols of a connection.
 const (
-	// Other can't be drained. That includes HTTP/1.x without a proof, and its requests for this very pod.
+	// Other can't be drained. That includes HTTP/1.x connections without a proof, and those whose latest request only
+	// this pod can answer.
 	Other Protocol = iota
 	// Undecided may be HTTP/1.x, but has had no request yet.
 	Undecided
@@ -94,9 +102,11 @@ const (
 	HTTP2
 	// DrainingHTTP2 has got its GOAWAY.
 	DrainingHTTP2
-	// UnprovenHTTP2 is older than the severer, or has had a frame that the severer has missed.
+	// UnprovenHTTP2 can't get a GOAWAY, because the severer doesn't know where the server's frames end. The connection
+	// is older than the severer, or the severer has missed a frame.
 	UnprovenHTTP2
 )
 
-// IsHTTP2 reports whether the severer knows the frames of the connection.
+// IsHTTP2 reports whether the connection has HTTP/2, and the severer can drain it or has drained it. It is false for
+// UnprovenHTTP2.
 func (p Protocol) IsHTTP2() bool { return p == HTTP2 || p == DrainingHTTP2 }

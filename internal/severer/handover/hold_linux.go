@@ -16,12 +16,14 @@ import (
 )
 
 const (
-	// maxHeld leaves half of the node's slots to the requests of hung pods.
+	// maxHeld limits the idle connections that the severer holds. It leaves half of the node's slots to the requests of
+	// hung pods.
 	maxHeld = maxRelays / 2
-	// A connection is held for up to maxOrderAge after the last call of Drain. Its goroutine checks that every holdCheckInterval.
+	// An idle connection is held for up to maxOrderAge after the last call of Drain that had receivers. The
+	// connection's goroutine checks that limit every holdCheckInterval.
 	maxOrderAge, holdCheckInterval = 3 * time.Second, 500 * time.Millisecond
-	// reachTTL is how long an attempt to connect says whether a receiver can be reached.
-	reachTTL = 10 * time.Second
+	// dialResultTTL is how long checkReachable reuses the result of an attempt to connect.
+	dialResultTTL = 10 * time.Second
 )
 
 // errNotNow means that a connection isn't ready, or that the node is at a limit.
@@ -32,23 +34,25 @@ var errNotNow = errors.New("the connection can't be moved now")
 // A server that reads gets each request at once, so none stays unread for a handover. The severer therefore takes the
 // connection while it is idle, and hands its next request over.
 type holding struct {
-	mu        sync.Mutex
-	receivers map[uint16][]netip.AddrPort
-	renewedAt time.Time
-	reach     map[netip.AddrPort]reach
+	mu          sync.Mutex
+	receivers   map[uint16][]netip.AddrPort
+	renewedAt   time.Time
+	dialResults map[netip.AddrPort]dialResult
 }
 
-// reach is the result of an attempt to connect. Its error is errNotNow while that is under way.
-type reach struct {
+// dialResult is the result of an attempt to connect to a receiver. err is errNotNow while the attempt is under way.
+type dialResult struct {
 	err error
 	at  time.Time
 }
 
+// renew extends the holding by maxOrderAge. Without receivers, it ends the holding instead. The last receivers are kept
+// even then, because a request may already be on its way.
 func (h *holding) renew(receivers map[uint16][]netip.AddrPort) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.renewedAt = (time.Time{})
-	if len(receivers) > 0 { // otherwise the last ones stay, for a request that is on its way
+	if len(receivers) > 0 {
 		h.receivers, h.renewedAt = receivers, time.Now()
 	}
 }
@@ -60,17 +64,18 @@ func (h *holding) current(port uint16) (receivers []netip.AddrPort, isWanted boo
 	return h.receivers[port], time.Since(h.renewedAt) < maxOrderAge
 }
 
-// checkReach returns nil if the pod has just connected to a receiver. It never waits. It closes its
-// connection at once, because a silent one can block a worker of the receiver.
-func (p *pod) checkReach(to netip.AddrPort) error {
+// checkReachable returns nil if the severer has connected from the pod to a receiver within the last dialResultTTL. It
+// never waits: without a recent result, it dials in the background and returns errNotNow. It closes the test connection
+// at once, because a silent connection can block a worker of the receiver.
+func (p *pod) checkReachable(to netip.AddrPort) error {
 	h := &p.holding
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if last := h.reach[to]; time.Since(last.at) < reachTTL {
+	if last := h.dialResults[to]; time.Since(last.at) < dialResultTTL {
 		return last.err
 	}
-	maps.DeleteFunc(h.reach, func(_ netip.AddrPort, r reach) bool { return time.Since(r.at) >= reachTTL })
-	h.reach[to] = reach{errNotNow, time.Now()}
+	maps.DeleteFunc(h.dialResults, func(_ netip.AddrPort, r dialResult) bool { return time.Since(r.at) >= dialResultTTL })
+	h.dialResults[to] = dialResult{errNotNow, time.Now()}
 	go func() {
 		conn, err := p.dialReceiver([]netip.AddrPort{to})
 		if err == nil {
@@ -78,12 +83,13 @@ func (p *pod) checkReach(to netip.AddrPort) error {
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.reach[to] = reach{err, time.Now()}
+		h.dialResults[to] = dialResult{err, time.Now()}
 	}()
 	return errNotNow
 }
 
-// holdIdle takes an HTTP/1.x connection between two requests. The caller holds roundMu.
+// holdIdle takes an HTTP/1.x connection from the server between two requests. It starts a goroutine that waits for the
+// next request, and hands it over. The caller holds roundMu.
 func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	var r request
 	var prospect Prospect
@@ -92,7 +98,7 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	if prospect != Idle || r.Last != httpflow.ForService || s.ReadQueue > 0 || len(receivers) == 0 {
 		return errNotNow
 	}
-	if err := p.checkReach(receivers[0]); err != nil {
+	if err := p.checkReachable(receivers[0]); err != nil {
 		return err
 	}
 	if !p.node.heldSlots.TryAcquire(1) {
@@ -129,8 +135,8 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	return nil
 }
 
-// relayNextRequest passes on the request that begins with x.unread. checkReach has tried the first receiver, so
-// that gets the request if others can't be reached.
+// relayNextRequest passes on the request that begins with x.unread. If the receivers whose turn it is can't be reached,
+// it falls back to the first receiver, which is the one that holdIdle checks with checkReachable.
 func (p *pod) relayNextRequest(ctx context.Context, x *exchange, receivers []netip.AddrPort, slot *slot) error {
 	r, err := x.readFirstRequest(p.names, x.maxSilence)
 	if err != nil || r.Kind != httpflow.ForService && r.Kind != httpflow.Upgrade || len(receivers) == 0 {
@@ -145,8 +151,8 @@ func (p *pod) relayNextRequest(ctx context.Context, x *exchange, receivers []net
 	return x.pass(ctx, r)
 }
 
-// awaitRequest reads the first byte of the next request into x.unread. It gives up after maxHold, or when the
-// connection should no longer be held.
+// awaitRequest reads the first byte of the next request into x.unread, and reports whether it has got one. It gives up
+// after maxHold, or when the connection should no longer be held.
 func (p *pod) awaitRequest(ctx context.Context, x *exchange, port uint16, maxHold time.Duration) bool {
 	x.unread = make([]byte, 1)
 	for until := time.Now().Add(maxHold); ; {

@@ -19,9 +19,9 @@ import (
 type holders struct {
 	procDir string
 	byInode map[uint32]descriptor
-	// sharing has all processes that hold a socket.
+	// sharing lists all processes that hold a socket, by the socket's inode.
 	sharing map[uint32][]int
-	// isFresh is true if both maps are from this round.
+	// isFresh is true if byInode and sharing were filled in the current round.
 	isFresh   bool
 	processes map[int]*takeover.Process
 }
@@ -29,17 +29,17 @@ type holders struct {
 // descriptor is an open file of a process. mainProcess is the first process of its container.
 type descriptor struct{ process, mainProcess, number int }
 
-// heldSocket is a copy of a server's socket.
-type heldSocket struct {
+// socketCopy is the severer's own descriptor for a socket of the server.
+type socketCopy struct {
 	fd int
-	// lifetime ends with the server's container. The pod may lose its network soon after that, so its clients must
-	// get their resets first.
+	// lifetime ends with the server's container, and relays end with it. The pod may lose its network soon after the
+	// container has ended, and a reset could then no longer reach the clients.
 	lifetime context.Context
 }
 
-// heldConnection is a copy of a socket that the severer is about to take.
-type heldConnection struct {
-	heldSocket
+// connectionCopy is the socketCopy of a connection that the severer is about to take.
+type connectionCopy struct {
+	socketCopy
 	// readers has the processes that must not run while the connection is taken.
 	readers []int
 }
@@ -47,33 +47,34 @@ type heldConnection struct {
 // usualReadSize is how much most servers read at once. They get all of a smaller request, or none of it.
 const usualReadSize = 4 << 10
 
-// copyConnection names readers only for a large request, of which a server that wakes could read a part. The
-// caller holds roundMu.
-func (p *pod) copyConnection(s sockets.Socket) (held heldConnection, err error) {
+// copyConnection copies the socket of a connection. It sets readers only if more than usualReadSize is unread, because
+// a server that wakes could then read just a part of the request. The caller holds roundMu.
+func (p *pod) copyConnection(s sockets.Socket) (copied connectionCopy, err error) {
 	if s.ReadQueue > usualReadSize {
 		if err := p.scanHolders(); err != nil {
-			return held, err
+			return copied, err
 		}
-		held.readers = p.holders.sharing[s.Inode]
+		copied.readers = p.holders.sharing[s.Inode]
 	}
-	held.heldSocket, err = p.copySocket(s.Inode)
-	return held, err
+	copied.socketCopy, err = p.copySocket(s.Inode)
+	return copied, err
 }
 
-// copySocket returns takeover.ErrChanged if no process holds the socket. The caller holds roundMu.
-func (p *pod) copySocket(inode uint32) (heldSocket, error) {
+// copySocket copies a socket from a process that holds it. It tries the result of the last scan first, and scans again
+// if that is out of date. It returns takeover.ErrChanged if no process holds the socket. The caller holds roundMu.
+func (p *pod) copySocket(inode uint32) (socketCopy, error) {
 	h := &p.holders
-	held, err := h.copyKnown(p.lifetime, inode)
+	copied, err := h.copyKnown(p.lifetime, inode)
 	if !errors.Is(err, takeover.ErrChanged) || h.isFresh {
-		return held, err
+		return copied, err
 	}
 	if err := p.scanHolders(); err != nil {
-		return held, err
+		return copied, err
 	}
 	return h.copyKnown(p.lifetime, inode)
 }
 
-// scanHolders reads the descriptors of the pod's processes, once in a round. The caller holds roundMu.
+// scanHolders reads the descriptors of the pod's processes, at most once in each round. The caller holds roundMu.
 func (p *pod) scanHolders() error {
 	if p.holders.isFresh {
 		return nil
@@ -85,22 +86,22 @@ func (p *pod) scanHolders() error {
 	return err
 }
 
-func (h *holders) copyKnown(ctx context.Context, inode uint32) (heldSocket, error) {
+func (h *holders) copyKnown(ctx context.Context, inode uint32) (socketCopy, error) {
 	d, isKnown := h.byInode[inode]
 	if !isKnown {
-		return heldSocket{}, takeover.ErrChanged
+		return socketCopy{}, takeover.ErrChanged
 	}
 	for _, id := range []int{d.process, d.mainProcess} {
 		if h.processes[id] == nil {
 			opened, err := takeover.OpenProcess(ctx, id)
 			if err != nil {
-				return heldSocket{}, err
+				return socketCopy{}, err
 			}
 			h.processes[id] = opened
 		}
 	}
 	fd, err := h.processes[d.process].Socket(d.number, inode)
-	return heldSocket{fd: fd, lifetime: h.processes[d.mainProcess].Lifetime}, err
+	return socketCopy{fd: fd, lifetime: h.processes[d.mainProcess].Lifetime}, err
 }
 
 // scan reads the descriptors of the processes in a network namespace.
@@ -147,7 +148,7 @@ func numbersIn(dir string) (numbers []int) {
 	return numbers
 }
 
-// inodeOf reads a link such as "socket:[123]". It returns 0 for another kind, and for a link that is gone.
+// inodeOf returns the number in a link such as "socket:[123]". It returns 0 if the link is of another kind, or is gone.
 func inodeOf(link, kind string) uint64 {
 	target, _ := os.Readlink(link)
 	inode, _ := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(target, kind+":["), "]"), 10, 64)

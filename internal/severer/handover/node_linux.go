@@ -18,9 +18,10 @@ import (
 const (
 	// upkeepInterval is the time between two attempts to enter a pod, and between two searches for ended connections.
 	upkeepInterval = 10 * time.Second
-	// shutdownGrace is how long relays may go on when the severer stops. Its pod gets 10 s.
+	// shutdownGrace is how long relays may go on when the severer stops. The severer's pod has 10 s to terminate.
 	shutdownGrace = 5 * time.Second
-	// maxListAge is longer than a caller of Conceal works on a list of sockets.
+	// maxListAge is how long Conceal still hides a socket after its relay has ended. It is longer than any caller of
+	// Conceal works on one list of sockets.
 	maxListAge = 10 * time.Second
 )
 
@@ -29,12 +30,15 @@ const (
 type Node struct {
 	namespacesDir, procDir string
 	// problem is why nothing can be handed over on this node.
-	problem                       error
-	capture                       *capture
-	counter                       *outcomes.Counter
+	problem error
+	capture *capture
+	counter *outcomes.Counter
+	// The three semaphores enforce maxRelays, maxHeld and maxUnreadBytes.
 	slots, heldSlots, unreadBytes *semaphore.Weighted
 	targetsChanged                chan struct{}
-	// owned has the cookies of the sockets that the severer uses. ownWrites has an ownWrite by cookie.
+	// Conceal reads both maps. Their keys are socket cookies, the kernel's unique IDs of sockets. owned is the set of
+	// sockets that the severer uses in pods. ownWrites has an ownWrite for each of the servers' sockets into which the
+	// severer has written a GOAWAY.
 	owned, ownWrites sync.Map
 
 	mu       sync.Mutex
@@ -43,8 +47,8 @@ type Node struct {
 	problems map[types.UID]error
 }
 
-// New returns a Node. The directories have the network namespaces of the pods, and the node's /proc. counter may
-// be nil. A missing privilege is no error here, but the Problem of each pod.
+// New returns a Node. namespacesDir has the network namespaces of the pods, and procDir is the node's /proc. counter
+// may be nil. If a privilege is missing, New still succeeds, and Problem returns the error for each pod.
 func New(namespacesDir, procDir string, counter *outcomes.Counter) (*Node, error) {
 	c, err := newCapture(httpflow.Budget(maxProofBytes), counter)
 	if err != nil {
@@ -73,7 +77,8 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace)
 	defer cancel()
-	_ = n.slots.Acquire(grace, maxRelays) // the relays that are left get a reset
+	// Getting all slots means that all relays have ended. Relays that outlast the grace get a reset below.
+	_ = n.slots.Acquire(grace, maxRelays)
 	for uid := range n.pods {
 		n.setPod(uid, nil, nil)
 	}
@@ -92,7 +97,10 @@ func (n *Node) Watch(targets map[types.UID]Target) {
 	timing.Wake(n.targetsChanged)
 }
 
-// syncPods enters and leaves pods. Only its goroutine changes pods and problems.
+// syncPods enters the pods that have become targets, and updates the others. It leaves a pod that is no target any more
+// once the pod's relays have ended.
+//
+// Only the goroutine of Run changes n.pods and n.problems, so syncPods reads them without the lock.
 func (n *Node) syncPods(ctx context.Context) {
 	n.mu.Lock()
 	targets := n.targets
@@ -154,9 +162,11 @@ func (n *Node) owns(cookie uint64) bool {
 	return isOwned
 }
 
-// DequeuedAt returns when the severer last took a connection from a pod's accept queue.
+// DequeuedAt returns when the severer last took connections from a pod's accept queue. A queue that has become shorter
+// at that time doesn't show that the server works.
 func (n *Node) DequeuedAt(uid types.UID) time.Time {
-	p, _ := n.findPod(uid) // a pod with a problem has kept its connections
+	// The error doesn't matter: the severer takes no connections from a pod that it can't enter.
+	p, _ := n.findPod(uid)
 	if p == nil {
 		return time.Time{}
 	}

@@ -11,14 +11,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 )
 
-// pauseRetryDelay is the wait after a server couldn't be paused. Each attempt can hold its other threads up.
+// pauseRetryDelay is the time between a failed pause and the next attempt. Attempts are rare, because each one stops
+// the server's other threads while it waits for the thread that doesn't stop.
 const pauseRetryDelay = 5 * time.Second
 
 // pauser pauses the processes of a pod.
 type pauser struct {
 	procDir string
-	// turn is held during a pause, because a thread can have only one tracer.
-	turn sync.Mutex
+	// pauseMu is held during a pause, because a thread can have only one tracer.
+	pauseMu sync.Mutex
 
 	mu                sync.Mutex
 	isPaused          bool
@@ -26,9 +27,11 @@ type pauser struct {
 	failure           error
 }
 
-// PausedAt returns when the severer last paused the processes of a pod. Their states then say nothing about a hang.
+// PausedAt returns when the severer last paused the processes of a pod. A process that was stopped at that time may
+// have been stopped by the severer, and so is no sign of a hang.
 func (n *Node) PausedAt(uid types.UID) time.Time {
-	p, _ := n.findPod(uid) // a pod with a problem wasn't paused
+	// The error doesn't matter: the severer doesn't pause a pod that it can't enter.
+	p, _ := n.findPod(uid)
 	if p == nil {
 		return time.Time{}
 	}
@@ -42,8 +45,8 @@ func (n *Node) PausedAt(uid types.UID) time.Time {
 
 // whilePaused calls f while some processes don't run. It returns an error if it hasn't called f.
 func (p *pauser) whilePaused(processes []int, f func()) error {
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.pauseMu.Lock()
+	defer p.pauseMu.Unlock()
 	if err := p.recentFailure(); err != nil {
 		return err
 	}
@@ -62,7 +65,7 @@ func (p *pauser) whilePaused(processes []int, f func()) error {
 	return err
 }
 
-// recentFailure returns why the pod can't be paused, or nil if that is worth an attempt.
+// recentFailure returns the error of a pause that has failed within the last pauseRetryDelay, or nil.
 func (p *pauser) recentFailure() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -22,21 +22,22 @@ import (
 const (
 	// dialTimeout is for one receiver. A request tries maxDials of them.
 	dialTimeout, maxDials = 750 * time.Millisecond, 2
-	// giveBackTimeout outlasts two lost SYNs, because that client gets no other attempt.
+	// giveBackTimeout is the dial timeout of giveBack. It outlasts two lost SYNs, because giveBack dials only once.
 	giveBackTimeout = 4 * time.Second
-	// maxEndedFlows is how many more connections than it has a pod's table may hold, before they are searched.
+	// maxEndedFlows is by how many entries a pod's httpflow table may exceed the pod's number of sockets. Beyond that,
+	// update lists the sockets, and removes the entries of connections that have ended.
 	maxEndedFlows = 64
-	// threadIdleTime is how long a thread stays in a pod without work.
+	// threadIdleTime is how long the thread of newSocket waits in a pod's namespace for more work before it ends.
 	threadIdleTime = time.Second
 )
 
-// pod is the network namespace of a target.
+// pod is the severer's state for one target, and its access to the target's network namespace.
 type pod struct {
 	node *Node
-	// lifetime ends with leave.
+	// lifetime ends when leave is called.
 	lifetime context.Context
 	cancel   context.CancelFunc
-	// target belongs to the goroutine of Run.
+	// Only the goroutine of Node.Run uses target.
 	target Target
 	diag   *sockets.DiagConn
 	tap    *tap
@@ -45,9 +46,9 @@ type pod struct {
 	// namespaceMu keeps concurrent relays from starting a thread each.
 	namespaceMu sync.Mutex
 	namespace   *os.File
-	// calls reaches a thread that waits in the namespace.
+	// calls passes a function to the thread that waits in the namespace, if there is one.
 	calls chan func()
-	// roundMu is held during a round, and guards holders.
+	// roundMu is held during a round, which is one call of Round, Drain or Refuse. It guards holders.
 	roundMu sync.Mutex
 	holders holders
 	pauser  pauser
@@ -57,13 +58,16 @@ type pod struct {
 	// busy has the cookies of the connections with a slot. relays counts the pod's slots.
 	busy   map[uint64]bool
 	relays int
-	// turn chooses the next receiver.
-	turn int
-	// failure is the last error that has left a request with the server. Since stillSince, requests wait in vain.
-	failure                 error
-	stillSince, lastRoundAt time.Time
-	isDequeuing             bool
-	dequeuedAt              time.Time
+	// receiverIndex grows with each call of dialReceiver, so that the receivers take turns.
+	receiverIndex int
+	// failure is the last error that kept the severer from taking a request. Taking one clears it.
+	failure error
+	// standstillSince is the time since which rounds have found waiting requests, and none has been taken. It is zero
+	// if there is no such standstill. lastRoundAt is the time of the last Round.
+	standstillSince, lastRoundAt time.Time
+	// isDequeuing is true while a dequeuer runs. dequeuedAt is when one was last started or ended.
+	isDequeuing bool
+	dequeuedAt  time.Time
 }
 
 func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
@@ -77,7 +81,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 	if p.diag, err = sockets.Open(ns); err != nil {
 		return nil, errors.Join(err, ns.Close())
 	}
-	p.holding.reach = map[netip.AddrPort]reach{}
+	p.holding.dialResults = map[netip.AddrPort]dialResult{}
 	p.diag.SetFilter(func(s *sockets.Socket) bool { return !n.owns(s.Cookie) })
 	if p.tap, err = p.openTap(); err != nil {
 		return nil, errors.Join(err, p.diag.Close(), ns.Close())
@@ -105,8 +109,8 @@ func (p *pod) openTap() (*tap, error) {
 	return t, p.node.capture.addTap(t, p.target)
 }
 
-// update applies a changed target, and drops the connections that have ended unseen. After an error, the pod must
-// be entered again.
+// update applies a changed target. It also forgets the connections whose end the capture has missed. After an error,
+// the caller must leave the pod and enter it again.
 func (p *pod) update(ctx context.Context, t Target) error {
 	if _, err := os.Stat(p.namespace.Name()); err != nil || !slices.Equal(t.Addresses, p.target.Addresses) {
 		return sockets.ErrNoNamespace
@@ -120,6 +124,7 @@ func (p *pod) update(ctx context.Context, t Target) error {
 	if inUse, err := p.diag.InUse(); err == nil && followed <= inUse+maxEndedFlows {
 		return nil
 	}
+	// Recent entries stay even if they aren't in the list, because a connection can begin after the list was made.
 	isOpen, newSince := map[httpflow.Key]bool{}, time.Now().Add(-upkeepInterval)
 	err := p.diag.List(ctx, sockets.Query{}, func(s sockets.Socket) error { isOpen[keyOf(s)] = true; return nil })
 	if err == nil { // otherwise the next update tries again
@@ -130,7 +135,8 @@ func (p *pod) update(ctx context.Context, t Target) error {
 	return nil
 }
 
-// leave resets the pod's relays, and lets its namespace end.
+// leave resets the pod's relays. It closes the severer's descriptors in the pod, which would keep the network namespace
+// alive.
 func (p *pod) leave() {
 	p.cancel()
 	p.roundMu.Lock()
@@ -145,8 +151,8 @@ func (p *pod) withFlows(use func(*httpflow.Table)) { p.node.capture.withFlows(p.
 
 func keyOf(s sockets.Socket) httpflow.Key { return httpflow.Key{Local: s.Local, Remote: s.Remote} }
 
-// newSocket makes a socket in the pod. It starts a thread there unless one waits, because that costs more than the
-// rest of a handover.
+// newSocket creates a socket in the pod's network namespace, which takes a thread in that namespace. Starting such a
+// thread costs more than the rest of a handover, so newSocket reuses the last one if that is still waiting.
 func (p *pod) newSocket(family, kind int) (fd int, err error) {
 	p.namespaceMu.Lock()
 	defer p.namespaceMu.Unlock()
@@ -180,8 +186,8 @@ func (p *pod) serveCalls(next func()) {
 	}
 }
 
-func (p *pod) newTCPSocket(peer netip.AddrPort) (int, error) {
-	if peer.Addr().Is4() {
+func (p *pod) newTCPSocket(remote netip.AddrPort) (int, error) {
+	if remote.Addr().Is4() {
 		return p.newSocket(unix.AF_INET, unix.SOCK_STREAM)
 	}
 	return p.newSocket(unix.AF_INET6, unix.SOCK_STREAM)
@@ -194,7 +200,8 @@ func (p *pod) dial(to netip.AddrPort, timeout time.Duration) (*net.TCPConn, erro
 		return nil, err
 	}
 	defer unix.Close(inPod)
-	// Swapping the socket spares each connection a thread in the namespace while it waits.
+	// The dialer creates its socket in the severer's namespace. Control replaces that socket with inPod before the
+	// dialer connects. So no thread has to stay in the pod's namespace during the handshake.
 	d := net.Dialer{Timeout: timeout, Control: func(_, _ string, c syscall.RawConn) (err error) {
 		controlErr := c.Control(func(fd uintptr) { err = unix.Dup3(inPod, int(fd), unix.O_CLOEXEC) })
 		return errors.Join(controlErr, err)
@@ -206,11 +213,11 @@ func (p *pod) dial(to netip.AddrPort, timeout time.Duration) (*net.TCPConn, erro
 	return conn.(*net.TCPConn), nil
 }
 
-// dialReceiver connects to the next of the receivers.
+// dialReceiver connects to the receiver whose turn it is. If that fails, it tries the next, up to maxDials in all.
 func (p *pod) dialReceiver(receivers []netip.AddrPort) (conn *net.TCPConn, err error) {
 	p.mu.Lock()
-	p.turn++
-	turn := p.turn
+	p.receiverIndex++
+	turn := p.receiverIndex
 	p.mu.Unlock()
 	for i := range maxDials {
 		if conn, err = p.dial(receivers[(turn+i)%len(receivers)], dialTimeout); err == nil {

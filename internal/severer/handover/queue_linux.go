@@ -15,19 +15,25 @@ import (
 // maxProbeDelay is how long the kubelet may take between connecting and sending its probe.
 const maxProbeDelay = 250 * time.Millisecond
 
-// queue is the connections that a server hasn't accepted on one port.
+// queue has the connections that a server hasn't accepted on one port.
 //
-// The kernel gives them out in order, and takes none back. So a client that can't be handed over blocks the queue
-// until the server accepts it, or it gets its usual reset. Any client can pose as the kubelet, so a probe also blocks
-// the requests behind it, until it gives up. Only the peers of Order.mayLookLocal get connected to the server again.
+// The kernel gives these connections out in order, and none can be put back. To reach a request, the severer must
+// therefore accept every connection ahead of it. So the severer leaves the whole queue alone while it has a client that
+// can't be handed over. That lasts until the server accepts this client, or the client's connection is reset.
+//
+// The severer can pipe a connection back to the server, but only for the callers that Order.mayLookLocal allows. The
+// kubelet isn't among them, because any client can pose as the kubelet. So a probe of the kubelet blocks the requests
+// behind it, until the probe times out.
 type queue struct {
 	port      uint16
 	listeners []sockets.Socket
-	// cookies are those of all connections. requests has those that can be handed over.
-	cookies          []uint64
-	requests         map[uint64]httpflow.Request
+	// cookies has all connections in the queue. requests has those that can be handed over, by cookie.
+	cookies  []uint64
+	requests map[uint64]httpflow.Request
+	// isDue is true if a request has waited for Order.MinWait. isBlocked is true if the queue has a client that can't
+	// be handed over.
 	isDue, isBlocked bool
-	// arrivals has the time of each request. probedAt is that of the oldest probe that still waits.
+	// arrivals has the time at which each request arrived. probedAt is when the oldest waiting probe arrived, or zero.
 	arrivals []time.Time
 	probedAt time.Time
 }
@@ -39,6 +45,7 @@ func (q *queue) add(o Order, r request, prospect Prospect) {
 	}
 	q.cookies = append(q.cookies, r.Cookie)
 	switch {
+	// The first two cases don't block the queue, because placeStray handles such connections.
 	case o.mayLookLocal(r.Remote.Addr()), r.State != sockets.Established:
 	case r.ReadQueue == 0 && prospect != Idle: // a pool or a browser has connected in advance
 	case r.Next.Kind == httpflow.Probe:
@@ -51,7 +58,8 @@ func (q *queue) add(o Order, r request, prospect Prospect) {
 	}
 }
 
-// reachableRequests counts the requests that are ahead of all waiting probes.
+// reachableRequests counts the requests that are ahead of all waiting probes. A probe gets its place in the queue when
+// it connects, which can be up to maxProbeDelay before its request arrives.
 func (q *queue) reachableRequests() (count int) {
 	for _, at := range q.arrivals {
 		if q.probedAt.IsZero() || q.probedAt.Sub(at) > maxProbeDelay {
@@ -61,18 +69,19 @@ func (q *queue) reachableRequests() (count int) {
 	return count
 }
 
-// beginQueues starts to empty one of the queues, unless that is under way. It returns the number of its requests.
+// beginQueues starts a dequeuer for the first of the queues, unless one already runs in the pod. It returns the number
+// of requests that the dequeuer will try to hand over.
 func (p *pod) beginQueues(o Order, queues []*queue) int {
 	if len(queues) == 0 || o.Limit == 0 || !p.setDequeuing(true) {
 		return 0
 	}
 	q := queues[0]
-	lengths := map[heldSocket]int{}
+	lengths := map[socketCopy]int{}
 	for _, l := range q.listeners {
-		if held, err := p.copySocket(l.Inode); err != nil {
+		if copied, err := p.copySocket(l.Inode); err != nil {
 			p.noteResult(err)
 		} else {
-			lengths[held] = int(l.AcceptQueue().Length)
+			lengths[copied] = int(l.AcceptQueue().Length)
 		}
 	}
 	d := &dequeuer{pod: p, order: o, queue: q, left: min(o.Limit, q.reachableRequests()), hidden: map[uint64]bool{}}
@@ -90,19 +99,21 @@ func (p *pod) setDequeuing(is bool) bool {
 	return was != is
 }
 
-// dequeuer accepts the connections of a queue, until it has found a number of requests.
+// dequeuer accepts connections from a queue in place of the server, and hands their requests over.
 type dequeuer struct {
 	*pod
 	order Order
 	queue *queue
-	left  int
-	// receiver is connected for the next request.
+	// left is how many more requests the dequeuer may hand over.
+	left int
+	// receiver is the connection for the next request, or nil. It is dialed before that request is accepted.
 	receiver *net.TCPConn
-	// hidden are the connections that Conceal hides in advance, because any of them may be the next.
+	// hidden has the surveyed connections that the dequeuer hasn't accepted yet. Conceal already hides all of them,
+	// because the dequeuer learns only after accept which one it has got.
 	hidden map[uint64]bool
 }
 
-func (d *dequeuer) run(lengths map[heldSocket]int) {
+func (d *dequeuer) run(lengths map[socketCopy]int) {
 	defer d.setDequeuing(false)
 	for listener, length := range lengths {
 		for ; length > 0 && d.left > 0; length-- {
@@ -121,7 +132,7 @@ func (d *dequeuer) run(lengths map[heldSocket]int) {
 	}
 }
 
-func (d *dequeuer) acceptNext(listener heldSocket) error {
+func (d *dequeuer) acceptNext(listener socketCopy) error {
 	slot := d.takeSlot(0, 0)
 	if slot == nil {
 		return errStandstill
@@ -139,7 +150,8 @@ func (d *dequeuer) acceptNext(listener heldSocket) error {
 	if isRequest {
 		d.left--
 	}
-	if client.RemoteAddr() == nil { // it was reset, so its request must not run
+	// A connection without a remote address was reset while it waited, so its request must not run.
+	if client.RemoteAddr() == nil {
 		slot.release()
 		return client.Close()
 	}
@@ -156,7 +168,8 @@ func (d *dequeuer) acceptNext(listener heldSocket) error {
 		}
 		d.relay(listener.lifetime, d.order, x, r)
 	}()
-	if !isSurveyed { // the server accepts connections, too
+	// Reaching a connection that is newer than the survey means that the server accepts connections too. So stop here.
+	if !isSurveyed {
 		return takeover.ErrChanged
 	}
 	return nil

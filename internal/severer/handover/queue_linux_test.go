@@ -101,7 +101,7 @@ func TestALostRaceGivesNoClientThePodsAddress(t *testing.T) {
 			copied, err := unix.Dup(int(fd))
 			s.must(err)
 			d := &dequeuer{pod: p, order: s.order, queue: &queue{port: 80}, left: 1}
-			d.run(map[heldSocket]int{{fd: copied, lifetime: t.Context()}: 1})
+			d.run(map[socketCopy]int{{fd: copied, lifetime: t.Context()}: 1})
 		}))
 		s.accept(s.receivers) // it was meant for a surveyed request
 		return client

@@ -16,16 +16,18 @@ import (
 )
 
 const (
-	// maxRepeatedBytes is how much of a call grpc-go and gRPC's C core keep, to send it again.
+	// maxRepeatedBytes is how much of a call grpc-go and gRPC's C core keep in memory. They can't repeat a larger call.
 	maxRepeatedBytes = 256 << 10
-	// goAwayTime is how long a client gets to act on a GOAWAY.
-	goAwayTime = 250 * time.Millisecond
+	// goAwayGrace is how long a client gets to act on a GOAWAY.
+	goAwayGrace = 250 * time.Millisecond
 )
 
-// Refuse ends an HTTP/2 connection with a GOAWAY that refuses the calls that the server hasn't read. The server never
-// gets them, so the client may repeat them elsewhere. It reports whether the server has lost the connection.
+// Refuse takes an HTTP/2 connection from the server, and ends it with a GOAWAY that refuses the calls that the server
+// hasn't read. The server never gets these calls, so the client may repeat them elsewhere. Refuse reports whether the
+// server has lost the connection.
 //
-// With mayFail, it takes the place of a reset. Otherwise it acts only if that should fail no call.
+// Set mayFail if the connection would otherwise be reset. Without mayFail, Refuse acts only if it expects the client to
+// repeat every open call, and the oldest call has waited for o.MinWait.
 func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bool) (isRefused bool, err error) {
 	p, err := n.beginRound(o.UID)
 	if err != nil {
@@ -39,6 +41,7 @@ func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bo
 	c := podconns.Counters(s)
 	h, _ := n.counter.HTTP2(s.Local, s.Remote)
 	calls := n.counter.UnreadCalls(h, c.Read)
+	// There must be an unread call, and the server must have stopped at the end of a frame.
 	if calls.FirstID == 0 || h.Boundary == 0 || h.Boundary != c.Written {
 		return false, nil
 	}
@@ -49,6 +52,7 @@ func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bo
 		Local: s.Local, Remote: s.Remote, Read: c.Read, Written: c.Written,
 		ReadSeq: h.ClientSeq + uint32(c.Read), WriteSeq: h.ServerSeq + uint32(c.Written),
 	}
+	// A GOAWAY names the last stream that it doesn't refuse. The IDs of a client's streams grow in steps of two.
 	switch err = p.takeAndRefuse(s, at, max(calls.FirstID, 2)-2); {
 	case errors.Is(err, takeover.ErrChanged), errors.Is(err, errNotNow):
 		return false, nil
@@ -58,16 +62,19 @@ func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bo
 	return err == nil, err
 }
 
-// willRepeat reports whether the client will repeat each call that the end of its connection costs.
+// willRepeat reports whether the client will repeat every call that is open when its connection ends.
 func willRepeat(h outcomes.HTTP2, calls outcomes.UnreadCalls, unreadBytes uint32) bool {
 	return h.IsFromGRPCLibrary && calls.AreAlone && calls.AreComplete && unreadBytes <= maxRepeatedBytes
 }
 
-// hasHadWarning reports whether the client has had time to act on a GOAWAY that refuses nothing. Until then it can
-// begin a call that is too large to repeat. A pod that can't be paused gets no such GOAWAY, so nothing waits for one.
+// hasHadWarning reports whether the client has had time to act on the warning: an earlier GOAWAY that refuses nothing.
+// Until the client has acted on it, the client can still begin a call that is too large to repeat.
+//
+// The severer can't send the warning while it can't pause the server. There is then nothing to wait for, so the result
+// is true.
 func (p *pod) hasHadWarning(s sockets.Socket, h outcomes.HTTP2) bool {
 	if write, isOwn := p.node.ownWrites.Load(s.Cookie); isOwn {
-		return time.Since(write.(ownWrite).at) >= goAwayTime
+		return time.Since(write.(ownWrite).at) >= goAwayGrace
 	}
 	return h.IsDraining || p.pauser.recentFailure() != nil
 }
@@ -93,30 +100,31 @@ func (p *pod) takeAndRefuse(s sockets.Socket, at takeover.Point, lastStream uint
 
 // takeFromHolder takes a connection from the process that holds it. The caller holds roundMu.
 func (p *pod) takeFromHolder(s sockets.Socket, at takeover.Point, slot *slot) (*net.TCPConn, context.Context, error) {
-	held, err := p.copyConnection(s)
+	copied, err := p.copyConnection(s)
 	if err != nil {
 		return nil, nil, err
 	}
-	defer unix.Close(held.fd)
-	client, _, err := p.take(s, held, at, slot)
-	return client, held.lifetime, err
+	defer unix.Close(copied.fd)
+	client, _, err := p.take(s, copied, at, slot)
+	return client, copied.lifetime, err
 }
 
-// sayGoAway sends the frame, and closes the connection without a reset, which could overtake the frame.
+// sayGoAway sends a GOAWAY, and then closes the connection. It avoids a reset, which could overtake the frame.
 func sayGoAway(client *net.TCPConn, lastStream uint32) {
-	defer func() { _ = client.Close() }()                    // the client has got all that it can
-	_ = client.SetWriteDeadline(time.Now().Add(closingTime)) // the write fails, too, if the connection is closed
+	defer func() { _ = client.Close() }()                   // the client has got all that it can
+	_ = client.SetWriteDeadline(time.Now().Add(closeGrace)) // the write fails, too, if the connection is closed
 	if _, err := client.Write(goAwayFrame(lastStream)); err != nil {
 		return
 	}
-	discardFor(client, goAwayTime)
+	discardFor(client, goAwayGrace)
 	closeGently(client)
 }
 
-// closeGently ends a connection as a server ends an idle one.
+// closeGently ends a connection with a FIN instead of a reset, as a server ends an idle one. The caller must still
+// close the connection.
 func closeGently(client *net.TCPConn) {
 	_, _ = client.SetLinger(-1), client.CloseWrite() // they fail only if the client has gone
-	discardFor(client, closingTime)
+	discardFor(client, closeGrace)
 }
 
 // discardFor reads until the client closes its side, or the time has passed.

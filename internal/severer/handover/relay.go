@@ -15,21 +15,23 @@ import (
 )
 
 const (
-	// closingTime is how long a side may be silent once the other is done. Closing a connection with unread data
-	// resets it, and the client could lose its answer.
-	closingTime    = time.Second
+	// closeGrace is how long one side may stay silent after the other side has finished, before the severer closes the
+	// connection. The severer doesn't close at once: closing a connection with unread data resets it, and the client
+	// could lose its answer.
+	closeGrace     = time.Second
 	copyBufferSize = 8 << 10
 )
 
 // errUnfinished replaces the errors of a relay, because those of net/http quote the message.
 var errUnfinished = errors.New("the receiver's answer didn't reach the client")
 
-// exchange is a client's connection that the severer has taken, and a connection to a server. Closing client resets
-// it. unread is what was taken from the client's old socket.
+// exchange joins a client's connection that the severer has taken with a connection to a server.
 type exchange struct {
+	// Closing client resets its connection, unless finishClient or closeGently has run.
 	client, server *net.TCPConn
-	unread         []byte
-	maxSilence     time.Duration
+	// unread has the client's bytes that the severer has already read. The server gets them first.
+	unread     []byte
+	maxSilence time.Duration
 
 	mu      sync.Mutex
 	silence *time.Timer
@@ -38,7 +40,7 @@ type exchange struct {
 // relay passes one request on, returns its answer, and closes both connections. The client gets a reset unless it has
 // the whole answer.
 func (x *exchange) relay(ctx context.Context, r httpflow.Request) error {
-	defer x.watch(ctx)()
+	defer x.enforceLimits(ctx)()
 	var upload sync.WaitGroup
 	defer upload.Wait()
 	upload.Go(func() { x.sendRequest(r) })
@@ -50,7 +52,8 @@ func (x *exchange) relay(ctx context.Context, r httpflow.Request) error {
 	return nil
 }
 
-// pass is relay, but also takes an upgrade. The severer passes on such a request only if no server has its connection.
+// pass relays a request. If the request asks for an upgrade, pass pipes both directions instead. The severer never
+// takes a connection for such a request, but can find one on a stray or on a held connection.
 func (x *exchange) pass(ctx context.Context, r httpflow.Request) error {
 	if r.Kind != httpflow.Upgrade {
 		return x.relay(ctx, r)
@@ -61,12 +64,12 @@ func (x *exchange) pass(ctx context.Context, r httpflow.Request) error {
 
 // pipe connects the client to the server, whatever they send.
 func (x *exchange) pipe(ctx context.Context) {
-	defer x.watch(ctx)()
+	defer x.enforceLimits(ctx)()
 	var upload sync.WaitGroup
 	defer upload.Wait()
 	upload.Go(func() {
 		x.passEnd(copyAll(x.server, x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client))))
-		x.allowSilence(closingTime)
+		x.restartSilenceTimer(closeGrace)
 	})
 	if copyAll(x.client, x.reader(x.server)) != nil {
 		x.close()
@@ -75,8 +78,9 @@ func (x *exchange) pipe(ctx context.Context) {
 	x.finishClient()
 }
 
-// watch closes both connections when ctx ends, or at a limit of time. So does the function that it returns.
-func (x *exchange) watch(ctx context.Context) (end func()) {
+// enforceLimits closes both connections when ctx ends, after maxRelayTime, or after a silence of x.maxSilence. The
+// function that it returns closes them too.
+func (x *exchange) enforceLimits(ctx context.Context) (end func()) {
 	ctx, cancel := context.WithTimeout(ctx, maxRelayTime)
 	x.silence = time.AfterFunc(x.maxSilence, cancel)
 	context.AfterFunc(ctx, x.close)
@@ -88,13 +92,16 @@ func (x *exchange) watch(ctx context.Context) (end func()) {
 
 func (x *exchange) close() { _, _ = x.client.Close(), x.server.Close() } // they may be closed already
 
-// finishClient lets the kernel deliver what the client has yet to get.
+// finishClient ends the client's connection with a FIN. It turns the reset on close off, so that the kernel still
+// delivers the rest of the answer.
 func (x *exchange) finishClient() {
 	_, _ = x.client.SetLinger(-1), x.client.CloseWrite() // they fail only if the client has gone
-	x.allowSilence(closingTime)
+	x.restartSilenceTimer(closeGrace)
 }
 
-func (x *exchange) allowSilence(limit time.Duration) {
+// restartSilenceTimer starts the allowed silence again. If limit is shorter than x.maxSilence, it replaces x.maxSilence
+// for the rest of the exchange.
+func (x *exchange) restartSilenceTimer(limit time.Duration) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.maxSilence = min(x.maxSilence, limit)
@@ -105,29 +112,31 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// reader returns a reader that ends the silence.
+// reader returns a reader that restarts the silence timer after each read.
 func (x *exchange) reader(from io.Reader) *bufio.Reader {
 	return bufio.NewReader(readerFunc(func(p []byte) (int, error) {
-		defer x.allowSilence(maxRelayTime)
+		defer x.restartSilenceTimer(maxRelayTime)
 		return from.Read(p)
 	}))
 }
 
-// sendRequest sends the first request, and discards pipelined ones. Connection: close tells their client that they
-// haven't run (RFC 9112, section 9.6).
+// sendRequest sends the first request, and discards any pipelined ones behind it. The answer gets the header
+// Connection: close, which tells the client that these haven't run (RFC 9112, section 9.6).
 func (x *exchange) sendRequest(r httpflow.Request) {
 	in := x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client))
 	head, err := readHead(in)
 	if err == nil {
 		err = copyMessage(x.server, head, in, r.BodyLength)
 	}
-	if failed, ok := errors.AsType[*net.OpError](err); err == nil || ok && failed.Op == "write" { // a server may answer without reading all
+	// A failed write doesn't end the exchange, because a server may answer without reading the whole request.
+	if failed, ok := errors.AsType[*net.OpError](err); err == nil || ok && failed.Op == "write" {
 		_, err = in.WriteTo(io.Discard)
 	}
 	x.passEnd(err)
 }
 
-// passEnd tells the server how the client's data has ended.
+// passEnd tells the server how the client's data has ended. After an error, it closes both connections. Otherwise the
+// server gets a FIN.
 func (x *exchange) passEnd(err error) {
 	if err != nil {
 		x.close()
@@ -142,7 +151,9 @@ func (x *exchange) returnAnswer(r httpflow.Request) error {
 			return err
 		}
 		answer, err := r.ParseResponse(head)
-		if err != nil { // the request has run, and its client may understand the answer
+		// The request has already run, and the client may understand an answer that httpflow rejects. So pass on all
+		// that the server sends.
+		if err != nil {
 			answer.BodyLength = httpflow.UntilClose
 		}
 		if !answer.IsInterim {
@@ -203,7 +214,8 @@ func copyMessage(to io.Writer, head []byte, in *bufio.Reader, bodyLength int64) 
 	return io.ErrUnexpectedEOF
 }
 
-// copyAll hides ReadFrom and WriteTo, which would each allocate 32 KiB.
+// copyAll is io.Copy with a small buffer. It hides the methods ReadFrom and WriteTo, which would ignore that buffer and
+// allocate 32 KiB.
 func copyAll(to io.Writer, from io.Reader) error {
 	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, copyBufferSize))
 	return err

@@ -18,9 +18,11 @@ import (
 )
 
 const (
-	// firstRequestWait is how long a new connection may be silent, and still count as HTTP.
+	// firstRequestWait is how long a connection may take to send the head of its first request, and still count as
+	// HTTP.
 	firstRequestWait = time.Second
-	// clockSlack covers the ticks of the kernel's clock, and the time between listing a socket and judging it.
+	// clockSlack is by how much the kernel and the capture may disagree about when data last arrived. It covers the
+	// ticks of the kernel's clock, and the time between listing a socket and judging it.
 	clockSlack = time.Second
 	// uploadSlack is how much more data may arrive between listing a connection and taking it.
 	uploadSlack = 16 << 10
@@ -36,6 +38,7 @@ type request struct {
 	httpflow.Boundary
 }
 
+// point returns the state in which the connection must still be when the severer takes it.
 func (r request) point(maxUnread int) takeover.Point {
 	return takeover.Point{
 		Local: r.Local, Remote: r.Remote, Read: r.Read, Written: r.Written, ReadSeq: r.ClientSeq, WriteSeq: r.ServerSeq, MaxUnread: maxUnread,
@@ -44,29 +47,34 @@ func (r request) point(maxUnread int) takeover.Point {
 
 // Prospect returns whether a round can save a connection. The socket needs its TCPInfo.
 func (n *Node) Prospect(uid types.UID, s sockets.Socket) (prospect Prospect) {
-	if p, _ := n.findPod(uid); p != nil { // Round returns the error
+	// The error is left to Round, which returns it.
+	if p, _ := n.findPod(uid); p != nil {
 		p.withFlows(func(flows *httpflow.Table) { _, prospect = prove(flows, s) })
 	}
 	return prospect
 }
 
-// prove compares what the server has read and written with the connection's last boundary.
+// prove decides whether a connection can be handed over. The server must have read and written exactly up to the
+// connection's last boundary. Then it owes no answer, and its first unread byte begins a request.
 func prove(flows *httpflow.Table, s sockets.Socket) (request, Prospect) {
 	b, isFollowed := flows.Boundary(keyOf(s))
 	r, c := request{s, b}, podconns.Counters(s)
 	switch {
 	case !isFollowed, s.TCPInfo == nil, c.HasCallerLeft, c.Read != b.Read, c.Written != b.Written, c.Unread > maxUnreadBytes/2:
+	// No request waits. Either the connection is between two requests, or a request may still be on its way.
 	case b.Next.Kind == 0 && (b.Read > 0 && c.Unread == 0 || min(time.Since(b.Since), time.Since(b.ReceivedAt)) < firstRequestWait):
 		return r, Idle
-	case c.SinceReceive+clockSlack < time.Since(b.ReceivedAt): // packets were missed, so this may be a later connection
+	// The kernel has received data later than the capture has seen any, so the capture has missed packets. The boundary
+	// may then belong to an earlier connection with the same addresses and ports.
+	case c.SinceReceive+clockSlack < time.Since(b.ReceivedAt):
 	case b.Next.Kind == httpflow.ForService:
 		return r, Waiting
 	}
 	return r, None
 }
 
-// Round begins to hand over the requests that wait, and returns their number. It doesn't wait for them. After an
-// error, the caller should close the pod's connections as usual.
+// Round begins to hand over the requests that wait, and returns how many it has begun. It doesn't wait for their
+// answers. An error means that handovers don't work, so the caller should close the pod's connections as usual.
 func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 	p, err := n.beginRound(o.UID)
 	if err != nil {
@@ -83,14 +91,16 @@ func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 			begun++
 		}
 	}
-	return begun, p.health(len(requests)+len(queues) > 0)
+	return begun, p.checkStandstill(len(requests)+len(queues) > 0)
 }
 
-// survey finds the requests on accepted connections, the oldest first, and the accept queues that may be emptied.
+// survey lists the pod's sockets. It returns the requests to hand over on accepted connections, the oldest first. It
+// also returns the accept queues from which requests can be taken.
 func (p *pod) survey(ctx context.Context, o Order) (requests []request, queues []*queue, err error) {
 	var all []sockets.Socket
 	q := o.Pod.Narrow(sockets.Query{States: []sockets.State{sockets.Listen, sockets.Established, sockets.CloseWait}, WithTCPInfo: true})
 	err = p.diag.List(ctx, q, func(s sockets.Socket) error {
+		// A connection has no inode until the server has accepted it.
 		if len(o.Receivers[s.Local.Port()]) > 0 && (s.ReadQueue > 0 || s.Inode == 0) && len(all) < maxSurveyed {
 			all = append(all, s)
 		}
@@ -117,13 +127,14 @@ func (p *pod) survey(ctx context.Context, o Order) (requests []request, queues [
 	return requests, queues, err
 }
 
-// beginRequest starts the handover of an accepted connection. It returns false if that has to wait.
+// beginRequest starts the handover of a connection that the server has accepted. It returns false if it gets no slot,
+// or can't copy the socket. A later round then tries again.
 func (p *pod) beginRequest(o Order, r request) bool {
 	slot := p.takeSlot(r.Cookie, int(r.ReadQueue)+uploadSlack)
 	if slot == nil {
 		return false
 	}
-	held, err := p.copyConnection(r.Socket)
+	copied, err := p.copyConnection(r.Socket)
 	if err != nil {
 		p.noteResult(err)
 		slot.release()
@@ -131,11 +142,11 @@ func (p *pod) beginRequest(o Order, r request) bool {
 	}
 	go func() {
 		defer slot.release()
-		x, err := p.takeRequest(o, r, held, slot)
-		unix.Close(held.fd)
+		x, err := p.takeRequest(o, r, copied, slot)
+		unix.Close(copied.fd)
 		p.noteResult(err)
 		if err == nil {
-			p.relay(held.lifetime, o, x, r.Next)
+			p.relay(copied.lifetime, o, x, r.Next)
 		} else if errors.Is(err, takeover.ErrTorn) {
 			o.OnTaken()
 			o.OnEnd(err)
@@ -144,7 +155,8 @@ func (p *pod) beginRequest(o Order, r request) bool {
 	return true
 }
 
-// relay passes a taken request to its receiver. The answer must not count as one of this pod.
+// relay passes a taken request to its receiver. The answer leaves through this pod's interface, so relay first tells
+// the counter not to count it as this pod's answer.
 func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Request) {
 	p.node.counter.Ignore(addressOf(x.client.LocalAddr()), addressOf(x.client.RemoteAddr()))
 	o.OnTaken()
@@ -152,7 +164,7 @@ func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Reques
 }
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.
-func (p *pod) takeRequest(o Order, r request, old heldConnection, slot *slot) (*exchange, error) {
+func (p *pod) takeRequest(o Order, r request, old connectionCopy, slot *slot) (*exchange, error) {
 	receiver, err := p.dialReceiver(o.Receivers[r.Local.Port()])
 	if err != nil {
 		return nil, err
@@ -165,12 +177,14 @@ func (p *pod) takeRequest(o Order, r request, old heldConnection, slot *slot) (*
 	return &exchange{client: client, server: receiver, unread: unread, maxSilence: o.MaxSilence}, nil
 }
 
-// take moves a connection from the server's socket old to a new one. It also returns the unread bytes.
-func (p *pod) take(s sockets.Socket, old heldConnection, at takeover.Point, slot *slot) (client *net.TCPConn, unread []byte, err error) {
+// take moves a connection from old, the server's socket, to a new socket of the severer. It also returns the bytes that
+// the server hasn't read.
+func (p *pod) take(s sockets.Socket, old connectionCopy, at takeover.Point, slot *slot) (client *net.TCPConn, unread []byte, err error) {
 	if !isPlainTCP(old.fd) {
 		p.withFlows(func(flows *httpflow.Table) { flows.Forget(keyOf(s)) })
 		return nil, nil, takeover.ErrChanged
 	}
+	// takeover.Take needs two new sockets: the replacement and the shield.
 	var spare [2]int
 	for i := range spare {
 		if spare[i], err = p.newTCPSocket(s.Remote); err != nil {
@@ -181,7 +195,8 @@ func (p *pod) take(s sockets.Socket, old heldConnection, at takeover.Point, slot
 	slot.own(socketCookie(spare[0]), socketCookie(spare[1]))
 	p.node.owned.Store(s.Cookie, true)
 	take := func() { client, unread, err = takeover.Take(old.fd, spare[0], spare[1], at) }
-	// A server that can't be paused is unlikely to wake just now, and its client would otherwise wait for a reset.
+	// If the pause fails, take the connection without one. The server is unlikely to wake at this very moment, and the
+	// client would otherwise wait until its connection is reset.
 	if len(old.readers) == 0 || p.pauser.whilePaused(old.readers, take) != nil {
 		take()
 	}

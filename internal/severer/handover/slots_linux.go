@@ -9,8 +9,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 )
 
-// maxStandstill is how long requests may wait while none is handed over. It is shorter than the time between a
-// pod's removal from its Service and the usual reset, so a handover that fails doesn't delay that.
+// maxStandstill is how long requests may wait while none is handed over, before Round returns an error. It is shorter
+// than the time between a pod's removal from its Service and the reset of the pod's connections. So handovers that
+// don't work never delay that reset.
 const maxStandstill = 2 * time.Second
 
 var errStandstill = fmt.Errorf("the severer can't take the connections, or already relays %d requests", maxRelays)
@@ -18,10 +19,12 @@ var errStandstill = fmt.Errorf("the severer can't take the connections, or alrea
 // slot is the right to relay one connection.
 type slot struct {
 	pod *pod
-	// cookie is that of the server's connection, or 0. bytes is how much of it the severer may hold in memory.
+	// cookie is that of the server's socket, or 0 for a connection from the accept queue.
 	cookie uint64
-	bytes  int
-	owned  []uint64
+	// bytes is how much unread data the severer may take from the socket into its memory.
+	bytes int
+	// owned has the cookies of the sockets that Conceal hides for this slot.
+	owned []uint64
 }
 
 // takeSlot returns nil if the node is at a limit, or the connection has a slot already.
@@ -40,7 +43,7 @@ func (p *pod) takeSlot(cookie uint64, bytes int) *slot {
 	return &slot{pod: p, cookie: cookie, bytes: bytes}
 }
 
-// own makes Conceal hide sockets until the slot is released.
+// own makes Conceal hide some sockets, until maxListAge after the slot is released.
 func (s *slot) own(cookies ...uint64) {
 	for _, cookie := range cookies {
 		s.pod.node.owned.Store(cookie, true)
@@ -56,7 +59,8 @@ func (s *slot) release() {
 	delete(p.busy, s.cookie)
 	p.node.slots.Release(1)
 	p.node.unreadBytes.Release(int64(s.bytes))
-	time.AfterFunc(maxListAge, func() { // a list from before may still show them
+	// Keep hiding the sockets for a while, because a list that was made before now may still have them.
+	time.AfterFunc(maxListAge, func() {
 		for _, cookie := range s.owned {
 			p.node.owned.Delete(cookie)
 		}
@@ -74,26 +78,29 @@ func (p *pod) noteResult(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
-		p.failure, p.stillSince = nil, time.Time{}
+		p.failure, p.standstillSince = nil, time.Time{}
 	} else if !errors.Is(err, takeover.ErrChanged) {
 		p.failure = err
 	}
 }
 
-// health returns an error once requests have waited for maxStandstill while none was taken. The error lasts until
-// one is taken, or the rounds end.
-func (p *pod) health(hasWork bool) error {
+// checkStandstill records a round. hasWork says whether that round has found requests to hand over.
+//
+// It returns an error once requests have waited for maxStandstill while none was taken. From then on, it returns the
+// error even for rounds without work. The error ends when a request is taken, or when no round has run for
+// maxStandstill.
+func (p *pod) checkStandstill(hasWork bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if hasFailed := p.lastRoundAt.Sub(p.stillSince) >= maxStandstill; now.Sub(p.lastRoundAt) > maxStandstill || !hasWork && !hasFailed {
-		p.stillSince = time.Time{}
+	if hasFailed := p.lastRoundAt.Sub(p.standstillSince) >= maxStandstill; now.Sub(p.lastRoundAt) > maxStandstill || !hasWork && !hasFailed {
+		p.standstillSince = time.Time{}
 	}
 	p.lastRoundAt = now
-	if hasWork && p.stillSince.IsZero() {
-		p.stillSince = now
+	if hasWork && p.standstillSince.IsZero() {
+		p.standstillSince = now
 	}
-	if p.stillSince.IsZero() || now.Sub(p.stillSince) < maxStandstill {
+	if p.standstillSince.IsZero() || now.Sub(p.standstillSince) < maxStandstill {
 		return nil
 	}
 	return cmp.Or(p.failure, errStandstill)

@@ -13,18 +13,21 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// strayWait is how long the severer keeps a silent connection from the accept queue.
+// strayWait is how long the severer waits for the first byte on a connection that it has taken from the accept queue.
 const strayWait = 5 * time.Second
 
-// mayLookLocal reports whether a peer may reach the server from the pod's own address, which some servers trust.
-func (o Order) mayLookLocal(peer netip.Addr) bool {
-	peer = peer.Unmap().WithZone("")
-	return peer.IsLoopback() || slices.Contains(o.Pod.Addresses, peer) || o.TrustedObservers[peer]
+// mayLookLocal reports whether the severer may connect a caller back to the server. The server then sees the pod's own
+// address instead of the caller's, and some servers trust that address. So only the pod itself and trusted observers
+// qualify.
+func (o Order) mayLookLocal(caller netip.Addr) bool {
+	caller = caller.Unmap().WithZone("")
+	return caller.IsLoopback() || slices.Contains(o.Pod.Addresses, caller) || o.TrustedObservers[caller]
 }
 
-// placeStray finds a server for an accepted connection that the survey hasn't chosen. It is an observer's, or is
-// half-closed or silent, or has arrived after the survey. It gets a reset if no server may have it.
-func (d *dequeuer) placeStray(listener heldSocket, x *exchange, slot *slot) {
+// placeStray finds a server for a stray: a connection that the dequeuer had to accept to reach a request behind it. A
+// stray comes from an observer or from the pod itself, or is half-closed or silent, or has arrived after the survey. It
+// gets a reset if it may go neither back to this pod nor to a receiver.
+func (d *dequeuer) placeStray(listener socketCopy, x *exchange, slot *slot) {
 	defer func() { _ = x.client.Close() }() // a relay has closed it already
 	switch remote := addressOf(x.client.RemoteAddr()); {
 	case d.order.mayLookLocal(remote.Addr()):
@@ -34,8 +37,9 @@ func (d *dequeuer) placeStray(listener heldSocket, x *exchange, slot *slot) {
 	}
 }
 
-// giveBack connects an accepted connection to its own server, which sees the pod's own address.
-func (d *dequeuer) giveBack(listener heldSocket, x *exchange, slot *slot) {
+// giveBack pipes a stray to the server that it was meant for, because the kernel can't put it back into the accept
+// queue. The server sees a new connection from the pod's own address.
+func (d *dequeuer) giveBack(listener socketCopy, x *exchange, slot *slot) {
 	var err error
 	if x.server, err = d.dial(addressOf(x.client.LocalAddr()), giveBackTimeout); err != nil {
 		return
@@ -44,8 +48,9 @@ func (d *dequeuer) giveBack(listener heldSocket, x *exchange, slot *slot) {
 	x.pipe(listener.lifetime)
 }
 
-// passOn hands an ordinary request over. It needs no proof, because the server has never had the connection.
-func (d *dequeuer) passOn(listener heldSocket, x *exchange, slot *slot) {
+// passOn hands over the first request of a stray, if any pod can answer that request. This needs no proof: the server
+// has never had the connection, so its first byte begins a request.
+func (d *dequeuer) passOn(listener socketCopy, x *exchange, slot *slot) {
 	x.unread = make([]byte, 1)
 	if n, _ := readWithin(x.client, x.unread, strayWait); n == 0 {
 		closeGently(x.client)
@@ -63,7 +68,8 @@ func (d *dequeuer) passOn(listener heldSocket, x *exchange, slot *slot) {
 	d.relay(listener.lifetime, d.order, x, r)
 }
 
-// readFirstRequest parses the head of a request that begins with x.unread, and adds to that what it reads.
+// readFirstRequest reads and parses the head of a request whose first bytes are in x.unread. It appends all further
+// bytes that it reads to x.unread, so that the receiver gets them too.
 func (x *exchange) readFirstRequest(pod httpflow.Names, timeout time.Duration) (httpflow.Request, error) {
 	if err := x.client.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return httpflow.Request{}, err

@@ -1,11 +1,13 @@
-// Package httpflow proves where a request begins on an HTTP/1.x connection. It follows the packets of a
-// connection from its handshake, and keeps only offsets.
+// Package httpflow proves where a request begins on an HTTP/1.x connection. It follows the packets of a connection from
+// its handshake, and keeps only the offsets at which messages end. A connection "has a proof" for as long as these
+// offsets are certain.
 //
-// The kernel's counters can't prove that. A server that answers before it has read the body leaves the same
-// counters as one that has finished a request, and the rest of that body can look like a request.
+// The kernel's byte counters can't show where a request begins. A server may answer before it has read the request's
+// body. Its counters then look like those of a server that has finished the request, and the rest of the body can look
+// like a new request.
 //
-// A connection loses its proof for good if a needed packet is missing, or a message is ambiguous. The package does
-// no I/O.
+// A connection loses its proof for good if a needed packet is missing, or a message is ambiguous. The package does no
+// I/O.
 package httpflow
 
 import (
@@ -17,19 +19,21 @@ import (
 // maxPipelined limits the requests of one connection that wait for their answers.
 const maxPipelined = 16
 
-// Boundary is the point of a connection after its last whole exchange. If the server has read and written exactly
-// that much, it owes no answer, and the next byte begins a request.
+// Boundary is the point of a connection after the last request and response whose ends are both known. If the server
+// has read exactly Read bytes and written exactly Written bytes, it owes no answer, and the next byte begins a request.
 type Boundary struct {
 	Read, Written uint64
-	// ClientSeq and ServerSeq are the sequence numbers of the next bytes.
+	// ClientSeq and ServerSeq are the sequence numbers of each side's first byte after the boundary.
 	ClientSeq, ServerSeq uint32
-	// Next is the request that follows, or zero until its head has arrived. Since is when that happened, or when the
-	// connection began.
-	Next  Request
+	// Next is the oldest request without a final response. It is zero until the head of such a request has arrived.
+	Next Request
+	// Since is when the head of a request last arrived while no other request was unanswered. Before the first request,
+	// it is when the connection began.
 	Since time.Time
 	// Last is the kind of the last request with a final response, or zero.
 	Last Kind
-	// IsAnswering is true while a final response has begun, and not ended.
+	// IsAnswering is true while a final response has begun, and its end isn't known yet, as with a chunked body. The
+	// end of a response with Content-Length is known from its head.
 	IsAnswering bool
 	// ReceivedAt is when the client's last data was seen.
 	ReceivedAt time.Time
@@ -61,6 +65,7 @@ func (f *flow) add(s Segment, pod Names, now time.Time) (ok bool) {
 		f.last.ReceivedAt = now
 		ok = f.in.add(s.Seq, s.Data, func(head []byte) (int64, bool, bool) { return f.addRequest(head, pod, now) })
 	}
+	// Each request that has ended pairs with a response that has ended. The last such pair is the new boundary.
 	if n := min(len(f.in.ends), len(f.out.ends)); n > 0 {
 		f.last.Read, f.last.Written = f.in.ends[n-1], f.out.ends[n-1]
 		f.in.ends, f.out.ends = slices.Delete(f.in.ends, 0, n), slices.Delete(f.out.ends, 0, n)
@@ -87,7 +92,9 @@ func (f *flow) addResponse(head []byte) (bodyLength int64, isInterim, ok bool) {
 	case r.status == http.StatusContinue:
 		request.expectsContinue = false
 	case r.IsInterim:
-	case request.expectsContinue: // the client may now send its body, or the next request
+	// A final response has come instead of 100 Continue. The client may now send either its body or its next request,
+	// so the proof is lost.
+	case request.expectsContinue:
 		return 0, false, false
 	default:
 		f.last.Last = request.Kind

@@ -33,11 +33,12 @@ type Kind uint8
 const (
 	// ForService is an ordinary request. Every pod of the Service can answer it.
 	ForService Kind = iota + 1
-	// Upgrade is the same, but asks for another protocol.
+	// Upgrade is a request that every pod can answer too, but that asks to switch to another protocol.
 	Upgrade
-	// ForPod is a health check of Envoy, or has the pod itself as its Host, as a scrape of metrics does.
+	// ForPod is a request that only this pod can answer. It is a health check of Envoy, or its Host is empty or names
+	// the pod itself, as in a scrape of metrics.
 	ForPod
-	// Probe calls itself a probe of the kubelet. Any client can do that.
+	// Probe has the User-Agent of the kubelet's probes. Any client can send that header.
 	Probe
 )
 
@@ -48,7 +49,7 @@ type Request struct {
 	isHead, expectsContinue bool
 }
 
-// Response is the same for a response.
+// Response is what the head of a response says about its handling.
 type Response struct {
 	BodyLength int64
 	// IsInterim is true if another response follows, as it does after 100 Continue.
@@ -70,11 +71,11 @@ func ParseRequest(head []byte, pod Names) (Request, error) {
 	return Request{r.ContentLength, kindOf(r, pod), r.Method == http.MethodHead, r.Header["Expect"] != nil}, nil
 }
 
-// Names are the addresses of a pod, and the first labels of its DNS names.
+// Names has the values of Host that mean one pod: its addresses, and the first labels of its DNS names.
 type Names []string
 
-// NamesOf returns the names of a pod. dnsName is its hostname with its subdomain, or empty. The hostname alone could
-// also be the name of its Service.
+// NamesOf returns the names of a pod. dnsName is the pod's hostname with its subdomain, or empty. The hostname alone
+// isn't among the names, because a Service could have the same name.
 func NamesOf(dnsName string, addresses []netip.Addr) Names {
 	names := Names{dnsName, ""} // health checks of proxies have no Host
 	for _, a := range addresses {

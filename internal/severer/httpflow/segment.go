@@ -18,7 +18,7 @@ const (
 // Key identifies a connection of a pod.
 type Key struct{ Local, Remote netip.AddrPort }
 
-// Segment is a TCP segment. Data may lack its end.
+// Segment is a TCP segment. Data lacks its end if the captured packet was truncated.
 type Segment struct {
 	Key
 	IsOutgoing bool

@@ -18,16 +18,19 @@ const (
 	trailer
 )
 
-// stream finds the ends of the messages in one direction of a connection. It skips bodies, so it can miss their
-// packets. It follows chunks itself, because net/http's reader would need all their bytes, and a goroutine.
+// stream finds the ends of the messages in one direction of a connection. It skips bodies, so a missed packet within a
+// body does no harm. It parses chunked bodies itself, because net/http's reader would need all their bytes, and a
+// goroutine.
 type stream struct {
-	// firstSeq is the sequence number of the first byte. next is the offset of the next byte that matters.
+	// firstSeq is the sequence number of the first byte. next is the offset of the next byte to parse. While a body is
+	// skipped, next is ahead of the bytes that have arrived.
 	firstSeq uint32
 	next     uint64
 	expects  part
-	// partial is the beginning of that part, while the rest is on its way.
+	// partial has the beginning of the expected part, while the rest of that part is on its way.
 	partial []byte
-	// ends are the offsets at which messages end, as long as the other direction hasn't caught up.
+	// ends has the offsets at which messages end. flow.add removes each one when the matching message in the other
+	// direction has ended too.
 	ends []uint64
 }
 
@@ -36,6 +39,7 @@ type headParser func(head []byte) (bodyLength int64, isInterim, ok bool)
 
 // add adds a segment. It returns false if the stream can't be followed any more.
 func (s *stream) add(seq uint32, data []byte, parse headParser) bool {
+	// behind is how far the segment begins before next. If it is negative, bytes that need parsing were missed.
 	behind := int32(s.firstSeq + uint32(s.next) - seq)
 	if behind < 0 || uint64(behind) > s.next {
 		return false
@@ -88,7 +92,8 @@ func (s *stream) advance(text []byte, parse headParser) bool {
 			s.ends = append(s.ends, s.next)
 		}
 		return true
-	case chunkSize: // programs disagree about chunk extensions, so these don't parse
+	// Programs disagree about chunk extensions. ParseUint rejects them, so the connection loses its proof.
+	case chunkSize:
 		size, err := strconv.ParseUint(string(bytes.TrimSuffix(text, []byte("\r\n"))), 16, 64)
 		s.next, s.expects = s.next+size, chunkEnd
 		if size == 0 {

@@ -5,10 +5,12 @@ import "time"
 // flowSize is about the memory of a flow, with its entry in the map.
 const flowSize = 512
 
-// Budget is the memory that is left for some Tables, in bytes. A connection that doesn't fit has no proof.
+// Budget is the memory that is left for the Tables that share it, in bytes. A connection that doesn't fit isn't
+// followed, and so has no proof.
 type Budget int
 
-// Table follows the connections of one pod. Tables with the same Budget need the same lock.
+// Table follows the connections of one pod. It has no lock: the caller must guard all Tables that share a Budget with
+// one lock.
 type Table struct {
 	flows  map[Key]*flow
 	pod    Names
@@ -39,7 +41,7 @@ func (t *Table) Add(s Segment, now time.Time) {
 	}
 }
 
-// begin starts a flow at the server's half of the handshake, which has both sequence numbers.
+// begin starts a flow at the server's SYN-ACK, which has the first sequence numbers of both sides.
 func (t *Table) begin(s Segment, now time.Time) {
 	t.Forget(s.Key)
 	if *t.budget >= flowSize {
@@ -48,7 +50,7 @@ func (t *Table) begin(s Segment, now time.Time) {
 	}
 }
 
-// Boundary returns false if a connection has no proof.
+// Boundary returns the last boundary of a connection, or false if the connection has no proof.
 func (t *Table) Boundary(k Key) (Boundary, bool) {
 	if f := t.flows[k]; f != nil {
 		return f.boundary(), true

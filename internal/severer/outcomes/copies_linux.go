@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FilterCopies lets a packet socket get only the packets that may belong to HTTP/1.x on some ports of a pod. That
-// leaves out acknowledgements, and the data of TLS and HTTP/2. Call release when the socket is closed, or has another
-// filter.
+// FilterCopies attaches a filter to a packet socket. The socket then gets only the packets that may belong to HTTP/1.x
+// on the given ports of a pod. The filter drops bare acknowledgements, and the data of TLS and HTTP/2. Call release
+// when the socket is closed, or has got another filter.
 func (c *Counter) FilterCopies(fd int, addresses []netip.Addr, ports []uint16) (release func(), err error) {
 	if err := c.Problem(); err != nil {
 		return nil, err
@@ -34,7 +34,8 @@ func (c *Counter) FilterCopies(fd int, addresses []netip.Addr, ports []uint16) (
 	return release, nil
 }
 
-// countCopiers keeps each key in the map Copied while a socket needs it. Two pods can have an address for a moment.
+// countCopiers changes the reference count of each key, and keeps a key in the map Copied while its count is positive.
+// Two sockets can need the same key, because an old and a new pod can have the same address for a moment.
 func (c *Counter) countCopiers(keys []serverKey, change int) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

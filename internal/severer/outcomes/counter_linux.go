@@ -15,7 +15,7 @@ import (
 //go:embed bpf/outcomes.o
 var object []byte
 
-// Counter is the kernel's program with its maps. One serves all pods of a node. A nil Counter counts nothing.
+// Counter is the eBPF program with its maps. One Counter serves all pods of a node. A nil Counter counts nothing.
 type Counter struct {
 	// problem is why the program isn't loaded.
 	problem error
@@ -35,11 +35,12 @@ type Counter struct {
 
 	mu     sync.Mutex
 	lastID uint32
-	// owners has the tap that reads a server. A new pod can get an address before the tap of the last one is closed.
+	// owners has the tap that owns each entry of the map Servers. A new pod can get an address before the old pod's tap
+	// is closed. Closing the old tap must then leave the new pod's entry alone.
 	owners map[serverKey]*tap
 	// copiers counts the sockets that need each key of the map Copied.
 	copiers map[serverKey]int
-	// The map Probers has both of these sets.
+	// The program doesn't count requests from the addresses in the map Probers, which is the union of these two sets.
 	observers        map[netip.Addr]bool
 	kubeletAddresses map[netip.Prefix]bool
 }
@@ -47,7 +48,8 @@ type Counter struct {
 // Load loads the program. If the kernel refuses, the Counter has a Problem.
 func Load() *Counter {
 	c := &Counter{owners: map[serverKey]*tap{}, copiers: map[serverKey]int{}, kubeletAddresses: map[netip.Prefix]bool{}}
-	limitErr := rlimit.RemoveMemlock() // without CAP_SYS_RESOURCE this can fail, and the present limit may still be enough
+	// Without CAP_SYS_RESOURCE, raising the limit can fail. The present limit may still be enough, so go on.
+	limitErr := rlimit.RemoveMemlock()
 	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
 	if err == nil {
 		err = spec.LoadAndAssign(&c.kernel, nil)

@@ -10,7 +10,8 @@ import (
 const (
 	// WaitBuckets is the size of the histogram of waits. The last bucket has no limit.
 	WaitBuckets = 18
-	// Groups is the number of groups that all clients of a port share.
+	// Groups is the number of groups into which a hash divides the clients of a port. Counting by group needs the same
+	// memory for any number of clients.
 	Groups = 64
 )
 
@@ -38,19 +39,23 @@ type Tap interface {
 
 // Waits has the requests that haven't ended on one port.
 type Waits struct {
-	// Open is how long each request had waited Age ago, the shortest first. Callers must not change it.
+	// Open has the time for which each request had waited when the requests were listed, the shortest first. Callers
+	// must not change it.
 	Open []time.Duration
-	Age  time.Duration
+	// Age is how long ago the requests were listed.
+	Age time.Duration
 	// Unfinished counts the abandoned requests that the server has neither answered nor closed.
 	Unfinished int
-	// SinceAnswer is the time since the last answer, if HasAnswered. That includes an answer that came too late for its
-	// client. It leaves out TLS records that are as short as a ping, so these start no deadline again. They still end
-	// a Silence, because they may be all that a server ever answers.
+	// SinceAnswer is the time since the last answer. It is valid only if HasAnswered is true. An answer that came too
+	// late for its client counts too.
+	//
+	// A TLS record that is as short as a ping doesn't count here, so it doesn't restart a deadline. Such a record still
+	// counts as an answer in Counts, and so ends a Silence, because some servers may never send a longer answer.
 	SinceAnswer time.Duration
 	HasAnswered bool
 }
 
-// AnsweredAt dates the last answer, or returns zero.
+// AnsweredAt returns the time of the last answer, or zero if there was none.
 func (w Waits) AnsweredAt(now time.Time) time.Time {
 	if !w.HasAnswered {
 		return time.Time{}
@@ -58,7 +63,7 @@ func (w Waits) AnsweredAt(now time.Time) time.Time {
 	return now.Add(-w.SinceAnswer)
 }
 
-// AtLeast returns how many requests have waited for a time, and their longest wait.
+// AtLeast returns how many requests have waited for d or longer, and the longest of their waits.
 func (w Waits) AtLeast(d time.Duration) (count int, longest time.Duration) {
 	if first, _ := slices.BinarySearch(w.Open, d); first < len(w.Open) {
 		return len(w.Open) - first, w.Open[len(w.Open)-1]
@@ -73,7 +78,8 @@ type Counts struct {
 	// AnswerWaitMicros and AnswerWaits cover all answers, with any status.
 	AnswerWaitMicros, AbandonWaitMicros uint64
 	AnswerWaits                         [WaitBuckets]uint64
-	// A hash of the client's address, or of its connection, chooses the group.
+	// Each request counts in one group of each array. A hash of the client's address chooses the group in ByAddress. A
+	// hash of its address and port chooses the group in ByConn.
 	ByAddress, ByConn [Groups]Tally
 }
 
@@ -93,7 +99,7 @@ func (c *Counts) add(other *Counts) { c.addTimes(other, 1) }
 
 func (c *Counts) subtract(other *Counts) { c.addTimes(other, -1) }
 
-// addTimes relies on the numbers wrapping around.
+// addTimes adds other, multiplied by factor. A factor of -1 subtracts, because unsigned numbers wrap around.
 func (c *Counts) addTimes(other *Counts, factor int) {
 	f := uint64(factor)
 	c.Answered += f * other.Answered

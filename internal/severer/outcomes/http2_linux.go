@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// frameHeaderSize is the least that a call takes of a connection.
+	// frameHeaderSize is the size of an HTTP/2 frame's header. Each call takes at least that many bytes.
 	frameHeaderSize = 9
 	// maxUnreadCalls limits the lookups for one connection.
 	maxUnreadCalls = 4096
@@ -14,15 +14,17 @@ const (
 
 // HTTP2 is what the program knows about a connection with cleartext HTTP/2.
 type HTTP2 struct {
-	// IsProven is true if it has seen each frame that the server has sent.
+	// IsProven is true if the program has seen each frame that the server has sent, and so knows where the frames end.
 	IsProven bool
-	// If the server has written exactly Boundary bytes, another frame may follow. It is zero before the first frame.
+	// Boundary is the last offset in the server's bytes at which a frame can be inserted. Inserting one is safe only
+	// while the server has written exactly that many bytes. Boundary is zero before the server's first frame.
 	Boundary uint64
 	// IsDraining is true once the client has been sent a GOAWAY.
 	IsDraining bool
-	// IsFromGRPCLibrary is true if a call has ended as in gRPC, and the client's settings are those of grpc-go, grpc-js
-	// or gRPC's C core. These repeat a call that the server refuses. nginx, Envoy and Go's proxies don't, and their
-	// settings turn server push off.
+	// IsFromGRPCLibrary is true if the client looks like grpc-go, grpc-js or gRPC's C core, which repeat a call that
+	// the server refuses. That takes two signs: a call has ended with trailers, as in gRPC, and the client's SETTINGS
+	// match these libraries. nginx, Envoy and Go's proxies don't repeat a call. Their SETTINGS differ, because they
+	// turn server push off.
 	IsFromGRPCLibrary bool
 	// ClientSeq and ServerSeq are the sequence numbers of the first bytes.
 	ClientSeq, ServerSeq uint32
@@ -31,11 +33,14 @@ type HTTP2 struct {
 	conn conn
 }
 
-// UnreadCalls are the open calls of which the server hasn't read a byte. They follow all others.
+// UnreadCalls describes the open calls of which the server hasn't read a byte. They are always the newest calls of
+// their connection.
 type UnreadCalls struct {
-	// FirstID is the stream ID of the oldest, or 0 if there is none. Wait is how long it has been complete.
+	// FirstID is the stream ID of the oldest unread call, or 0 if there is none.
 	FirstID uint32
-	Wait    time.Duration
+	// Wait is the time since the client finished sending that call. It has no meaning while the client is still
+	// sending.
+	Wait time.Duration
 	// AreComplete is true if the client has sent all data of each.
 	AreComplete bool
 	// AreAlone is true if no other call is open.
@@ -63,8 +68,11 @@ func (c *Counter) HTTP2(local, client netip.AddrPort) (h HTTP2, ok bool) {
 	return h, true
 }
 
-// UnreadCalls finds the calls that begin after the bytes that the server has read. That number must be older than h,
-// so that h has all calls that the server can know. It finds none unless the program has seen each frame of the client.
+// UnreadCalls finds the calls of which the server hasn't read a byte. It finds none unless the program has seen each
+// frame of both sides.
+//
+// read is the number of bytes that the server has read. Measure it before you get h, so that h includes every call that
+// the server had read by then.
 func (c *Counter) UnreadCalls(h HTTP2, read uint64) (calls UnreadCalls) {
 	if !h.IsProven || !h.conn.Client.IsExact || h.conn.Client.Offset <= read {
 		return calls
@@ -72,7 +80,8 @@ func (c *Counter) UnreadCalls(h HTTP2, read uint64) (calls UnreadCalls) {
 	now, _ := c.clock() // without the time, no call has waited
 	calls.AreComplete = true
 	key, found := streamKey{h.key, h.ClientSeq, h.conn.LastStream}, uint32(0)
-	// Clients count their streams up in steps of two. A stream that isn't in the map has ended, or was forgotten.
+	// Go back from the newest stream. The IDs of a client's streams grow in steps of two. A stream that isn't in the
+	// map has ended, or was dropped from a full map.
 	for range min((h.conn.Client.Offset-read)/frameHeaderSize, uint64(key.ID+1)/2, maxUnreadCalls) {
 		var s stream
 		if c.kernel.Streams.Lookup(&key, &s) == nil {

@@ -8,16 +8,18 @@ import (
 )
 
 const (
-	// When many requests begin to fail, a report follows every quickInterval. After slowInterval, the controller has
-	// decided, and that becomes the interval.
+	// While many requests fail, a report follows every quickInterval at first. Once the share of failures has stayed
+	// the same for slowInterval, the controller has had time to decide. A report then follows only every slowInterval.
 	quickInterval, slowInterval = 2 * time.Second, 30 * time.Second
-	// A share of failures has changed if its contrast with the reported one is three standard deviations.
+	// The share of failures has changed if it is about three standard deviations from the reported share.
+	// policy.Tally.Contrast returns the square of that distance.
 	minChangeContrast = 9
-	// A number of requests has changed if it has doubled or halved, and differs by minVolumeChange.
+	// The number of requests has changed if it has at least doubled or halved, and differs by at least minVolumeChange.
 	minVolumeChange = 8
 )
 
-// Report holds the counts of a server back until they have changed, because each report is a write to etcd.
+// Report decides when to report new counts for a server. It keeps the old counts until the new ones differ enough,
+// because each report is a write to etcd.
 type Report struct {
 	counts     wire.RequestCounts
 	reportedAt time.Time
@@ -38,6 +40,7 @@ func (r *Report) Update(now time.Time, c wire.RequestCounts) wire.RequestCounts 
 		interval = quickInterval
 	case hasVolumeChanged(reported.Ended, current.Ended), c.UsualWait > r.counts.UsualWait:
 		interval = wire.RequestWindow
+	// These cases keep slowInterval.
 	case current.HasManyFailures(), policy.IsFull(r.counts) && !policy.IsFull(c), 2*c.UsualWait < r.counts.UsualWait:
 	default:
 		return r.counts

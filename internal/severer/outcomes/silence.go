@@ -8,11 +8,14 @@ import (
 )
 
 const (
-	// Requests that arrive within burstTime may have one cause, so burstSize of them count as one at first.
+	// Requests that arrive within burstTime of each other may have a single cause, so they are weaker evidence of a
+	// hang. Early in a silence, burstSize of them count as one: see countUnanswered.
 	burstTime, burstSize = 100 * time.Millisecond, 4
-	// usualSilenceTTL is how long a silence counts as usual. One above maxUsualSilence was a hang.
+	// Usual remembers a silence for usualSilenceTTL. A silence that was longer than maxUsualSilence counts as a hang,
+	// and never as usual.
 	usualSilenceTTL, maxUsualSilence = 24 * time.Hour, 65 * time.Second
-	// clockError covers the time between reading the kernel's clock and the caller's.
+	// clockError is by how much two readings can differ in the time that they give for the same answer. The cause is
+	// the delay between reading the kernel's clock and reading the caller's.
 	clockError = 100 * time.Millisecond
 	// readingInterval is the usual time between two readings.
 	readingInterval = time.Second
@@ -27,9 +30,11 @@ const (
 	Answering SilenceState = iota
 	// FewUnanswered means that requests wait, but too few to tell a hang from long requests.
 	FewUnanswered
-	// ManyUnanswered means that policy.MinUnanswered requests in a row have got no answer, and the server still has some.
+	// ManyUnanswered means that policy.MinUnanswered requests in a row have got no answer, and that the server still
+	// has unanswered requests.
 	ManyUnanswered
-	// Remembered means that their connections have gone. It lasts for policy.StallMemory.
+	// Remembered follows ManyUnanswered when the unanswered requests have gone, and the server has still answered
+	// nothing. It lasts for policy.StallMemory.
 	Remembered
 )
 
@@ -37,18 +42,20 @@ const (
 // new Tap.
 type Silence struct {
 	state SilenceState
-	// beganAt dates the first unanswered request. waitedAt is the last reading at which one still waited.
-	beganAt, waitedAt time.Time
-	// failures counts the readings since the last answer at which requests had failed.
-	failures int
-	// workedAt is the end of the last silence, or the last answer.
+	// beganAt is when the first unanswered request arrived. lastWaitingAt is the last reading at which the server still
+	// had an unanswered request.
+	beganAt, lastWaitingAt time.Time
+	// failedReadings counts the readings of this silence that showed newly abandoned or dropped requests. Each of these
+	// readings counts as one more unanswered request.
+	failedReadings int
+	// workedAt is when the server last showed work. That is its last answer, or the time that a caller gave to End.
 	workedAt time.Time
 	// last is the last reading.
 	last struct {
 		at              time.Time
 		answers, failed uint64
 	}
-	// usual is the longest recent silence that has ended by itself.
+	// usual is the longest recent silence that the server has ended by working again.
 	usual struct {
 		length  time.Duration
 		endedAt time.Time
@@ -65,28 +72,37 @@ func (s *Silence) Add(now time.Time, total *Counts, w Waits) {
 	case answers != s.last.answers:
 		s.End(now)
 	case hasNewFailures:
-		s.failures++
+		s.failedReadings++
 	}
 	s.last.at, s.last.answers, s.last.failed = now, answers, failed
 
 	first, unanswered := s.countUnanswered(now, w)
 	switch {
+	// A request waits, or the server still has a request that its client has abandoned.
 	case !first.IsZero(), s.state != Answering && w.Unfinished > 0:
-		s.beganAt, s.waitedAt = timing.Earliest(s.beganAt, first), now
-		if s.state >= ManyUnanswered || unanswered+s.failures >= policy.MinUnanswered {
+		s.beganAt, s.lastWaitingAt = timing.Earliest(s.beganAt, first), now
+		if s.state >= ManyUnanswered || unanswered+s.failedReadings >= policy.MinUnanswered {
 			s.state = ManyUnanswered
 		} else {
 			s.state = FewUnanswered
 		}
-	case s.state >= ManyUnanswered && now.Sub(s.waitedAt) < policy.StallMemory:
+	case s.state >= ManyUnanswered && now.Sub(s.lastWaitingAt) < policy.StallMemory:
 		s.state = Remembered
-	case s.state != FewUnanswered || !hasNewFailures: // a client that has timed out will ask again
+	// Nothing waits, so the silence is over. The exception is FewUnanswered right after a failure: that silence goes
+	// on, because a client that has timed out will ask again.
+	case s.state != FewUnanswered || !hasNewFailures:
 		s.Forget()
 	}
 }
 
-// countUnanswered dates the first open request since the server last worked. The count also has those that arrived
-// within policy.MinWait before. Most connections of a busy pool have a request at that moment, and can send no other.
+// countUnanswered looks at the open requests that have arrived since the server last worked. It returns when the oldest
+// of them arrived, or zero if there is none, and how many requests count as unanswered.
+//
+// The count also includes the open requests that arrived within policy.MinWait before the server last worked. In a busy
+// pool, most connections have a request open at that moment, and can't send another until it is answered.
+//
+// Until the silence has lasted for policy.DefaultRunningLimit, the count is the number of bursts, or the number of
+// requests divided by burstSize if that is higher. After that, every request counts.
 func (s *Silence) countUnanswered(now time.Time, w Waits) (first time.Time, unanswered int) {
 	requests, bursts, lastBurstAt := 0, 0, time.Time{}
 	for _, wait := range w.Open {
@@ -111,7 +127,8 @@ func (s *Silence) countUnanswered(now time.Time, w Waits) (first time.Time, unan
 // End ends the silence, because the server has worked on a request.
 func (s *Silence) End(at time.Time) {
 	if s.state != Answering {
-		// The kernel dates only the last answer, and the severer may have been paused since its last reading.
+		// The silence may have ended long before at: the kernel keeps only the time of the last answer, and the severer
+		// may have been paused since its last reading. So count at most readingInterval beyond that reading.
 		length := timing.Earliest(at, s.last.at.Add(readingInterval)).Sub(s.beganAt)
 		if length <= maxUsualSilence && length >= s.Usual(at) {
 			s.usual.length, s.usual.endedAt = length, at
@@ -121,8 +138,8 @@ func (s *Silence) End(at time.Time) {
 	s.workedAt = at
 }
 
-// Forget ends the silence without a sign of work.
-func (s *Silence) Forget() { s.state, s.beganAt, s.failures = Answering, time.Time{}, 0 }
+// Forget ends the silence although the server has shown no work. Unlike End, it changes neither Usual nor WorkedAt.
+func (s *Silence) Forget() { s.state, s.beganAt, s.failedReadings = Answering, time.Time{}, 0 }
 
 // State returns the state at the last reading.
 func (s *Silence) State() SilenceState { return s.state }
@@ -132,7 +149,7 @@ func (s *Silence) Length(now time.Time) time.Duration {
 	return now.Sub(timing.Earliest(s.beganAt, now))
 }
 
-// Usual returns the longest recent silence that has ended by itself.
+// Usual returns the longest recent silence that the server has ended by working again, or zero.
 func (s *Silence) Usual(now time.Time) time.Duration {
 	if now.Sub(s.usual.endedAt) > usualSilenceTTL {
 		return 0

@@ -23,7 +23,7 @@ type tap struct {
 	servers map[uint32]serverKey
 	sockets []int
 
-	// mu guards the buffers of forEachServer, which would otherwise allocate.
+	// mu guards key and value. forEachServer reuses them as buffers, so that it doesn't allocate.
 	mu    sync.Mutex
 	key   serverKey
 	value server
@@ -95,7 +95,7 @@ func (t *tap) Waits(port uint16) (w Waits, err error) {
 	return w, err
 }
 
-// mergeSorted changes neither list.
+// mergeSorted returns the sorted waits of two sorted lists. It changes neither list, but may return b itself.
 func mergeSorted(a, b []time.Duration) []time.Duration {
 	if len(a) == 0 {
 		return b

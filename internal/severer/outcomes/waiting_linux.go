@@ -16,6 +16,7 @@ import (
 // batchSize is how many entries of a map one system call reads.
 const batchSize = 1024
 
+// waits reports whether a client waits for an answer on a connection without HTTP/2.
 func (c *conn) waits() bool {
 	hasRequest := c.Request == request || c.Request == tlsHello || c.Request == shortRequest
 	return c.Protocol == takesTurns && hasRequest && !c.IsOneWay && !c.IsProbe
@@ -25,8 +26,10 @@ func (c *conn) waits() bool {
 // the number of pods.
 type openRequests struct {
 	mu sync.Mutex
-	// listedAt is by the program's clock. byServer has only Open and Unfinished, and never changes.
+	// listedAt is when the list was made, by the program's clock.
 	listedAt time.Duration
+	// byServer has the list, by server ID. Only Open and Unfinished are set. Callers read the map without the lock, so
+	// a new list replaces the map and never changes it.
 	byServer map[uint32]Waits
 	conns    batch[connKey, conn]
 	streams  batch[streamKey, stream]
@@ -42,7 +45,8 @@ func (c *Counter) clock() (time.Duration, error) {
 	return time.Duration(monotonic.Nano()) + offset, nil
 }
 
-// listOpenRequests returns a list that is less than readingInterval old.
+// listOpenRequests returns the open requests by server ID, and the age of that list. It reuses the last list if that is
+// less than readingInterval old.
 func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits, age time.Duration, err error) {
 	o := &c.open
 	o.mu.Lock()
@@ -51,11 +55,15 @@ func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits
 	if o.byServer != nil && age < readingInterval {
 		return o.byServer, age, nil
 	}
-	byServer, lostAt := map[uint32]Waits{}, map[streamKey]time.Duration{} // these keys have no stream ID
+	// lostAt has an entry for each HTTP/2 connection: when the program last missed frames of the server. Its keys have
+	// no stream ID. A stream that has waited since before that time doesn't count, because its answer may have been
+	// missed.
+	byServer, lostAt := map[uint32]Waits{}, map[streamKey]time.Duration{}
 	add := func(serverID uint32, askedAt time.Duration, isAbandoned bool) {
 		w, wait := byServer[serverID], max(0, now-askedAt)
 		switch {
-		case wait > policy.MaxWait: // that also covers a client that has gone without a packet
+		// After so long, the client probably expects no answer, or has gone without sending a packet.
+		case wait > policy.MaxWait:
 		case isAbandoned:
 			w.Unfinished++
 		default:

@@ -8,17 +8,20 @@ import (
 )
 
 const (
-	// minOtherRequests must come from other addresses before the worst address counts as one client. With fewer, that
-	// address may be a proxy, and each of its connections counts as a client.
+	// Sum leaves out the client with the most failures, and usually takes an address to be a client. But if the other
+	// addresses have sent fewer than minOtherRequests, the worst address may be a proxy for many clients. Each
+	// connection then counts as a client.
 	minOtherRequests = 5
-	// Long polls often end together, so a Window remembers the waits of answers for one or two peakPeriods.
+	// Long polls often end together, so their slow answers can be missing from a single window. A Window therefore
+	// remembers the highest count of each bucket of waits for one or two peakPeriods.
 	peakPeriod = time.Minute
 )
 
 // Window sums up the requests of the last wire.RequestWindow. The zero value is ready for the Counts of a new Tap.
 type Window struct {
-	// total is the last reading. sum is the sum of the steps, the oldest first.
-	total, sum    Counts
+	// total is the last reading. sum is the sum of all steps.
+	total, sum Counts
+	// steps has the changes within the window, the oldest first.
 	steps         []step
 	lastFailureAt time.Time
 	// peaks has the highest values of sum.AnswerWaits since peaksSince, and lastPeaks those of the period before.
@@ -32,7 +35,8 @@ type step struct {
 	Counts
 }
 
-// Add adds a reading. The severer's own resets look like drops, so ignoreDrops must be true while it may reset.
+// Add adds a reading. Set ignoreDrops while the severer may reset the pod's connections, because its resets look like
+// requests that the server has dropped.
 func (w *Window) Add(now time.Time, total *Counts, ignoreDrops bool) {
 	for len(w.steps) > 0 && now.Sub(w.steps[0].at) >= wire.RequestWindow {
 		w.sum.subtract(&w.steps[0].Counts)
@@ -84,7 +88,8 @@ func (w *Window) Sum() wire.RequestCounts {
 	return c
 }
 
-// usualWait returns wire.RequestCounts.UsualWait.
+// usualWait returns the limit of the bucket within which nine of ten answers came. It returns zero if that limit is
+// below a second.
 func usualWait(waits *[WaitBuckets]uint64) time.Duration {
 	var all, slower uint64
 	for _, answers := range waits {

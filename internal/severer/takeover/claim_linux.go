@@ -4,8 +4,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// claim empties the old socket. Reading decides which side gets the request, because the kernel gives each byte to
-// one reader. So the request can't run twice. It is lost if the server reads a part between the check and the read.
+// claim reads the unread bytes of the old socket into unread. This read decides whether the server or the severer gets
+// the request: the kernel gives each byte to only one reader, so the request can't run twice. If the server reads a
+// part between the check and this read, neither has the whole request, and claim returns ErrTorn.
 func claim(old int, at Point, unread []byte) error {
 	if len(unread) == 0 {
 		_, _, err := inspect(old, at)
@@ -23,8 +24,10 @@ func claim(old int, at Point, unread []byte) error {
 	return ErrChanged
 }
 
-// seal proves that the server gets no more bytes. Another processor may have found the old socket for a packet before
-// that lost its network. After shutdown, the kernel delivers no data, and keeps the counters.
+// seal makes sure that the old socket has received nothing beyond the claimed bytes, and never will. Take has already
+// cut that socket off from the network. But another CPU may have looked the socket up for a packet just before, and may
+// still deliver the packet. After shutdown, the kernel delivers no more data and keeps the counters, so Bytes_received
+// is final.
 func seal(old int, received uint64) error {
 	shutdownErr := unix.Shutdown(old, unix.SHUT_RDWR)
 	if info, err := unix.GetsockoptTCPInfo(old, unix.IPPROTO_TCP, unix.TCP_INFO); shutdownErr != nil || err != nil || info.Bytes_received != received {

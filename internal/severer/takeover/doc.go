@@ -1,7 +1,7 @@
-// Package takeover takes a TCP connection from another process, without a sign to the peer. That process may wake
-// at any moment. Then either it gets the unread bytes, or the caller does. It can also pause that process, and add bytes
-// to what it sends.
+// Package takeover takes a TCP connection from another process, the server, without the client noticing. The server may
+// wake at any moment. Each unread byte then goes either to the server or to the caller of Take, never to both. The
+// package can also pause the server, and add bytes to what the server sends.
 //
-// The package needs Linux 5.6, the node's PID namespace, and the capabilities NET_ADMIN, NET_BIND_SERVICE, NET_RAW
-// and SYS_PTRACE. It doesn't decide which connections to take.
+// The package needs Linux 5.6, the node's PID namespace, and the capabilities NET_ADMIN, NET_BIND_SERVICE, NET_RAW and
+// SYS_PTRACE. It doesn't decide which connections to take.
 package takeover

@@ -11,6 +11,8 @@ import (
 // Insert adds a few bytes to what another process sends on its socket. It returns ErrChanged unless that process has
 // written exactly the given number of bytes. Call it only within WhilePaused, for all processes that hold the socket.
 func Insert(fd int, written uint64, data []byte) error {
+	// The server has written the acknowledged bytes plus those in the send queue. An acknowledgement between the calls
+	// would falsify that sum, so the queue is read twice.
 	before, beforeErr := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
 	info, infoErr := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	after, afterErr := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
@@ -19,7 +21,8 @@ func Insert(fd int, written uint64, data []byte) error {
 		return fmt.Errorf("read the socket's counters: %w", err)
 	case info.State != unix.BPF_TCP_ESTABLISHED, before != after, info.Bytes_acked+uint64(after) != written:
 		return ErrChanged
-	case info.Notsent_bytes > 0: // the kernel could take only a part of the data
+	// While earlier bytes are still unsent, the kernel might accept only a part of the data.
+	case info.Notsent_bytes > 0:
 		return ErrChanged
 	}
 	switch n, err := unix.SendmsgN(fd, data, nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL); {
@@ -27,7 +30,9 @@ func Insert(fd int, written uint64, data []byte) error {
 		return ErrChanged
 	case err != nil:
 		return os.NewSyscallError("sendmsg", err)
-	case n < len(data): // only a kernel without memory does that. The server's next bytes must not follow
+	// This happens only if the kernel is out of memory. The server's next bytes must not follow the incomplete data, so
+	// the connection has to end.
+	case n < len(data):
 		disconnect(fd)
 		return ErrTorn
 	}

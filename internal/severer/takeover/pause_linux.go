@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// maxPauseWait is how long threads may take to stop. That outlasts two periods of a CPU limit.
+	// maxPauseWait is how long threads may take to stop. A thread that its CPU limit throttles can't stop until it runs
+	// again, so the wait outlasts two periods of that limit.
 	maxPauseWait = 250 * time.Millisecond
 	pausePoll    = 20 * time.Microsecond
 )
@@ -23,17 +24,20 @@ const (
 // ErrNotPaused means that a thread didn't stop in time, as in an uninterruptible wait or a frozen cgroup.
 var ErrNotPaused = errors.New("a thread of the server can't be paused")
 
-// WhilePaused calls f while no thread of some processes runs. procDir is the node's /proc.
+// WhilePaused calls f while no thread of the given processes runs. procDir is the node's /proc.
 //
-// It uses ptrace, as a debugger does, so the processes get no signal, and a stopped one stays stopped. A system call
-// that waits can return EINTR, as it does after SIGCONT: see signal(7). If this process ends, the threads run again.
+// It uses ptrace, as a debugger does. So the processes get no signal, and a process that was already stopped stays
+// stopped afterwards. A blocking system call of a paused thread can return EINTR, as it does after SIGCONT: see
+// signal(7). If the calling process ends, the threads run again.
 func WhilePaused(procDir string, processes []int, f func()) error {
-	// The kernel lets go of a thread that hasn't stopped only when the tracing thread ends.
+	// PTRACE_DETACH works only for a thread that has stopped. The kernel releases any other thread only when the
+	// tracing thread ends, so the tracing runs on a thread that ends afterwards.
 	return sockets.RunOnDisposableThread(func() error {
-		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // the timers of an idle severer are loose, and would only lengthen the pause
+		// An idle severer has a large timer slack, which would lengthen each sleep of awaitThreads, and so the pause.
+		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
 		p := pause{procDir: procDir, deadline: time.Now().Add(maxPauseWait), isSeized: map[int]bool{}}
 		defer p.end()
-		// A thread can start another until it has stopped, so the last list must have no new one.
+		// A thread can start another one until it has stopped. So repeat until a pass finds no new thread.
 		for seized := -1; seized < len(p.isSeized); {
 			seized = len(p.isSeized)
 			for _, id := range processes {
@@ -78,7 +82,7 @@ func (p *pause) seizeThreads(process int) error {
 	return nil
 }
 
-// awaitThreads polls, because wait4 has no timeout.
+// awaitThreads waits until all seized threads have stopped or ended. It polls, because wait4 has no timeout.
 func (p *pause) awaitThreads() error {
 	for len(p.running) > 0 {
 		switch _, isStopped := pendingSignal(p.running[0]); {
@@ -99,7 +103,7 @@ func (p *pause) hasEnded(thread int) bool {
 	return errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) || strings.HasPrefix(state, " Z") || strings.HasPrefix(state, " X")
 }
 
-// end lets the threads run. One that has stopped for a signal gets that signal.
+// end lets the threads run again. If a thread was about to get a signal when it stopped, end delivers that signal.
 func (p *pause) end() {
 	for thread := range p.isSeized {
 		if signal, isStopped := pendingSignal(thread); isStopped {

@@ -18,7 +18,8 @@ type Process struct {
 	Lifetime context.Context
 }
 
-// OpenProcess follows a process until its Lifetime ends.
+// OpenProcess opens the process with a PID, and closes it when its Lifetime ends. It returns ErrChanged if the process
+// has already ended.
 func OpenProcess(ctx context.Context, id int) (*Process, error) {
 	fd, err := unix.PidfdOpen(id, 0)
 	if errors.Is(err, unix.ESRCH) {
@@ -43,8 +44,9 @@ func OpenProcess(ctx context.Context, id int) (*Process, error) {
 	return p, nil
 }
 
-// Socket copies a descriptor of the process. It returns ErrChanged unless that is the socket with the given inode.
-// The copy shares flags such as O_NONBLOCK with the process, so it must not become an os.File.
+// Socket copies the descriptor with the given number from the process. It returns ErrChanged unless that descriptor is
+// the socket with the given inode. The copy shares flags such as O_NONBLOCK with the process. Don't wrap it in an
+// os.File, which can change that flag.
 func (p *Process) Socket(number int, inode uint32) (fd int, err error) {
 	raw, _ := p.pidfd.SyscallConn() // it fails only for a nil file
 	isClosed := raw.Control(func(pidfd uintptr) { fd, err = unix.PidfdGetfd(int(pidfd), number, 0) }) != nil
@@ -66,7 +68,8 @@ func Check(procDir string) error {
 	if self, err := os.Readlink(procDir + "/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
 		return errors.New("the severer can't reach the processes of its node: it needs hostPID and the node's /proc")
 	}
-	// Yama refuses only a call with a real process. Without Yama, the file is missing.
+	// Read Yama's setting, because the test call below names no real process, and so Yama doesn't refuse it. Without
+	// Yama, the file is missing.
 	if scope, _ := os.ReadFile(procDir + "/sys/kernel/yama/ptrace_scope"); strings.TrimSpace(string(scope)) == "3" {
 		return errors.New("the node forbids reaching into other processes: kernel.yama.ptrace_scope must be below 3")
 	}

@@ -19,27 +19,30 @@ const (
 	windowScalesOffset = 6
 )
 
-// bindDeaf puts a socket into repair mode, which lets it share the server's port. It drops all packets until its
-// filter is detached.
-func bindDeaf(fd int, local netip.AddrPort) error {
+// bindDroppingPackets binds a socket to the server's address and port, which repair mode (TCP_REPAIR) allows. It also
+// attaches a filter, so the socket drops all packets until that filter is detached.
+func bindDroppingPackets(fd int, local netip.AddrPort) error {
 	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
 	return os.NewSyscallError("bind a socket with TCP_REPAIR", errors.Join(
 		setRepair(fd, unix.TCP_REPAIR_ON), unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll), unix.Bind(fd, socketAddress(local))))
 }
 
-// state is what the old socket will know about its connection when its unread bytes are gone.
+// state is the TCP state that the new socket starts with. It is that of the old socket, without the unread bytes.
 type state struct {
 	Point
-	info        *unix.TCPInfo
+	info *unix.TCPInfo
+	// expectedSeq is the sequence number of the client's first byte after the unread ones.
 	expectedSeq uint32
 }
 
-// prepare sets what the kernel accepts before a socket is connected.
+// prepare copies the part of the state that the kernel accepts before a socket is connected.
 func (s state) prepare(fd, old int) error {
 	set := func(option, value int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, option, value) }
 	timestamp, err := unix.GetsockoptInt(old, unix.IPPROTO_TCP, unix.TCP_TIMESTAMP)
 	return os.NewSyscallError("prepare the new socket", errors.Join(err,
-		set(unix.TCP_TIMESTAMP, timestamp+2), // the kernel rounds it down, and uses its lowest bit as a flag
+		// The kernel rounds the timestamp down, and uses its lowest bit as a flag. Adding 2 keeps the new socket's
+		// timestamps from going back, and leaves that bit as it is.
+		set(unix.TCP_TIMESTAMP, timestamp+2),
 		set(unix.TCP_REPAIR_QUEUE, receiveQueue), set(unix.TCP_QUEUE_SEQ, int(s.expectedSeq)),
 		set(unix.TCP_REPAIR_QUEUE, sendQueue), set(unix.TCP_QUEUE_SEQ, int(s.WriteSeq)),
 		set(unix.TCP_MAXSEG, int(min(s.info.Snd_mss, math.MaxInt16))), resetOnClose(fd)))
@@ -56,7 +59,8 @@ func (s state) connect(fd int) error {
 		unix.SetsockoptTCPRepairOpt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_OPTIONS, negotiatedOptions(s.info)),
 		unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_WINDOW, string(window)),
 		setRepair(fd, unix.TCP_REPAIR_OFF),
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1))) // otherwise it would keep a restarted server from its port
+		// Without SO_REUSEADDR, this socket would keep a restarted server from binding its port.
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)))
 }
 
 func setRepair(fd, mode int) error {
@@ -89,6 +93,8 @@ func socketAddress(a netip.AddrPort) unix.Sockaddr {
 func disconnect(fd int) {
 	none := unix.RawSockaddr{Family: unix.AF_UNSPEC}
 	if _, _, errno := unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&none)), unsafe.Sizeof(none)); errno != 0 {
-		_ = unix.Shutdown(fd, unix.SHUT_RDWR) // some kernels refuse while a thread waits on the socket. This fails only if it is closed
+		// Some kernels refuse to disconnect a socket while a thread waits on it. Shutdown fails only if the connection
+		// is already closed.
+		_ = unix.Shutdown(fd, unix.SHUT_RDWR)
 	}
 }

@@ -15,31 +15,38 @@ import (
 const noInterface = math.MaxInt32
 
 var (
-	// ErrChanged means that the connection isn't at the given point any more. The server still has it.
+	// ErrChanged means that a connection or a process is no longer in the state that the caller has seen. Nothing was
+	// taken from the server.
 	ErrChanged = errors.New("the connection has moved on")
-	// ErrTorn means that the server and Take have each read a part of the bytes. Neither side can serve the
-	// connection then, so Take has reset it.
+	// ErrTorn means that the connection was damaged, and has been reset. In Take, the server has got bytes that the
+	// caller lacks, so neither can serve the connection. In Insert, only a part of the data was written.
 	ErrTorn = errors.New("the server woke and read a part of the request")
 )
 
 // Point is the state in which a connection may be taken.
 type Point struct {
 	Local, Remote netip.AddrPort
-	// Read and Written count the server's bytes. ReadSeq and WriteSeq are the sequence numbers of the next ones.
+	// Read and Written count the bytes that the server has read and written. ReadSeq and WriteSeq are the sequence
+	// numbers of the next byte that it would read and write.
 	Read, Written     uint64
 	ReadSeq, WriteSeq uint32
-	// MaxUnread limits the bytes that Take returns. If it is zero, Take wants an idle connection.
+	// MaxUnread limits the bytes that Take returns. If it is zero, the connection must have no unread bytes. Otherwise
+	// it must have at least one.
 	MaxUnread int
 }
 
-// Take moves the connection of the socket old to a new one, and returns the bytes that the server hasn't read. The
-// server sees a reset. Closing the result resets the peer, and so does the end of this process. replacement and
-// shield are new TCP sockets in the server's network namespace. The caller closes all three descriptors at once.
+// Take moves a connection from old, the server's socket, to the socket replacement. It returns the connection, and the
+// bytes that the server hasn't read. The server sees a reset. The client gets a reset when the returned connection is
+// closed, or when this process ends.
 //
-// The old socket first loses only its network, and gets it back if the server was quicker. Within WhilePaused, the
-// server can't read at the same moment.
+// replacement and shield must be new TCP sockets in the server's network namespace. The caller closes all three
+// descriptors as soon as Take returns.
+//
+// At first, Take only cuts the old socket off from the network. If the server turns out to have read the bytes first,
+// Take undoes that step, and the server keeps the connection. Call Take within WhilePaused to keep the server from
+// reading at the same moment.
 func Take(old, replacement, shield int, at Point) (*net.TCPConn, []byte, error) {
-	if err := errors.Join(bindDeaf(replacement, at.Local), bindDeaf(shield, at.Local)); err != nil {
+	if err := errors.Join(bindDroppingPackets(replacement, at.Local), bindDroppingPackets(shield, at.Local)); err != nil {
 		return nil, nil, err
 	}
 	info, size, err := inspect(old, at)
@@ -48,8 +55,9 @@ func Take(old, replacement, shield int, at Point) (*net.TCPConn, []byte, error) 
 		return nil, nil, err
 	}
 	unread, next := make([]byte, size), state{at, info, at.ReadSeq + uint32(size)}
-	// For a moment, the connection has no socket. The server's listening socket would answer its packets with a
-	// reset, but the kernel prefers the shield, which is newer and has the exact address.
+	// Between cutting off the old socket and connecting the replacement, the connection has no socket. Its packets
+	// would reach the server's listening socket, which would answer with a reset. So the shield listens during that
+	// gap, and drops them. The kernel prefers the shield, because it is newer and is bound to the exact address.
 	err = inOrder(
 		func() error { return next.prepare(replacement, old) },
 		func() error { return os.NewSyscallError("listen", unix.Listen(shield, 0)) },
@@ -60,7 +68,8 @@ func Take(old, replacement, shield int, at Point) (*net.TCPConn, []byte, error) 
 		func() error { return seal(old, at.Read+uint64(size)) },
 	)
 	if err != nil && !errors.Is(err, ErrTorn) {
-		return nil, nil, errors.Join(err, bindToInterface(old, boundTo), setRepair(replacement, unix.TCP_REPAIR_ON)) // in repair mode, it closes without a packet
+		// Give the connection back to the server. In repair mode, the replacement closes without sending a packet.
+		return nil, nil, errors.Join(err, bindToInterface(old, boundTo), setRepair(replacement, unix.TCP_REPAIR_ON))
 	}
 	disconnect(old)
 	if err := errors.Join(err, unix.SetsockoptInt(replacement, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0)); err != nil {
@@ -80,7 +89,8 @@ func inOrder(steps ...func() error) error {
 	return nil
 }
 
-// inspect returns the number of unread bytes, or ErrChanged.
+// inspect returns the TCP state of a socket, and the number of its unread bytes. It returns ErrChanged unless the
+// socket is at the given point, and the client has acknowledged all that the server has written.
 func inspect(fd int, at Point) (*unix.TCPInfo, int, error) {
 	unacknowledged, outErr := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
 	info, infoErr := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
@@ -99,8 +109,11 @@ func bindToInterface(fd, index int) error {
 	return os.NewSyscallError("bind the socket to an interface", unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, index))
 }
 
-// Accept takes the oldest connection from the queue of another process's listening socket. It returns ErrChanged if
-// there is none. If the socket is a blocking one, and its process is quicker, Accept waits for the next connection.
+// Accept takes the oldest connection from the queue of another process's listening socket. It returns ErrChanged if the
+// queue is empty. Closing the returned connection resets it.
+//
+// Accept can block: if the socket is in blocking mode, and its process takes the connection first, Accept waits for the
+// next one.
 func Accept(listener int) (*net.TCPConn, error) {
 	if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}, 0); n <= 0 {
 		return nil, ErrChanged

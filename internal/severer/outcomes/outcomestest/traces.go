@@ -21,7 +21,7 @@ const (
 	ServerCloses
 )
 
-// Step is an event that follows the last one after a delay.
+// Step is one event of a trace. After is the time since the previous step.
 type Step struct {
 	After time.Duration
 	Event Event
@@ -43,7 +43,7 @@ type Trace struct {
 	Want  Result
 }
 
-// WaitTrace is the life of one connection up to a reading of its Waits, which follows the last step at once.
+// WaitTrace is the beginning of a connection's life. A test reads the Waits right after the last step.
 type WaitTrace struct {
 	Name  string
 	Steps []Step
@@ -61,7 +61,7 @@ func WaitResultOf(w outcomes.Waits) WaitResult {
 	return WaitResult{len(w.Open), w.Unfinished, w.HasAnswered}
 }
 
-// Waits returns the traces that show which requests wait, and which answers are work.
+// Waits returns the traces that show which requests count as waiting, and which answers show that the server works.
 func Waits() []WaitTrace {
 	const ms, s = time.Millisecond, time.Second
 	accept, ask, leave := Step{0, Accept, ""}, Step{ms, ClientSends, Request}, Step{5 * s, ClientCloses, ""}
