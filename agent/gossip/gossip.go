@@ -162,7 +162,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if len(g.cfg.Key) == 0 {
 		g.cfg.Logger.Warn("Gossip isn't encrypted: anyone who can reach the port can send false messages", "port", g.cfg.BindPort)
 	}
-	// Memberlist starts its tickers next. They should share their wake-ups with the rest of the agent.
+	// Wait for the next shared tick, because memberlist.Create starts tickers. They then fire together with the agent's
+	// other periodic work, so the process wakes up less often.
 	_ = timing.Sleep(ctx, time.Until(timing.NextTick(time.Now(), min(g.cfg.Interval, DefaultInterval))))
 	address := net.JoinHostPort(g.cfg.BindAddr, strconv.Itoa(g.cfg.BindPort))
 	sockets, err := listen(address)
@@ -256,9 +257,9 @@ func (g *Gossip) joinMissingPeers(ctx context.Context, list *memberlist.Memberli
 	}
 }
 
-// leaveAndShutdown announces this agent's departure in its node metadata, and stops memberlist. It doesn't
-// call memberlist's Leave, because other agents can't distinguish that message from a crash, and would ignore
-// the new metadata if the message arrived first.
+// leaveAndShutdown announces this agent's departure in its node metadata, and stops memberlist. It doesn't call
+// memberlist's Leave, because other agents can't distinguish the leave message from a crash. If that message arrived
+// first, they would also ignore the new metadata.
 func (g *Gossip) leaveAndShutdown(list *memberlist.Memberlist) {
 	g.memberlist.Store(nil)
 	if !g.skipGracefulLeave {
@@ -275,9 +276,8 @@ func (g *Gossip) leaveAndShutdown(list *memberlist.Memberlist) {
 // ErrNotRunning is the error of Ping before and after Run.
 var ErrNotRunning = errors.New("gossip is not running")
 
-// Ping sends a direct ping to a node's agent, and returns the round-trip time. It waits for 3/8 of
-// Config.Interval. With an empty address, it uses the address that gossip knows. It may be called
-// concurrently.
+// Ping sends a direct ping to a node's agent, and returns the round-trip time. It waits for 3/8 of Config.Interval. It
+// uses the address that gossip knows if the agent is alive, or if address is empty. It may be called concurrently.
 func (g *Gossip) Ping(node, address string) (time.Duration, error) {
 	list := g.memberlist.Load()
 	if list == nil {

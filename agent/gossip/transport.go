@@ -17,8 +17,8 @@ import (
 // socketRetryDelay is the wait after an error of a socket, such as a lack of file descriptors.
 const socketRetryDelay = 100 * time.Millisecond
 
-// transport implements memberlist.Transport. Memberlist's own allocates 64 KiB for each packet. Collecting those took a
-// fifth of an idle agent's CPU time.
+// transport implements memberlist.Transport. It replaces memberlist's own transport, which allocates 64 KiB for each
+// packet. The garbage collection of those buffers took a fifth of an idle agent's CPU time.
 type transport struct {
 	udp     *net.UDPConn
 	tcp     net.Listener
@@ -37,11 +37,14 @@ func listen(address string) (*transport, error) {
 		return nil, errors.Join(err, tcp.Close())
 	}
 	t := &transport{udp: udp.(*net.UDPConn), tcp: tcp, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn)}
-	_ = t.udp.SetReadBuffer(2 << 20) // for the gossip after a zone has failed; the default works too
+	// A large buffer holds the burst of gossip after a zone has failed. Ignore the error, because the default size
+	// works too.
+	_ = t.udp.SetReadBuffer(2 << 20)
 	return t, nil
 }
 
-// start reads until Shutdown. Memberlist must be running, and takes everything until then.
+// start passes incoming packets and connections to memberlist until Shutdown. Memberlist must already be running,
+// because the channels have no buffer.
 func (t *transport) start() {
 	buf := make([]byte, math.MaxUint16)
 	t.repeat(func() error {

@@ -85,7 +85,8 @@ type connState struct {
 // memory use is bounded. It isn't safe for concurrent use.
 type Evidence struct {
 	probeStartedAt time.Time
-	// restEndedAt is when the last request after SessionManager.Rest was sent.
+	// restEndedAt is when the probe last sent a request that SessionManager.Rest had postponed. unusedHangTimeout
+	// applies to that request.
 	restEndedAt time.Time
 	// processPauseEndedAt is when this process last resumed after it had been paused. Requests from before
 	// that time are treated as if they were sent then, and their latency is ignored.

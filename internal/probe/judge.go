@@ -63,9 +63,8 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 	hasLoss := e.hasRecentPacketLoss(now)
 	recheckAt(e.lastPacketLossAt.Add(PacketLossWindow))
-	// Schedule a recheck for the two times at which the result can change without a new answer: when answers
-	// have been late for a whole Window, and when the last late answer becomes older than that
-	// window.
+	// Schedule a recheck for the two times at which the result can change without a new answer: when answers have been
+	// late for a whole Window, and when the last late answer becomes older than Window.
 	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt).Add(l.Window))
 	recheckAt(e.lastLateAnswerAt.Add(l.Window))
 

@@ -6,16 +6,19 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// MaxHurry is how long an observer probes quickly after the last news about a server. It is longer than a
-// verdict or a recovery with the default settings takes.
+// MaxHurry is how long an observer probes quickly after the last change that its Pace has recorded. With the default
+// settings, a verdict or a recovery takes less time.
 const MaxHurry = 30 * time.Second
 
-// Pace decides when an observer that probes rarely must probe quickly. It hurries while it has a doubt, but
-// for at most MaxHurry after the last change. A lasting problem, such as a firewall, then causes no load.
+// Pace decides when an observer that usually probes rarely must hurry, that is, probe quickly. The observer hurries
+// while the server may have failed, but for at most MaxHurry after the last change. So a lasting problem, such as a
+// firewall, causes no lasting load.
 //
 // A server that has never answered in time may still be starting, so the observer hurries only while it can't
 // connect. The zero value is ready to use.
 type Pace struct {
+	// changedAt is when requests last began to fail, the result last changed, or the controller last reported the
+	// server as Suspect or worse.
 	changedAt time.Time
 	// isSuspected is true while the controller has the server as Suspect or worse.
 	isSuspected          bool
@@ -74,7 +77,9 @@ func (p *Pace) IsHurried(now time.Time) bool {
 		return p.hasLastRequestFailed && !p.couldConnect
 	case p.isSuspected:
 		return true
-	case p.answersWithErrors && p.hasLastRequestFailed: // the controller knows, and asks for more if errors count
+	case p.answersWithErrors && p.hasLastRequestFailed:
+		// The controller knows about the errors already. If they count as a failure, it marks the server as Suspect,
+		// and the case above applies.
 		return false
 	}
 	return p.hasLastRequestFailed || p.result != wire.ProbeOK && p.result != wire.ProbeMisconfigured
@@ -83,13 +88,14 @@ func (p *Pace) IsHurried(now time.Time) bool {
 // TimeSinceFailure returns how long ago a request last failed.
 func (p *Pace) TimeSinceFailure(now time.Time) time.Duration { return now.Sub(p.lastFailureAt) }
 
-// NextTurnAt returns an observer's first turn after now. The total observers of a server take turns by
-// wall-clock time, one in each interval, so a restart adds no request. index is the position of this observer,
-// and offset shifts all turns of the server.
+// NextTurnAt returns an observer's first turn to probe after now. The observers of a server take turns, one in each
+// interval. The turns follow the wall clock, so the restart of an observer adds no request. total is the number of
+// observers, index is the position of this one, and offset shifts all turns of the server.
 func NextTurnAt(now time.Time, interval, offset time.Duration, index, total int) time.Time {
 	round := interval * time.Duration(max(1, total))
 	sinceTurn := (time.Duration(now.UnixNano()) - interval*time.Duration(index) - offset) % round
-	return now.Add(round - (sinceTurn+round)%round) // Time.Truncate isn't used, because it would drop the monotonic clock reading.
+	// Time.Truncate isn't used, because it would drop the monotonic clock reading.
+	return now.Add(round - (sinceTurn+round)%round)
 }
 
 // RecordBreak records that the observer sends a request after a long break. If the server has answered in time

@@ -5,11 +5,14 @@ import "time"
 const (
 	// RequestInterval is the time between two requests on one session.
 	RequestInterval = 200 * time.Millisecond
-	// UnusedServerInterval replaces it while a heartbeat server without clients answers at once. It is as long as the
-	// time between the pings of a node, because a dead node's verdict also waits for the probes of its server.
+	// UnusedServerInterval replaces RequestInterval while a heartbeat server has no clients and answers in time. It is
+	// no longer than the time between two pings of a node, because the verdict on a dead node also waits for the probes
+	// of the node's heartbeat server.
 	UnusedServerInterval = 4 * RequestInterval
-	// unusedHangTimeout makes up for that interval, on average. Only agents and severers wait for such a server, and
-	// they leave it after a second anyway.
+	// unusedHangTimeout replaces MinHangTimeout for a request that follows an UnusedServerInterval. On average, a hang
+	// begins half an interval before the next request. The timeout is shorter by that extra delay, so a hang is found
+	// as soon as usual. A false alarm costs little: only agents and severers use such a server, and they leave it after
+	// a second without an answer anyway.
 	unusedHangTimeout = MinHangTimeout - (UnusedServerInterval-RequestInterval)/2
 	// SessionLifetime is how long a session with a heartbeat server lasts before a new one replaces it.
 	SessionLifetime = 30 * time.Second

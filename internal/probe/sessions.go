@@ -119,7 +119,9 @@ func (s *SessionManager) Tick(now, recheckAt time.Time) bool {
 	return isRequestDue
 }
 
-// Rest postpones the next request and the next session for a server without clients, unless its last answer was slow.
+// Rest slows the probe down for a server without clients. It postpones the next request to the next multiple of
+// UnusedServerInterval, and postpones the replacement of the session too. It does nothing if the last answer was late,
+// a request is unanswered, or a replacement session is open.
 func (s *SessionManager) Rest(now time.Time) {
 	if x := s.currentSession; x != nil && s.replacementSession == nil && s.Evidence.consecutiveLateAnswers == 0 && s.Evidence.OldestRequestAge(x.id, now) == 0 {
 		s.nextRequestAt, s.isResting = timing.NextTick(now, UnusedServerInterval), true
@@ -156,7 +158,8 @@ func (s *SessionManager) dial(now time.Time) {
 	s.Transport.Dial(s.dialCount, now)
 }
 
-// sendNextRequest alternates between a PINGREQ and a heartbeat. Only the answer to a heartbeat can continue a rest.
+// sendNextRequest alternates between a PINGREQ and a heartbeat. After Rest, it always sends a heartbeat, because only
+// the answer to a heartbeat tells whether the server still has no clients.
 func (s *SessionManager) sendNextRequest(x *sessionState, now time.Time) {
 	x.lastRequestAt = now
 	x.requestCount++

@@ -15,9 +15,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// A learner is a new member of etcd that doesn't vote yet. It refuses all of the store's
-// requests, so the store uses only the endpoints of voting members. It also avoids a member that hangs, because
-// gRPC would give it its share of the requests until a keepalive fails.
+// A learner is a new member of etcd that doesn't vote yet. It refuses all of the store's requests, so the store uses
+// only the endpoints of voting members. The store also avoids a member that hangs, because gRPC would keep sending that
+// member its share of the requests until a keepalive fails.
 
 // memberCheckInterval is how often the store asks whether a member that it avoids has become usable.
 const memberCheckInterval = 5 * time.Second
@@ -123,7 +123,8 @@ func (s *Store) triggerMemberCheck() {
 	timing.Wake(s.memberCheckSignal)
 }
 
-// withoutSilentMembers drops the members that haven't answered, if most have. Otherwise the cause is probably here.
+// withoutSilentMembers returns only the voting members that have answered, if these are a majority of all members.
+// Otherwise it returns all members: if most don't answer, the cause is probably this process or its network.
 func withoutSilentMembers(all []memberStatus) []memberStatus {
 	if answering := slices.DeleteFunc(slices.Clone(all), func(m memberStatus) bool { return m.err != nil || m.isLearner }); 2*len(answering) > len(all) {
 		return answering
@@ -131,8 +132,8 @@ func withoutSilentMembers(all []memberStatus) []memberStatus {
 	return all
 }
 
-// runMemberChecks chooses the endpoints again after a request has timed out, or a learner has refused one. It also
-// does so periodically while it avoids a member.
+// runMemberChecks chooses the endpoints again after a request has timed out, or after a learner has refused a request.
+// While the store avoids a member, it also checks every memberCheckInterval.
 func (s *Store) runMemberChecks() {
 	for {
 		var recheck <-chan time.Time
@@ -150,7 +151,8 @@ func (s *Store) runMemberChecks() {
 			return
 		}
 		s.useVotingEndpoints(withoutSilentMembers(all))
-		if timing.Sleep(s.ctx, requestTimeout) != nil { // each check costs every member a TLS handshake
+		// Pause between two checks, because each check costs every member a TLS handshake.
+		if timing.Sleep(s.ctx, requestTimeout) != nil {
 			return
 		}
 	}

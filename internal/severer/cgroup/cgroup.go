@@ -4,14 +4,14 @@
 //
 // Pressure measures how long the pod was kept from running, and not how busy it is:
 //
-//   - CPU limit (cpu.stat): the throttled time, as a share of the time that has passed, or of the
-//     time that the pod wanted to run. The smaller share counts, because the kernel adds up the
+//   - CPU limit (cpu.stat): the throttled time, as a share of the time that has passed, or of the time that the pod
+//     wanted to run. The smaller share counts. The first share alone can be too high, because the kernel adds up the
 //     throttled time of all processors.
-//   - Processors (the line "full" of cpu.pressure, version 2 only): the time in which processes of
-//     a container could run but none did. The kernel includes the throttled time here. So this time
-//     counts against the CPU limit if the container or the pod uses up its quota in most periods.
-//   - Memory (the line "full" of memory.pressure, version 2 only): the time in which all processes
-//     that weren't idle waited for memory.
+//   - Processors (the line "full" of cpu.pressure, version 2 only): the time in which processes of a container could
+//     run but none did. The kernel includes the throttled time here. So this time counts against the CPU limit instead,
+//     if the container or the pod uses up its quota in at least half of the periods.
+//   - Memory (the line "full" of memory.pressure, version 2 only): the time in which all processes that weren't idle
+//     waited for memory.
 //
 // The number of times that the pod hit its memory limit isn't used. It also grows for pods that
 // just read many files.
@@ -119,7 +119,8 @@ func (p *PodReader) ReadPressure(now time.Time, window time.Duration) (Pressure,
 		case i > 0:
 			c.ThrottledPeriods += podThrottledPeriods // the pod's limit stops its containers, too
 		case len(p.cgroups) > 1:
-			// The pod's stall time includes the throttling of every container, also of those that aren't read.
+			// This is the pod's own cgroup, and its containers follow. Ignore its CPU stall time, which includes the
+			// throttling of every container, also of those that this reader doesn't read.
 			podThrottledPeriods, c.CPUStallTime = c.ThrottledPeriods, 0
 		}
 		g.cpuUsage.addReading(now, c)

@@ -14,7 +14,7 @@ type Usage struct {
 	// MemoryUsed includes the page cache. MemoryLimit is zero if there is no limit. Both are in bytes.
 	MemoryUsed, MemoryLimit uint64
 	// MajorFaults counts how often a process had to wait for a page from disk. Refaults counts the pages that the
-	// kernel had evicted and needed again. Version 1 has it since Linux 5.9.
+	// kernel had evicted and needed again. In cgroups of version 1, Refaults needs Linux 5.9.
 	MajorFaults, Refaults uint64
 }
 

@@ -73,7 +73,8 @@ type Counters struct {
 	CPUQuota, CPUPeriod time.Duration
 }
 
-type stalledTimeFractions [3]float64 // stalledTimeFractions holds the fraction of time in which a cgroup couldn't run, for each entry of PressureKinds.
+// stalledTimeFractions holds the fraction of time in which a cgroup couldn't run, for each entry of PressureKinds.
+type stalledTimeFractions [3]float64
 
 // stalledFractionsSince returns the share of the elapsed time in which the cgroup was kept from running, for
 // each PressureKind. It returns false if the counters were reset.
@@ -90,8 +91,9 @@ func (c Counters) stalledFractionsSince(before Counters, elapsed time.Duration) 
 		return min(1, float64(part)/float64(whole))
 	}
 	byLimit, byOtherPods := min(ratio(throttled, elapsed), ratio(throttled, throttled+used)), ratio(processors, elapsed)
-	// A cgroup that uses up its quota would get no more CPU time on an empty node. CPUThrottled can't show this,
-	// because it grows only when the cgroup runs again, which can be many periods later.
+	// If the cgroup uses up its quota in many periods, its waits for a processor count against its CPU limit: it would
+	// get no more CPU time on an empty node. The counter CPUThrottled can't show this case in time. It grows only when
+	// the cgroup runs again, which can be many periods later.
 	if ratio(time.Duration(c.ThrottledPeriods-before.ThrottledPeriods)*c.CPUPeriod, elapsed) >= minThrottledPeriodShare {
 		byLimit, byOtherPods = max(byLimit, byOtherPods), 0
 	}
@@ -108,7 +110,8 @@ type counterReading struct {
 type PressureMeter struct {
 	readings    [maxStoredReadings]counterReading // oldest first
 	numReadings int
-	lastReading counterReading // lastReading is the newest reading. It is left out of readings if it is too close to the previous one.
+	// lastReading is the newest reading. It is left out of readings if it is too close to the previous one.
+	lastReading counterReading
 }
 
 // Observe adds a reading, and returns what kept the cgroup from running during the window. previousKind is
@@ -118,7 +121,7 @@ func (m *PressureMeter) Observe(now time.Time, c Counters, window time.Duration,
 	var s Pressure
 	step, ok := c.stalledFractionsSince(m.lastReading.Counters, now.Sub(m.lastReading.at))
 	if m.lastReading.at.IsZero() || !ok || now.Sub(m.lastReading.at) > window {
-		// The last reading is too old, or from another cgroup.
+		// Start over: there is no earlier reading, it is too old, or the counters were reset.
 		m.numReadings = 0
 	} else {
 		for _, share := range step {

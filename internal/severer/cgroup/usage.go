@@ -18,7 +18,8 @@ type cpuUsageMeter struct {
 func (u *cpuUsageMeter) addReading(now time.Time, c Counters) {
 	if u.numReadings > 0 {
 		switch last := u.readings[u.numReadings-1]; {
-		case c.CPUTimeUsed < last.CPUTimeUsed || now.Sub(last.at) > cpuUsageWindow: // the last reading is from another cgroup, or too old
+		case c.CPUTimeUsed < last.CPUTimeUsed || now.Sub(last.at) > cpuUsageWindow:
+			// Start over: the counter was reset, or the last reading is too old.
 			u.numReadings = 0
 		case now.Sub(last.at) < cpuUsageSampleInterval:
 			return

@@ -1,8 +1,9 @@
-// Package cilium finds out where Cilium leads the TCP connections of this node's pods through Services. By default,
-// Cilium translates these packet by packet in eBPF, so the kernel's conntrack table doesn't have them.
+// Package cilium finds out to which backend Cilium routes each TCP connection from this node's pods to a Service. By
+// default, Cilium translates these connections packet by packet in eBPF, so the kernel's conntrack table doesn't have
+// them.
 //
-// It only reads the maps in which Cilium tracks connections. Their layout is no stable API, so it checks their sizes,
-// and its callers act only on a Route that matches a real socket.
+// The package only reads the eBPF maps in which Cilium tracks connections. Their layout isn't a stable API. So the
+// package checks the sizes of their keys and values, and callers act only on a Route that matches a real socket.
 package cilium
 
 import (
@@ -46,16 +47,18 @@ func FindRoutes(nodeRoot string, isWanted func(client, backend netip.AddrPort) b
 	return found, nil
 }
 
-// use names the entries of one connection: that for its Service, and that for its backend.
-type use struct {
+// connectionID pairs the two entries that Cilium keeps for one connection. One entry has the address of the Service,
+// and the other has the address of the backend.
+type connectionID struct {
 	client    netip.AddrPort
 	serviceID uint16
 }
 
-// search reads a map twice, so that it keeps only the entries of wanted routes.
+// search adds the wanted routes of one map to found. It reads the map twice, so that it keeps only these routes in
+// memory. The first pass finds the entries with a wanted backend. The second pass adds the Service of each.
 //
-// The entry for the Service names its backend only by a number, which Cilium forgets when the pod is deleted. So the
-// backend comes from the entry for the packets after their translation.
+// The entry for the Service names its backend only by a number, and Cilium forgets that number when the pod is deleted.
+// So the backend's address comes from the other entry, which tracks the packets after their translation.
 func search[K key](path string, isWanted func(client, backend netip.AddrPort) bool, found *Findings) error {
 	table, err := openTable[K](path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -65,25 +68,27 @@ func search[K key](path string, isWanted func(client, backend netip.AddrPort) bo
 	}
 	defer func() { _ = table.Close() }() // nothing was written
 
-	routes := map[use]Route{}
+	routes := map[connectionID]Route{}
 	err = forEachEntry[K](table, func(e entry) {
 		if e.isForService {
 			found.Services[e.server.Addr()] = true
 		} else if e.closedSides == 0 && isWanted(e.client, e.server) {
-			routes[e.use] = Route{Client: e.client, Backend: e.server}
+			routes[e.connectionID] = Route{Client: e.client, Backend: e.server}
 		}
 	})
 	if err != nil || len(routes) == 0 {
 		return err
 	}
 	err = forEachEntry[K](table, func(e entry) {
-		switch r, isKnown := routes[e.use]; {
+		switch r, isKnown := routes[e.connectionID]; {
 		case !isKnown:
 		case e.isForService:
 			r.Service = e.server
-			routes[e.use] = r
-		case e.server != r.Backend && e.closedSides < 2: // the client's port has been used twice, and either entry may be the old one
-			delete(routes, e.use)
+			routes[e.connectionID] = r
+		case e.server != r.Backend && e.closedSides < 2:
+			// The client has used the same port for a connection to another backend. Either entry may be the outdated
+			// one, so drop the route.
+			delete(routes, e.connectionID)
 		}
 	})
 	for _, r := range routes {

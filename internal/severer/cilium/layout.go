@@ -59,14 +59,15 @@ func (k ipv6Key) tuple() tuple {
 	return tuple{[2]netip.Addr{netip.AddrFrom16(k.Addresses[0]), netip.AddrFrom16(k.Addresses[1])}, k.Rest}
 }
 
-// endpoint returns the address at an index, with its port. That has the other index.
+// endpoint returns address i with its port. Cilium stores the ports in the opposite order of the addresses.
 func (t tuple) endpoint(i int) netip.AddrPort {
 	return netip.AddrPortFrom(t.addresses[i], binary.BigEndian.Uint16(t.Ports[1-i][:]))
 }
 
-// entry describes one half of a connection. Its server is the Service if isForService, and otherwise the backend.
+// entry is one of the two entries of a connection. Its server is the Service if isForService, and otherwise the
+// backend. closedSides is how many of the two sides have ended the connection.
 type entry struct {
-	use
+	connectionID
 	server       netip.AddrPort
 	isForService bool
 	closedSides  int
@@ -76,7 +77,7 @@ func parseEntry(t tuple, v *value) (_ entry, isThroughService bool) {
 	if t.Protocol != protocolTCP || v.ServiceID == 0 {
 		return entry{}, false
 	}
-	e := entry{use: use{t.endpoint(0), v.ServiceID}, server: t.endpoint(1), closedSides: bits.OnesCount16(v.Flags & closingFlags)}
+	e := entry{connectionID: connectionID{t.endpoint(0), v.ServiceID}, server: t.endpoint(1), closedSides: bits.OnesCount16(v.Flags & closingFlags)}
 	if t.Kind == kindService {
 		e.client, e.server, e.isForService = e.server, e.client, true
 	}

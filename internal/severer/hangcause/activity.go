@@ -11,20 +11,23 @@ import (
 )
 
 const (
-	// A thread spins if it uses minSpinningShare of a core. On a busy node it gets less, so minStarvedShare is
-	// enough if it never sleeps and the pod answers nothing.
+	// A thread spins if it uses minSpinningShare of a core. On a busy node, a spinning thread gets less. So
+	// minStarvedShare is enough if the thread ran at both looks and the pod answers nothing.
 	minSpinningShare, minStarvedShare = 0.7, 0.15
 	// An idle server uses at most maxIdleShare of a core, and the rest of its pod at most maxSidecarShare.
 	maxIdleShare, maxSidecarShare = 0.06, 0.3
-	// The CPU limit is the cause from minThrottledShare of the time on, and is mentioned from minMentionedShare on.
+	// The CPU limit is the cause if it stops the pod for at least minThrottledShare of the time. From minMentionedShare
+	// on, the message of BurnsCPU mentions the limit.
 	minThrottledShare, minMentionedShare = 0.5, 0.1
 	// minLoopCPUTime is more CPU time than a usual request needs.
 	minLoopCPUTime = 250 * time.Millisecond
-	// A pod is at its memory limit from minMemoryShare on. The limit is the cause if the pod waits for memory for
-	// minMemoryStallShare of the time. Without that figure, it must load evicted pages at these rates per second.
+	// A pod is at its memory limit if it uses at least minMemoryShare of it. The limit is then the cause if the pod
+	// waits for memory for minMemoryStallShare of the time. Not every kernel reports that time. So it is also enough if
+	// the pod's major faults and refaults per second reach minMajorFaultRate and minRefaultRate.
 	minMemoryShare, minMemoryStallShare = 0.85, 0.25
 	minMajorFaultRate, minRefaultRate   = 20, 500
-	// maxIdleSegmentRate is how many segments per second an idle pod gets from its peers, such as answers to pings.
+	// maxIdleSegmentRate is how many segments per second an idle pod gets from its dependencies, such as answers to
+	// pings.
 	maxIdleSegmentRate = 20
 )
 
@@ -33,17 +36,20 @@ type activity struct {
 	hasCPUTimes bool
 	// cpu is the share of a core that the server has used, and otherCPU that of the rest of the pod.
 	cpu, otherCPU float64
-	// busiestThread is the highest share among the threads that ran at both looks, and spinner its process.
+	// busiestThread is the highest share of a core among the threads that were running at both looks. spinner is the
+	// process of that thread, or nil if there is no such thread.
 	busiestThread float64
 	spinner       *process
 	// throttled is the share of the time in which the CPU limit stopped the pod.
 	throttled float64
-	// memoryLimit is the limit that the pod is at while it loads evicted pages, or zero. waitsForMemory is true if
-	// its processes have to wait for these pages.
-	memoryLimit                    uint64
-	waitsForMemory                 bool
+	// memoryLimit is zero unless the pod is at its memory limit and loads evicted pages again. It is then that limit,
+	// in bytes. waitsForMemory is true if the pod's processes also have to wait for these pages.
+	memoryLimit    uint64
+	waitsForMemory bool
+	// waitsForDisk is true if a thread of the server is in an uninterruptible sleep. hasEndedRequests is true if an
+	// accepted request that waited at the first look no longer waits.
 	waitsForDisk, hasEndedRequests bool
-	segmentsFromPeersPerSecond     float64
+	dependencySegmentsPerSecond    float64
 }
 
 func (s *scene) activitySince(before *scene) (a activity) {
@@ -64,7 +70,7 @@ func (s *scene) activitySince(before *scene) (a activity) {
 	}
 	for _, c := range s.Sockets.outgoing {
 		if c.TCPInfo != nil && c.ReadQueue == 0 && (s.serverOf(c) != nil || len(s.servers) == 0) {
-			a.segmentsFromPeersPerSecond += float64(c.TCPInfo.DataSegmentsReceived-received[c.Cookie]) / elapsed.Seconds()
+			a.dependencySegmentsPerSecond += float64(c.TCPInfo.DataSegmentsReceived-received[c.Cookie]) / elapsed.Seconds()
 		}
 	}
 	return a
@@ -158,8 +164,9 @@ func (s *scene) burningCause(a activity) Cause {
 	return Cause{Reason: BurnsCPU, Message: message + "."}
 }
 
-// idleCause returns Idle if the pod does nothing, and otherwise Unknown.
-func (s *scene) idleCause(a activity, mayWaitForPeer bool) Cause {
+// idleCause returns Idle if the pod does nothing, and otherwise Unknown. mayWaitForDependency is the second result of
+// findAwaitedDependency.
+func (s *scene) idleCause(a activity, mayWaitForDependency bool) Cause {
 	stopped, _ := s.stoppedProcess()
 	switch {
 	case s.minHangAge < minWait:
@@ -172,9 +179,9 @@ func (s *scene) idleCause(a activity, mayWaitForPeer bool) Cause {
 		return unknown("the pod wants to run, but gets little CPU time")
 	case s.silence() < minSilence:
 		return unknown("the pod answers some requests, and is at none of its limits")
-	case a.cpu > maxIdleShare || a.otherCPU > maxSidecarShare || a.segmentsFromPeersPerSecond > maxIdleSegmentRate:
+	case a.cpu > maxIdleShare || a.otherCPU > maxSidecarShare || a.dependencySegmentsPerSecond > maxIdleSegmentRate:
 		return unknown("the pod is at work, and at none of its limits")
-	case mayWaitForPeer || slices.ContainsFunc(s.servers, s.blocksWithRequest):
+	case mayWaitForDependency || slices.ContainsFunc(s.servers, s.blocksWithRequest):
 		return unknown("the pod uses no CPU, and may be in a deadlock or wait for another program")
 	case stopped != "":
 		return Cause{Reason: Idle, Message: stopped + " is stopped, and the rest of the pod does nothing."}

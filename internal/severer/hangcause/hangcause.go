@@ -1,15 +1,16 @@
-// Package hangcause decides why a pod hangs, from two or more looks at its sockets, threads and cgroups. It has no
-// clock and does no I/O. A wrong cause misleads users and can stop a failover, so it says Unknown when in doubt.
+// Package hangcause decides why a pod hangs. It compares two or more looks, which are snapshots of the pod's sockets,
+// threads and cgroups. It has no clock and does no I/O. A wrong cause misleads users and can stop a failover, so the
+// result is Unknown when in doubt.
 //
 // The first of these that applies is the cause:
 //
 //   - Idle: all processes that serve the pod's ports are stopped.
 //   - MemoryLimit: the pod is at its limit, and loads evicted pages again. A full page cache alone is normal.
 //   - Throttled: the CPU limit stops the pod half of the time. If the pod has had much CPU time and still answers
-//     nothing, the cause is BurnsCPU, and the sentence names both.
-//   - WaitsForPeer: see findAwaitedPeer.
-//   - BurnsCPU: one thread runs all the time, or the pod uses a whole core and answers nothing.
-//   - Idle: requests wait, and the pod neither answers, nor computes, nor may wait for a peer.
+//     nothing, the cause is BurnsCPU, and the message names both.
+//   - WaitsForPeer: the pod waits for a dependency, such as a database. See findAwaitedDependency.
+//   - BurnsCPU: one thread runs all the time, or the pod uses most of a core and answers nothing.
+//   - Idle: requests wait, but the pod answers none, uses no CPU, and shows no sign of waiting for a dependency.
 //
 // The package sees only TCP. A wait on a Unix socket or for a DNS answer can look like a deadlock.
 package hangcause
@@ -40,8 +41,8 @@ const (
 	minLookInterval = 300 * time.Millisecond
 	// unknownAfter is how long an Investigation tries before it says Unknown.
 	unknownAfter = 2 * time.Second
-	// causeHoldTime is how long a cause lasts after its signs have gone. Observers need some time to notice a
-	// recovery, and clients must not be moved just when a shared peer answers again.
+	// causeHoldTime is how long a cause lasts after its signs have gone. Observers need some time to notice a recovery.
+	// Without this delay, clients could be moved just when a shared dependency answers again.
 	causeHoldTime = 5 * time.Second
 )
 
@@ -49,8 +50,8 @@ const (
 type Cause struct {
 	Reason  Reason
 	Message string
-	// Peer is the server that the pod waits for. Without a Reason, the next look has to confirm it.
-	Peer netip.AddrPort
+	// Dependency is the server that the pod waits for. If Reason is empty, the next look still has to confirm the wait.
+	Dependency netip.AddrPort
 }
 
 func (c Cause) isKnown() bool { return c.Reason != "" && c.Reason != Unknown }
@@ -75,12 +76,17 @@ type Look struct {
 type Investigation struct {
 	startedAt time.Time
 	previous  *scene
-	// cause is the result. Its signs were last seen at confirmedAt. candidate is what the last look alone showed.
+	// cause is the result so far. Its signs were last seen at confirmedAt. candidate is what the last look showed,
+	// whether or not that became the result.
 	cause, candidate Cause
 	confirmedAt      time.Time
 }
 
-// Observe adds a look, and returns the cause. The result changes seldom, because each change is written to etcd.
+// Observe adds a look, and returns the cause. The result seldom changes, because each change is written to etcd:
+//
+//   - A cause replaces another only if two looks in a row show it. WaitsForPeer always needs two looks.
+//   - A cause lasts for causeHoldTime after its signs have gone.
+//   - The result becomes Unknown only after unknownAfter, and only if no cause was ever found.
 func (in *Investigation) Observe(l Look) Cause {
 	if in.previous != nil && in.previous.HungProcess != l.HungProcess {
 		in.previous = nil
@@ -93,16 +99,16 @@ func (in *Investigation) Observe(l Look) Cause {
 	}
 	s := newScene(l, in.previous)
 	found := s.findCause(in.previous, in.cause)
-	isRepeated := found.Reason == in.candidate.Reason && found.Peer == in.candidate.Peer
+	isRepeated := found.Reason == in.candidate.Reason && found.Dependency == in.candidate.Dependency
 	in.previous, in.candidate = s, found
 	switch {
-	case in.cause.isKnown() && found.Reason == in.cause.Reason && found.Peer == in.cause.Peer:
+	case in.cause.isKnown() && found.Reason == in.cause.Reason && found.Dependency == in.cause.Dependency:
 		in.confirmedAt = l.At
 	case found.isKnown() && (isRepeated || !in.cause.isKnown() && found.Reason != WaitsForPeer):
 		in.cause, in.confirmedAt = found, l.At
 	case in.cause.isKnown() && l.At.Sub(in.confirmedAt) < causeHoldTime:
 	case found.Reason == WaitsForPeer:
-		in.cause = Cause{Peer: found.Peer}
+		in.cause = Cause{Dependency: found.Dependency}
 	case in.cause.Reason == Unknown:
 	case found.Reason == Unknown && in.confirmedAt.IsZero() && l.At.Sub(in.startedAt) >= unknownAfter:
 		in.cause = found
@@ -120,13 +126,13 @@ func (s *scene) findCause(before *scene, last Cause) Cause {
 		}
 		return Cause{Reason: Idle, Message: stopped + " is stopped, by a signal such as SIGSTOP or by a debugger."}
 	}
-	peer, isDoubtful := s.findAwaitedPeer()
-	if last.Reason == WaitsForPeer && s.stillWaitsFor(last.Peer) {
-		peer = last.Peer
+	dependency, mayWait := s.findAwaitedDependency()
+	if last.Reason == WaitsForPeer && s.stillWaitsFor(last.Dependency) {
+		dependency = last.Dependency
 	}
-	waits := Cause{Reason: WaitsForPeer, Message: s.subject + " waits for " + peer.String() + ".", Peer: peer}
+	waits := Cause{Reason: WaitsForPeer, Message: s.subject + " waits for " + dependency.String() + ".", Dependency: dependency}
 	if before == nil {
-		if peer.IsValid() {
+		if dependency.IsValid() {
 			return waits
 		}
 		return Cause{}
@@ -136,12 +142,12 @@ func (s *scene) findCause(before *scene, last Cause) Cause {
 		return c
 	}
 	switch {
-	case peer.IsValid() && a.busiestThread >= minSpinningShare:
+	case dependency.IsValid() && a.busiestThread >= minSpinningShare:
 		return unknown("the pod burns CPU, and also waits for another server")
-	case peer.IsValid():
+	case dependency.IsValid():
 		return waits
 	case s.burnsCPU(a):
 		return s.burningCause(a)
 	}
-	return s.idleCause(a, isDoubtful)
+	return s.idleCause(a, mayWait)
 }

@@ -26,7 +26,7 @@ var (
 	testPod   = podconns.Pod{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}, Port: 8080, Observers: map[netip.Addr]bool{netip.MustParseAddr("10.0.9.9"): true}}
 )
 
-// outgoing is a connection to a peer. Its times count from the start of the hang.
+// outgoing is a connection to a dependency. Its times count from the start of the hang.
 type outgoing struct {
 	to                      string // the default is postgres
 	received, sent, acked   time.Duration
@@ -195,12 +195,12 @@ func TestCauses(t *testing.T) {
 }
 
 func TestFirstLookNamesOnlyAPeerThatMayBeTheCause(t *testing.T) {
-	for peer, pod := range map[netip.AddrPort]fakePod{
+	for dependency, pod := range map[netip.AddrPort]fakePod{
 		netip.MustParseAddrPort(postgres): {conns: []outgoing{query(2 * ms)}},
 		{}:                                {conns: []outgoing{longPoll(-20 * time.Second)}},
 	} {
-		if got := new(Investigation).Observe(pod.look(firstLook)); got != (Cause{Peer: peer}) {
-			t.Errorf("got %+v, want no reason yet, and the peer %v", got, peer)
+		if got := new(Investigation).Observe(pod.look(firstLook)); got != (Cause{Dependency: dependency}) {
+			t.Errorf("got %+v, want no reason yet, and the peer %v", got, dependency)
 		}
 	}
 }
@@ -251,7 +251,7 @@ func TestPeersAreServersOutsideThePod(t *testing.T) {
 	} {
 		s.Add(sockets.Socket{State: c.state, Local: netip.MustParseAddrPort(c.local), Remote: netip.MustParseAddrPort(c.remote)})
 	}
-	if got, want := s.Peers(), []netip.AddrPort{netip.MustParseAddrPort(postgres), netip.MustParseAddrPort("10.96.0.1:443")}; !slices.Equal(got, want) {
+	if got, want := s.Dependencies(), []netip.AddrPort{netip.MustParseAddrPort(postgres), netip.MustParseAddrPort("10.96.0.1:443")}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -16,10 +16,11 @@ const (
 	minWait, minSilence = 500 * time.Millisecond, time.Second
 	// maxRequestAge keeps forgotten connections from moving the start of a hang far back.
 	maxRequestAge = 30 * time.Second
-	// A hang begins between the last answer and the first request without one. Without a known answer,
-	// defaultOnsetSpan is the length of that time. maxOnsetSpan limits it, and onsetSlack widens it.
+	// A hang begins at some time between the last answer and the first unanswered request. If no such answer is known,
+	// that span is assumed to be defaultOnsetSpan long. Otherwise it is at most maxOnsetSpan long. onsetSlack is a
+	// margin for comparisons with the start of the hang.
 	defaultOnsetSpan, maxOnsetSpan, onsetSlack = time.Second, 10 * time.Second, 300 * time.Millisecond
-	// reactionTime is how soon a working server reads a request, or passes it on to a peer.
+	// reactionTime is how soon a working server reads a request, or passes it on to a dependency.
 	reactionTime = 50 * time.Millisecond
 
 	never time.Duration = math.MaxInt64
@@ -30,13 +31,15 @@ type process = hungprocess.ProcessThreads
 // scene is a Look, and what follows from it. All durations are ages: the time from an event to the look.
 type scene struct {
 	Look
-	// subject begins a sentence about what hangs.
+	// subject names what hangs, for the start of a message: "The pod", or the only hung process.
 	subject string
+	// holders has the processes that hold each socket, by the socket's inode.
 	holders map[uint32][]*process
 	// servers are the processes that hold sockets on the server's ports, or the only hung one.
 	servers []*process
 	// requests are the incoming connections that wait for an answer.
-	requests      []sockets.Socket
+	requests []sockets.Socket
+	// lastAnswerAge is the time since the server last sent data on an incoming connection, or never.
 	lastAnswerAge time.Duration
 	// The hang began at least minHangAge and at most maxHangAge ago. Both are zero if no request waits.
 	minHangAge, maxHangAge time.Duration
@@ -93,11 +96,12 @@ func (s *scene) serverOf(c sockets.Socket) *process {
 
 func describe(p *process) string { return fmt.Sprintf("Process %d (%q)", p.IDInContainer, p.Name) }
 
-// findOnset sets minHangAge and maxHangAge. An observer's probe shows the start best, because a client's request
-// may be a long poll.
+// findOnset estimates when the hang began, and sets minHangAge and maxHangAge. It prefers the age of an observer's
+// unanswered probe to that of a client's request, because the client's request may be a long poll.
 func (s *scene) findOnset(before *scene) {
 	if before != nil && before.minHangAge >= minWait && len(s.requests) > 0 {
-		// Clients give up and ask again, so keep the start while the pod answers nothing.
+		// Keep the start from the previous look while the pod answers nothing. Clients give up and ask again, so the
+		// requests that wait now may be much younger than the hang.
 		if elapsed := s.At.Sub(before.At); s.lastAnswerAge >= before.minHangAge+elapsed-onsetSlack {
 			s.minHangAge, s.maxHangAge = before.minHangAge+elapsed, before.maxHangAge+elapsed
 			return
@@ -133,7 +137,7 @@ func (s *scene) isProbe(c sockets.Socket) bool {
 // silence returns how long requests have waited while the pod answered none.
 func (s *scene) silence() time.Duration { return min(s.minHangAge, s.lastAnswerAge) }
 
-// readsRequests reports whether the pod has read all requests since the hang began. Its event loop then works.
+// readsRequests reports whether the pod has read all requests since the hang began. If so, its event loop works.
 func (s *scene) readsRequests() bool {
 	return !slices.ContainsFunc(s.requests, func(c sockets.Socket) bool {
 		age := c.TCPInfo.TimeSinceLastReceive
@@ -141,7 +145,7 @@ func (s *scene) readsRequests() bool {
 	})
 }
 
-// stoppedProcess describes a server that is stopped, and reports whether all are.
+// stoppedProcess describes one of the server's processes that is stopped, if any. all is true if all of them are.
 func (s *scene) stoppedProcess() (description string, all bool) {
 	stopped := 0
 	for _, p := range s.servers {

@@ -10,7 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// maxConns limits the incoming and the outgoing connections of a look, and its peers, to limit its memory.
+// maxConns limits the memory of a look. A look keeps at most this many incoming connections, outgoing connections and
+// dependencies each.
 const maxConns = 10000
 
 // Sockets sorts the TCP sockets of a pod by direction.
@@ -19,12 +20,12 @@ type Sockets struct {
 	listeningPorts map[uint16]bool
 	// listeners and incoming are on the server's ports. outgoing includes connections to other programs in the pod.
 	listeners, incoming, outgoing []sockets.Socket
-	connsByPeer                   map[netip.AddrPort]int
+	connsByDependency             map[netip.AddrPort]int
 }
 
 // NewSockets returns an empty collection for a pod.
 func NewSockets(pod podconns.Pod) *Sockets {
-	return &Sockets{pod: pod, listeningPorts: map[uint16]bool{}, connsByPeer: map[netip.AddrPort]int{}}
+	return &Sockets{pod: pod, listeningPorts: map[uint16]bool{}, connsByDependency: map[netip.AddrPort]int{}}
 }
 
 // Add adds a socket. Add the listening sockets first, because they show which connections are incoming.
@@ -40,10 +41,12 @@ func (s *Sockets) Add(c sockets.Socket) {
 			s.incoming = append(s.incoming, c)
 		}
 	case s.listeningPorts[port]:
-	case s.isInPod(c.Remote) && s.pod.HasPort(c.Remote.Port()): // a sidecar waits for the server, not the other way round
+	case s.isInPod(c.Remote) && s.pod.HasPort(c.Remote.Port()):
+		// This is a sidecar's connection to the server. The sidecar waits for the server here, so the other end is no
+		// dependency.
 	default:
-		if !s.isInPod(c.Remote) && (len(s.connsByPeer) < maxConns || s.connsByPeer[c.Remote] > 0) {
-			s.connsByPeer[c.Remote]++
+		if !s.isInPod(c.Remote) && (len(s.connsByDependency) < maxConns || s.connsByDependency[c.Remote] > 0) {
+			s.connsByDependency[c.Remote]++
 		}
 		if (c.State == sockets.SynSent || c.State == sockets.Established && c.TCPInfo != nil) && len(s.outgoing) < maxConns {
 			s.outgoing = append(s.outgoing, c)
@@ -55,11 +58,11 @@ func (s *Sockets) isInPod(a netip.AddrPort) bool {
 	return a.Addr().IsLoopback() || slices.Contains(s.pod.Addresses, a.Addr().WithZone(""))
 }
 
-// Peers returns the servers outside the pod that it connects to, or has closed a connection to within the last
-// minute (TIME_WAIT). Those with the most connections come first.
-func (s *Sockets) Peers() []netip.AddrPort {
-	return slices.SortedFunc(maps.Keys(s.connsByPeer), func(a, b netip.AddrPort) int {
-		return cmp.Or(s.connsByPeer[b]-s.connsByPeer[a], a.Compare(b))
+// Dependencies returns the servers outside the pod that the pod connects to. It includes those to which the pod has
+// closed a connection within the last minute (TIME_WAIT). Those with the most connections come first.
+func (s *Sockets) Dependencies() []netip.AddrPort {
+	return slices.SortedFunc(maps.Keys(s.connsByDependency), func(a, b netip.AddrPort) int {
+		return cmp.Or(s.connsByDependency[b]-s.connsByDependency[a], a.Compare(b))
 	})
 }
 
@@ -70,7 +73,8 @@ func (l Look) HasUnknownHolder() bool {
 	return slices.ContainsFunc(l.Sockets.incoming, func(c sockets.Socket) bool { return c.Inode != 0 && holders[c.Inode] == nil && hasRequest(c) })
 }
 
-// hasUnreadData doesn't count the client's FIN, which the kernel counts as one byte.
+// hasUnreadData reports whether a connection has data that the process hasn't read. The client's FIN isn't data,
+// although the kernel counts it as one byte.
 func hasUnreadData(c sockets.Socket) bool {
 	return c.ReadQueue > 1 || c.ReadQueue == 1 && c.State != sockets.CloseWait
 }

@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// minUnclaimedWait is longer than a working process needs to begin reading a new connection.
+	// minUnclaimedWait is how long an accepted connection must have been unread before it counts as waiting for a hung
+	// process. A working process begins to read a new connection sooner.
 	minUnclaimedWait = time.Second
 	// maxClosableConns limits the connections that one check returns for each process.
 	maxClosableConns = 10000
@@ -33,16 +34,17 @@ type Namespace interface {
 
 // Result is the outcome of one check.
 type Result struct {
-	// WaitingConns is the number of connections with a request that waits for a process that hangs, or that
-	// will count as hung if nothing changes.
+	// WaitingConns is the number of connections with a request that waits for a suspect. A suspect is a process that
+	// hangs, or that will count as hung if nothing changes.
 	WaitingConns int
-	// SuspectConns counts all connections of these processes, also the idle ones.
+	// SuspectConns counts all connections of the suspects, also the idle ones.
 	SuspectConns int
 	// Description names a hung process for users. It is empty if no process has hung for long enough.
 	Description string
 	// ProcessID is the ID of that process on the node.
 	ProcessID int
-	// IsProven is true if enough requests still wait for a hung process that a new Detector would find it, too.
+	// IsProven is true if enough requests still wait for a hung process that a Detector without history would find the
+	// hang, too. The job that closes the connections starts with such a Detector.
 	IsProven bool
 	// Closable are the connections of hung processes that package policy lets the severer close.
 	Closable []sockets.Socket
@@ -55,7 +57,7 @@ type Detector struct {
 }
 
 // Check reads the pod's processes and sockets. A process counts as hung if its connections have waited for
-// the Deadline.
+// limits.Deadline.
 func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes, pod podconns.Pod, limits policy.Limits, now time.Time) (Result, error) {
 	all, err := processes.List()
 	if err != nil || len(all) < 2 {
@@ -139,8 +141,8 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 	return r
 }
 
-// PortsOfOtherProcesses returns those of a pod's other ports that no process of the main port listens on. A
-// separate program serves them, such as an exporter.
+// PortsOfOtherProcesses returns those of pod.OtherPorts that a separate program serves, such as an exporter of metrics.
+// A port qualifies if none of the processes that listen on it also listens on the main port.
 func PortsOfOtherProcesses(ctx context.Context, ns Namespace, processes Processes, pod podconns.Pod) ([]uint16, error) {
 	all, err := processes.List()
 	if err != nil {

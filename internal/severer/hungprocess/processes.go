@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// processListTTL is how long the list of the node's processes is reused. A newer process has few
-	// connections yet.
+	// processListTTL is how long the list of the node's processes is reused. A process that has started since is
+	// missing from the list, but it has few connections yet.
 	processListTTL = 10 * time.Second
 	// maxOpenFiles limits the open files of a pod's processes together, because a check keeps all sockets in
 	// memory.

@@ -53,10 +53,14 @@ func (scan *socketScan) addSocket(s sockets.Socket, isObserver bool) {
 		scan.addListener(s, holders)
 	case s.TCPInfo != nil:
 		c := scan.trackProgress(s, holders)
-		if isObserver || s.State == sockets.CloseWait { // no client waits, but work on these is progress too
+		// No client waits on a probe's connection, or on one that the client has closed. Work on it still counts as
+		// progress.
+		if isObserver || s.State == sockets.CloseWait {
 			return
 		}
-		if len(holders) == 1 { // a child process may have inherited a connection that it doesn't serve
+		// Count a connection only against its sole holder. A child process may have inherited a connection that it
+		// doesn't serve.
+		if len(holders) == 1 {
 			holders[0].addConn(s, c, scan.now)
 		}
 		if s.ReadQueue > 0 && c.bytesRead == 0 && len(scan.unclaimed) < maxClosableConns {
@@ -112,8 +116,9 @@ func lastKnownProgress(s sockets.Socket, now time.Time) (at time.Time) {
 	return at
 }
 
-// blameQueuedConns counts the connections in an accept queue as evidence against the processes that alone could
-// accept them.
+// blameQueuedConns counts the connections in an accept queue as unread requests of the processes that listen on the
+// port. It blames a process only if the process is the only listener, if all listeners are stopped, or if the process
+// is stopped and has its own queue. Otherwise another process could accept the connection.
 func (scan *socketScan) blameQueuedConns() {
 	for _, c := range scan.unclaimed {
 		if c.socket.Inode != 0 {
@@ -129,9 +134,13 @@ func (scan *socketScan) blameQueuedConns() {
 	}
 }
 
-// mayWaitForSuspect reports whether a connection may wait for a suspect that doesn't hold it yet. It can be in
-// an accept queue, or in a primary process that has passed it on, as in Node.js. A process that serves
-// connections itself isn't such a primary process.
+// mayWaitForSuspect reports whether a connection may wait for a suspect that doesn't hold it yet. There are two such
+// cases:
+//
+//   - A primary process has accepted the connection, and passes it on to a worker, as in Node.js. A holder that reads
+//     from connections itself, is stopped or is a suspect doesn't count as such a primary process.
+//   - The connection is in an accept queue, and a suspect listens on the port. Either each process has its own queue,
+//     or no other listener can accept.
 func (scan *socketScan) mayWaitForSuspect(c unclaimedConn) bool {
 	if c.socket.Inode != 0 {
 		return !slices.ContainsFunc(scan.holdersByInode[c.socket.Inode], func(w *worker) bool { return w.hasReadData || w.IsStopped || w.isSuspect() })

@@ -10,7 +10,7 @@ type ThreadState int
 
 // The states of a thread.
 const (
-	// Sleeping is any other wait, for example for a lock, a timer, or in an event loop.
+	// Sleeping is any wait that the states below don't cover, for example for a lock, a timer, or in an event loop.
 	Sleeping ThreadState = iota
 	// Running includes waiting for a processor.
 	Running

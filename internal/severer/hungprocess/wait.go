@@ -21,7 +21,7 @@ const (
 	epollWait
 	// pollWait is poll or select.
 	pollWait
-	// workWait is accept or io_uring.
+	// workWait is a wait for new work in accept or io_uring.
 	workWait
 	// tcpWait means that the thread blocks while it connects, receives or sends.
 	tcpWait
@@ -29,12 +29,16 @@ const (
 	otherWait
 )
 
+// isForNetwork reports whether the thread waits for network events, as an idle server does.
 func (k waitKind) isForNetwork() bool { return k == epollWait || k == pollWait || k == workWait }
 
+// isSocketCall reports whether the thread may be blocked on a single connection. poll counts, because blocking database
+// drivers wait in it.
 func (k waitKind) isSocketCall() bool { return k == pollWait || k == tcpWait }
 
-// waitKindBySyscall has the system calls that aren't otherWait, by architecture and number. The calls with tcpWait
-// take a file descriptor as their first argument. restart_syscall doesn't show which call it continues.
+// waitKindBySyscall maps the numbers of system calls to waitKinds, by architecture. All other calls are otherWait. The
+// calls with tcpWait take a file descriptor as their first argument, and count only if that is a TCP socket.
+// restart_syscall is hiddenWait, because it doesn't show which call it continues.
 var waitKindBySyscall = map[string]map[int]waitKind{
 	"amd64": {
 		232: epollWait, 281: epollWait, 441: epollWait, // epoll_wait, epoll_pwait, epoll_pwait2
@@ -58,8 +62,9 @@ var waitKindBySyscall = map[string]map[int]waitKind{
 
 // readWait returns what a thread of a process waits for.
 //
-// The file syscall comes first, because wchan is 0 on x86 before Linux 5.16, if the kernel uses the ORC unwinder.
-// wchan is still needed: reading syscall takes the right to attach to the process, which Yama or SELinux can deny.
+// It prefers the thread's file syscall in /proc to the file wchan. On x86 before Linux 5.16, wchan is always 0 if the
+// kernel uses the ORC unwinder. wchan is the fallback, because reading syscall needs the permission to attach to the
+// process, which Yama or SELinux can deny.
 func (n *NodeProcesses) readWait(processID int, thread procfs.Proc) waitKind {
 	dir := filepath.Join(n.dir, strconv.Itoa(processID), "task", strconv.Itoa(thread.PID))
 	content, _ := os.ReadFile(filepath.Join(dir, "syscall")) // without it, the wait is hidden
@@ -70,7 +75,7 @@ func (n *NodeProcesses) readWait(processID int, thread procfs.Proc) waitKind {
 	case kind == tcpWait && !isTCPSocket(filepath.Join(dir, "fd", strconv.Itoa(fd))):
 		return otherWait
 	}
-	// A thread that is stopped or frozen still shows its last system call.
+	// Check the thread's state too, because a thread that is stopped or frozen still shows its last system call.
 	before, _ := thread.Wchan() // empty if the thread runs, or if the kernel hides the name
 	stat, _ := thread.Stat()
 	switch {
@@ -99,7 +104,8 @@ func parseSyscall(content string, kinds map[int]waitKind) (kind waitKind, fd int
 	}
 	number, err := strconv.Atoi(fields[0])
 	stackPointer, _ := strconv.ParseUint(fields[len(fields)-2], 0, 64)
-	if err != nil || stackPointer>>32 == 0 { // a 32-bit program has other numbers for its system calls
+	// A stack pointer that fits into 32 bits shows a 32-bit program, which has other numbers for its system calls.
+	if err != nil || stackPointer>>32 == 0 {
 		return hiddenWait, 0
 	}
 	kind, ok := kinds[number]
@@ -110,8 +116,8 @@ func parseSyscall(content string, kinds map[int]waitKind) (kind waitKind, fd int
 	return kind, int(int32(argument))
 }
 
-// waitKindOfFunction returns what a thread waits for that sleeps in a kernel function. The name depends on what
-// the kernel's compiler has inlined.
+// waitKindOfFunction returns what a thread waits for, from the name of the kernel function in which it sleeps. It
+// matches parts of several names, because the name depends on what the kernel's compiler has inlined.
 func waitKindOfFunction(name string) waitKind {
 	contains := func(parts ...string) bool {
 		for _, part := range parts {

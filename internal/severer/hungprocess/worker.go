@@ -12,7 +12,8 @@ import (
 
 // worker is the state of one process.
 type worker struct {
-	history    policy.Process
+	history policy.Process
+	// wakeups is Activity.NetworkWakeups at the last call of waitsForNetwork. hasWakeups is false before the first.
 	wakeups    uint64
 	hasWakeups bool
 	workerScan
@@ -45,9 +46,10 @@ func (w *worker) addConn(s sockets.Socket, c connState, now time.Time) {
 
 func (w *worker) isSuspect() bool { return w.history.IsSuspect() }
 
-// waitsForNetwork reports whether the process is ready to serve connections. A process that has ended counts
-// as ready, because the kernel closes its connections. While the main thread computes, other threads don't
-// count: they may belong to a library, such as a client of Kafka.
+// waitsForNetwork reports whether the process is ready to serve connections. It is ready if its event loop is idle, or
+// if threads that wait for the network have woken up since the last call. These wake-ups don't count while the main
+// thread computes: the threads may belong to a library, such as a client of Kafka. A process that has ended counts as
+// ready, because the kernel closes its connections.
 func (w *worker) waitsForNetwork(processes Processes) bool {
 	a, err := processes.Activity(w.ID)
 	hasWokenUp := w.hasWakeups && a.NetworkWakeups > 0 && a.NetworkWakeups != w.wakeups

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// A connection becomes busy once it has been observed for minBusyPeriod, and has had at least
-	// minBusyExchanges, less than maxBusyExchangeInterval apart on average. Keepalive pings are rarer than
-	// that. It stops being busy after maxBusyPeriod with fewer exchanges.
+	// An exchange is one segment with data in each direction. A connection becomes busy once it has been observed for
+	// minBusyPeriod, and has had at least minBusyExchanges, less than maxBusyExchangeInterval apart on average.
+	// Keepalive pings are rarer than that. A connection stops being busy after maxBusyPeriod with fewer exchanges.
 	minBusyPeriod, maxBusyPeriod              = 2 * time.Second, 25 * time.Second
 	minBusyExchanges, maxBusyExchangeInterval = 2, 5 * time.Second
 	// Each report is a write to etcd. So a change of at least minLargeBusyChange connections is reported at
@@ -25,9 +25,9 @@ const (
 // The zero value is ready to use.
 type BusyCounter struct {
 	previous, current map[uint64]connTraffic
-	// hasNewConns is true if the last scan found a connection in use that the scan before didn't.
-	// hadNewConns is the same for the scan before. Scans within minBusyPeriod of newConnsCheckedAt count as
-	// one, because they are too close to show which connections are busy.
+	// hasNewConns is true if the last scan found a new connection that has received data. hadNewConns is the same for
+	// the scan before. All scans within minBusyPeriod after newConnsCheckedAt count as one scan, because they are too
+	// close together to show which connections are busy.
 	hasNewConns, hadNewConns bool
 	newConnsCheckedAt        time.Time
 	// hasUnjudgedConns is true if a connection in use is too young to tell whether it is busy.
@@ -66,9 +66,9 @@ func (b *BusyCounter) AddConnection(now time.Time, id uint64, segmentsReceived, 
 	b.current[id] = next
 }
 
-// FinishScan ends the scan, and returns the number of busy connections to report. That is the number of an
-// earlier scan if it changed recently, unless isUrgent is true. It is 0 for a server with more than
-// wire.MaxFewConnections.
+// FinishScan ends the scan, and returns the number of busy connections to report. If the reported number has changed
+// only recently, FinishScan repeats it, unless isUrgent is true. A server with more than wire.MaxFewConnections counts
+// as having no busy connections.
 func (b *BusyCounter) FinishScan(now time.Time, isUrgent bool) int {
 	if len(b.current) > wire.MaxFewConnections {
 		b.current = nil

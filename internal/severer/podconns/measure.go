@@ -12,12 +12,12 @@ import (
 // Measure returns what a Meter needs to know about a connection to the pod.
 func (p Pod) Measure(c Conn) meter.Conn {
 	m := Counters(c.Socket)
-	m.IsProbe, m.IsFromNode = c.Peer == Observer || c.Peer == Local, p.isNodeAddress(c.Remote.Addr())
-	m.EndsAtProxy, m.IsFromProxy = c.EndsAtSidecar, c.Peer == Sidecar
+	m.IsProbe, m.IsFromNode = c.Caller == Observer || c.Caller == Local, p.isNodeAddress(c.Remote.Addr())
+	m.EndsAtProxy, m.IsFromProxy = c.EndsAtSidecar, c.Caller == Sidecar
 	return m
 }
 
-// Counters is Measure for a socket with an unknown peer.
+// Counters is like Measure, but leaves out the fields that depend on who the caller is.
 func Counters(s sockets.Socket) meter.Conn {
 	c := meter.Conn{ID: s.Cookie, IsQueued: s.Inode == 0, HasCallerLeft: s.State == sockets.CloseWait, IsRetransmitting: s.RetransmitTimeouts > 0}
 	info := s.TCPInfo
@@ -35,9 +35,9 @@ func Counters(s sockets.Socket) meter.Conn {
 	return c
 }
 
-// isNodeAddress reports whether the kubelet may connect from an address. Most network plugins use the node's own
-// address, a link-local one, or the first of the pod's subnet. Cilium takes any address of the subnet, which only
-// NodeSources shows.
+// isNodeAddress reports whether the kubelet may connect from an address. With most network plugins, the kubelet uses
+// the node's own address, a link-local one, or the first address of the pod's subnet. With Cilium, it can be any
+// address of the subnet, so only NodeSources shows which one.
 func (p Pod) isNodeAddress(a netip.Addr) bool {
 	if a == p.NodeAddress || a == p.NodeSources.IPv4 || a == p.NodeSources.IPv6 || a.IsLinkLocalUnicast() {
 		return true
@@ -70,7 +70,8 @@ type Listeners struct {
 	Sockets  []sockets.Socket
 	Inodes   []uint32
 	Families []sockets.Family
-	// Queued is the number of connections in their accept queues. IsFull is true if no queue of an address has room.
+	// Queued is the number of connections in their accept queues. IsFull is true if, for one of the local addresses,
+	// the queues together have no room left.
 	Queued int
 	IsFull bool
 }

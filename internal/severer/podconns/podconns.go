@@ -1,5 +1,5 @@
-// Package podconns lists the connections that a pod has accepted, and tells its clients from other peers. It
-// doesn't decide which connections to close.
+// Package podconns lists the connections that a pod has accepted, and tells its clients from other callers, such as
+// probes. It doesn't decide which connections to close.
 //
 // A service mesh redirects incoming connections to a sidecar, which connects to the application from inside
 // the pod. The application's sockets then don't show the client. The pod's conntrack table shows the
@@ -19,8 +19,8 @@ import (
 // connect to themselves without one, for example from an exporter of metrics.
 const redirectCheckInterval = 5 * time.Second
 
-// redirectRefreshInterval is the shortest time between two readings of the redirects to a known sidecar. A
-// newer connection counts for the main port until then.
+// redirectRefreshInterval is the shortest time between two readings of the redirects to a known sidecar. Until the next
+// reading, the original port of a new connection is unknown, and the connection counts for the main port.
 const redirectRefreshInterval = time.Second
 
 // Namespace is the network namespace of a pod.
@@ -61,26 +61,26 @@ func (p Pod) isOwnAddress(a netip.Addr) bool {
 	return a.IsLoopback() || slices.Contains(p.Addresses, a.WithZone(""))
 }
 
-// IsClient reports whether the peer of a socket is outside the pod, and no observer.
+// IsClient reports whether the caller of a socket is outside the pod, and isn't an observer.
 func (p Pod) IsClient(s sockets.Socket) bool {
-	return !p.isOwnAddress(s.Remote.Addr()) && p.externalPeer(s) == Client
+	return !p.isOwnAddress(s.Remote.Addr()) && p.externalCaller(s) == Client
 }
 
-// externalPeer returns the kind of a peer outside the pod.
-func (p Pod) externalPeer(s sockets.Socket) Peer {
+// externalCaller returns the kind of a caller outside the pod.
+func (p Pod) externalCaller(s sockets.Socket) Caller {
 	if p.Observers[s.Remote.Addr().WithZone("")] {
 		return Observer
 	}
 	return Client
 }
 
-// Peer is the kind of program at the other end of a connection.
-type Peer int
+// Caller is the kind of program at the other end of a connection.
+type Caller int
 
-// The kinds of peers.
+// The kinds of callers.
 const (
 	// Client is a program outside the pod, except an Observer.
-	Client Peer = iota
+	Client Caller = iota
 	// Observer is one of Rollcall's agents.
 	Observer
 	// Sidecar is a proxy in the pod that forwards the connections of clients and observers.
@@ -92,11 +92,11 @@ const (
 // Conn is a connection that a pod has accepted.
 type Conn struct {
 	sockets.Socket
-	Peer Peer
-	// Port is the port that the peer has connected to. After a redirect, the socket has another local port.
+	Caller Caller
+	// Port is the port that the caller has connected to. After a redirect, the socket has another local port.
 	Port uint16
-	// EndsAtSidecar is true if a sidecar serves the connection. Only the connections of the peer Sidecar then
-	// show what the application does.
+	// EndsAtSidecar is true if a sidecar serves the connection. The connection then doesn't show what the application
+	// does: only those whose Caller is Sidecar do.
 	EndsAtSidecar bool
 }
 
@@ -104,10 +104,12 @@ type Conn struct {
 type Lister struct {
 	// sidecarPorts are the ports that connections to the pod's ports have been redirected to.
 	sidecarPorts []uint16
-	// originalPorts has the ports that redirected peers have connected to, except the main port.
+	// originalPorts has the port that each redirected caller has connected to, by the caller's address. Callers of the
+	// main port are left out.
 	originalPorts      map[netip.AddrPort]uint16
 	redirectsCheckedAt time.Time
-	isConntrackHidden  bool
+	// isConntrackHidden is true if the pod's conntrack table couldn't be read.
+	isConntrackHidden bool
 }
 
 // List calls visit for each connection to the pod's ports. q selects the states and the details.
@@ -115,18 +117,18 @@ func (l *Lister) List(ctx context.Context, ns Namespace, pod Pod, q sockets.Quer
 	if l.redirectsCheckedAt.IsZero() || len(l.sidecarPorts) > 0 && now.Sub(l.redirectsCheckedAt) >= redirectRefreshInterval {
 		l.readRedirects(ns, pod, now)
 	}
-	var portsWithInternalPeers []uint16
+	var portsWithInternalCallers []uint16
 	hasInternalClients := false
 	err := ns.List(ctx, pod.Narrow(q), func(s sockets.Socket) error {
-		c := Conn{Socket: s, Port: s.Local.Port(), Peer: pod.externalPeer(s)}
+		c := Conn{Socket: s, Port: s.Local.Port(), Caller: pod.externalCaller(s)}
 		if !pod.HasPort(c.Port) {
 			return nil
 		}
 		if pod.isOwnAddress(s.Remote.Addr()) || s.Remote.Addr() == s.Local.Addr() {
-			c.Peer = l.internalPeer(s)
-			hasInternalClients = hasInternalClients || c.Peer == Client
-			if !slices.Contains(portsWithInternalPeers, c.Port) {
-				portsWithInternalPeers = append(portsWithInternalPeers, c.Port)
+			c.Caller = l.internalCaller(s)
+			hasInternalClients = hasInternalClients || c.Caller == Client
+			if !slices.Contains(portsWithInternalCallers, c.Port) {
+				portsWithInternalCallers = append(portsWithInternalCallers, c.Port)
 			}
 		}
 		visit(c)
@@ -135,14 +137,14 @@ func (l *Lister) List(ctx context.Context, ns Namespace, pod Pod, q sockets.Quer
 	if err != nil {
 		return err
 	}
-	if len(portsWithInternalPeers) > 0 && now.Sub(l.redirectsCheckedAt) >= redirectCheckInterval {
+	if len(portsWithInternalCallers) > 0 && now.Sub(l.redirectsCheckedAt) >= redirectCheckInterval {
 		l.readRedirects(ns, pod, now)
 	}
 	if hasInternalClients {
 		return nil // visit has seen these clients already, from the application's side
 	}
 	return l.listRedirected(ctx, ns, pod, q, func(c Conn) {
-		c.EndsAtSidecar = slices.Contains(portsWithInternalPeers, c.Port)
+		c.EndsAtSidecar = slices.Contains(portsWithInternalCallers, c.Port)
 		visit(c)
 	})
 }
@@ -150,17 +152,19 @@ func (l *Lister) List(ctx context.Context, ns Namespace, pod Pod, q sockets.Quer
 // HasSidecar reports whether List has found a sidecar.
 func (l *Lister) HasSidecar() bool { return len(l.sidecarPorts) > 0 }
 
-// internalPeer returns the kind of a peer inside the pod. If the redirect to a sidecar isn't visible, the
-// sidecar's connections stand for its clients.
-func (l *Lister) internalPeer(s sockets.Socket) Peer {
+// internalCaller returns the kind of a caller inside the pod. If the caller may be a sidecar whose redirect isn't
+// visible, the result is Client: the sidecar's connections then stand for its clients.
+func (l *Lister) internalCaller(s sockets.Socket) Caller {
 	switch {
 	case len(l.sidecarPorts) > 0:
 		return Sidecar
 	case s.Local.Addr().IsLoopback():
 		return Local
-	case s.Remote.Addr().IsLoopback(): // only a proxy binds to a loopback address and then connects to the pod's address
+	case s.Remote.Addr().IsLoopback():
+		// Only a proxy binds to a loopback address and then connects to the pod's address.
 		return Client
-	case l.isConntrackHidden: // a sidecar may connect from the pod's address, and its clients must not be overlooked
+	case l.isConntrackHidden:
+		// The caller may be a sidecar that connects from the pod's address. Its clients must not be overlooked.
 		return Client
 	}
 	return Local
@@ -172,7 +176,7 @@ func (l *Lister) listRedirected(ctx context.Context, ns Namespace, pod Pod, q so
 	for _, port := range l.sidecarPorts {
 		q.LocalPort, q.Families = port, nil
 		err := ns.List(ctx, q, func(s sockets.Socket) error {
-			c := Conn{Socket: s, Port: pod.Port, Peer: pod.externalPeer(s)}
+			c := Conn{Socket: s, Port: pod.Port, Caller: pod.externalCaller(s)}
 			if original, known := l.originalPorts[s.Remote]; known {
 				c.Port = original
 			}

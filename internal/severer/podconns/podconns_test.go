@@ -56,7 +56,7 @@ var testPod = Pod{
 func describeConns(t *testing.T, l *Lister, ns Namespace, pod Pod, now time.Time) (all []string) {
 	t.Helper()
 	err := l.List(t.Context(), ns, pod, sockets.Query{}, now, func(c Conn) {
-		text := fmt.Sprint([...]string{"client", "observer", "sidecar", "local"}[c.Peer], " ", c.Remote.Port(), " ", c.Port)
+		text := fmt.Sprint([...]string{"client", "observer", "sidecar", "local"}[c.Caller], " ", c.Remote.Port(), " ", c.Port)
 		if c.EndsAtSidecar {
 			text += "*"
 		}

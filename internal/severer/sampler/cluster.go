@@ -43,8 +43,8 @@ type KubeCluster struct {
 
 	// Each result is computed again only if an object that it depends on has changed.
 	observersFreshness, failoversFreshness, localPresencesFreshness, targetsFreshness kube.Freshness
-	// localPresences are the Presences that select a pod of this node. A change of another Presence's status is
-	// ignored.
+	// localPresences are the Presences that select a pod of this node. onPresenceChange ignores changes to the status
+	// of all other Presences.
 	localPresences atomic.Pointer[map[types.NamespacedName]bool]
 
 	targets                atomic.Pointer[[]Target]
@@ -113,7 +113,7 @@ func (k *KubeCluster) Awaited(server string) bool {
 	return k.isOnlyAgentNode.Load() && k.Doubted(server)
 }
 
-// Changed returns a channel that signals when the results of Targets, Observers or Awaited have changed.
+// Changed returns a channel that signals when the results of Targets, Observers, HangRole or Awaited have changed.
 func (k *KubeCluster) Changed() <-chan struct{} { return k.changed }
 
 // Run watches the API until ctx ends.
@@ -222,7 +222,8 @@ func (k *KubeCluster) refreshTargets(ctx context.Context, mustSelect bool) error
 			return err
 		}
 	}
-	// Read the Presences after localPresences is stored, because onPresenceChange has ignored them until then.
+	// Read the Presences only after localPresences is stored. Until then, onPresenceChange ignores changes to a
+	// Presence that has just become local, so an earlier read could stay outdated.
 	var presences []v1alpha1.Presence
 	for key := range *k.localPresences.Load() {
 		var p v1alpha1.Presence

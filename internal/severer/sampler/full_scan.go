@@ -20,7 +20,7 @@ func (w *serverWatcher) pod() podconns.Pod {
 	}
 }
 
-// isFullScanDue reports whether the counts, the last full scan or the controller ask for one.
+// isFullScanDue reports whether the next scan must be a full one, whatever a quick scan would find.
 func (w *serverWatcher) isFullScanDue(now time.Time) bool {
 	switch {
 	case w.podSockets == nil, w.doesControllerNeedScans(), w.waits.IsUrgent, !now.Before(w.nextConnCountAt):
@@ -30,11 +30,12 @@ func (w *serverWatcher) isFullScanDue(now time.Time) bool {
 	case now.Sub(w.lastFullScanAt) < minConnCountInterval-quickScanInterval/2:
 		return false
 	}
-	return w.needsWatch() || w.needsFrequentConnCounts(now) || w.isConnCountOutdated()
+	return w.needsContinuousScans() || w.needsFrequentConnCounts(now) || w.isConnCountOutdated()
 }
 
-// needsWatch reports whether the Meter must compare each full scan with the next.
-func (w *serverWatcher) needsWatch() bool {
+// needsContinuousScans reports whether the Meter must compare each full scan with the next. That is so while input
+// waits for the server, or while a suspect server has open requests. Otherwise the Meter rests between full scans.
+func (w *serverWatcher) needsContinuousScans() bool {
 	return w.waits.IsUrgent || w.waits.Unread > 0 || w.isServerSuspect() && len(w.requests.waits.Open) > 0
 }
 
@@ -71,14 +72,15 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
 		return err
 	}
 	if !slices.ContainsFunc(listeners.Inodes, func(inode uint32) bool { return slices.Contains(w.listeners.Inodes, inode) }) {
-		w.meter = meter.Meter{} // another process listens
+		// All listening sockets are new, so another process serves the port. Forget what was measured before.
+		w.meter = meter.Meter{}
 		w.requests.silence.Forget()
 	}
 	w.listeners, w.clients, w.probeUnansweredFor = listeners, clientCounts{}, 0
 	w.sample = connSample{active: w.sample.active[:0], spare: w.sample.spare[:0]}
 	w.busyConns.StartScan()
 	w.meter.Begin(now, time.Time{})
-	// A server that has closed its listening socket may keep its clients. They only matter if it has failed.
+	// A server that has closed its listening socket may still have clients. Scan them only if the server is suspect.
 	if len(listeners.Inodes) > 0 || w.isServerSuspect() {
 		if err := w.scanConns(ctx, now); err != nil {
 			return err
@@ -92,8 +94,8 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// scanConns adds the server's connections to a full scan. Each IP version costs a search, so it skips one that
-// the server doesn't listen on.
+// scanConns adds the server's connections to a full scan. The kernel searches its table once for each IP version, so
+// scanConns skips a version that the server doesn't listen on.
 func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 	pod, probePort := w.pod(), w.target.Port
 	if w.target.ProbePort != 0 && w.doesControllerNeedScans() {
@@ -104,12 +106,13 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 	var movable movableCounts
 	defer func() { w.publishMovable(movable) }()
 	return w.connLister.List(ctx, w.podSockets, pod, q, now, func(c podconns.Conn) {
-		isObserver := c.Peer == podconns.Observer
+		isObserver := c.Caller == podconns.Observer
+		// A probe is unanswered if the server has sent nothing since the probe's last data arrived.
 		if info := c.TCPInfo; info != nil && isObserver && c.Port == probePort && (info.BytesAcked == 0 || info.TimeSinceLastSend >= info.TimeSinceLastReceive) {
 			w.probeUnansweredFor = max(w.probeUnansweredFor, info.TimeSinceLastReceive)
 		}
 		switch {
-		case c.Peer != podconns.Client || c.State != sockets.Established:
+		case c.Caller != podconns.Client || c.State != sockets.Established:
 		case c.Port == w.target.Port:
 			w.clients.onMainPort++
 			if c.TCPInfo != nil {
@@ -118,7 +121,7 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 		case slices.Contains(w.target.OtherPorts, c.Port):
 			w.clients.onOtherPorts++
 		}
-		if w.target.handsOver && c.Peer == podconns.Client && c.State == sockets.Established {
+		if w.target.handsOver && c.Caller == podconns.Client && c.State == sockets.Established {
 			movable.add(w.handover.Protocol(w.target.UID, c.Socket))
 		}
 		if c.Port == w.target.Port {

@@ -14,22 +14,24 @@ import (
 )
 
 const (
-	// The time between two looks is 1/lookBackoffDivisor of the time since the hang began, within these limits. While
-	// the pod waits for a peer, the limit is maxPeerLookInterval, because its clients stay for that long.
-	minLookInterval, maxLookInterval, maxPeerLookInterval = 500 * time.Millisecond, 30 * time.Second, 3 * time.Second
-	lookBackoffDivisor                                    = 4
-	// lookRestFactor makes the time between two looks at least that many times as long as a look takes, once
-	// the first results are in.
+	// A look is one reading of a pod's sockets, threads and cgroups, to find the cause of a hang. The time between two
+	// looks is 1/lookBackoffDivisor of the time since the pod's HangRole changed, from minLookInterval to
+	// maxLookInterval. While the pod waits for a dependency, the upper limit is maxDependencyLookInterval, because the
+	// controller may move no clients until a look shows that the wait is over.
+	minLookInterval, maxLookInterval, maxDependencyLookInterval = 500 * time.Millisecond, 30 * time.Second, 3 * time.Second
+	lookBackoffDivisor                                          = 4
+	// lookRestFactor limits the CPU use of looks. Once there is a result, the time between two looks is at least this
+	// many times as long as a look takes, up to maxLookInterval.
 	lookRestFactor = 20
 	// maxSuspectLookTime ends the looks at a server that stays Suspect, for example because its probe is wrong.
 	maxSuspectLookTime = 15 * time.Second
-	// The sampler reuses the list of the node's processes for usualProcessListAge. If a process is missing, it
-	// accepts only freshProcessListAge.
+	// The sampler reuses the list of the node's processes for usualProcessListAge. If no listed process holds one of
+	// the server's connections, the list may be at most freshProcessListAge old.
 	usualProcessListAge, freshProcessListAge = time.Minute, time.Second
 )
 
-// causeFinder looks for the cause of a server's hang, and lists the server's peers. It reads nothing while all servers
-// of the Presence are healthy. The zero value never looks.
+// causeFinder looks for the cause of a server's hang, and lists the server's dependencies. It reads nothing while all
+// servers of the Presence are healthy. The zero value never looks.
 type causeFinder struct {
 	role func() HangRole
 	// readThreads and inspectCgroups are nil if the node's processes or cgroups can't be read.
@@ -45,9 +47,10 @@ type causeSearch struct {
 	lastLookAt                time.Time
 	investigation             hangcause.Investigation
 	cgroups                   *cgroup.Inspector
-	// peers only grows, because a pod closes its connections to a peer that hangs for long.
-	peers []netip.AddrPort
-	found wire.HangFindings
+	// dependencies keeps the addresses from earlier looks, because a pod closes its connections to a dependency that
+	// hangs for long.
+	dependencies []netip.AddrPort
+	found        wire.HangFindings
 }
 
 func (s *Sampler) newCauseFinder(t Target) causeFinder {
@@ -68,13 +71,16 @@ func (f *causeFinder) findings() wire.HangFindings {
 	return found
 }
 
-// findHangCause looks at the pod if that is needed and due, and reports changes. It returns the wait until the next look.
+// findHangCause looks at the pod if that is needed and due, and reports changes. It returns the wait until the next
+// look.
 func (w *serverWatcher) findHangCause(ctx context.Context, now time.Time) time.Duration {
 	f := &w.causeFinder
 	if f.role == nil {
 		return waitForever
 	}
 	role, hungProcess := f.role(), 0
+	// If the sampler has found one hung process, look for the cause in that process. A confirmed hang of the whole pod
+	// takes precedence.
 	if w.stuckFinder.found.Process != "" && (!role.IsSuspect || !role.IsConfirmed) {
 		role, hungProcess = HangRole{IsSuspect: true, IsConfirmed: true}, w.stuckFinder.hungProcess
 	}
@@ -98,7 +104,7 @@ func (w *serverWatcher) findHangCause(ctx context.Context, now time.Time) time.D
 func (f *causeFinder) setRole(role HangRole, now time.Time) bool {
 	if role != f.lastRole {
 		if role.IsSuspect != f.lastRole.IsSuspect {
-			f.causeSearch = causeSearch{peers: f.peers}
+			f.causeSearch = causeSearch{dependencies: f.dependencies}
 		}
 		f.lastRole, f.roleChangedAt, f.nextLookAt = role, now, now
 	}
@@ -120,12 +126,12 @@ func (w *serverWatcher) lookAtPod(ctx context.Context, now time.Time, hungProces
 		w.log.Debug("Can't list the peers of a server", "server", w.target.Server, "error", err)
 		return // the next scan of the sockets reports the error
 	}
-	for _, peer := range all.Peers() {
-		if len(f.peers) < wire.MaxPeers && !slices.Contains(f.peers, peer) {
-			f.peers = append(f.peers, peer)
+	for _, dependency := range all.Dependencies() {
+		if len(f.dependencies) < wire.MaxPeers && !slices.Contains(f.dependencies, dependency) {
+			f.dependencies = append(f.dependencies, dependency)
 		}
 	}
-	f.found = wire.HangFindings{HasLooked: true, Peers: wire.JoinPeers(f.peers)}
+	f.found = wire.HangFindings{HasLooked: true, Peers: wire.JoinPeers(f.dependencies)}
 	if !f.lastRole.IsSuspect {
 		return
 	}
@@ -133,8 +139,8 @@ func (w *serverWatcher) lookAtPod(ctx context.Context, now time.Time, hungProces
 	w.addProcesses(&look)
 	cause := f.investigation.Observe(look)
 	f.found.Reason, f.found.Message = string(cause.Reason), cause.Message
-	if cause.Peer.IsValid() {
-		f.found.AwaitedPeer, interval = cause.Peer.String(), min(interval, maxPeerLookInterval)
+	if cause.Dependency.IsValid() {
+		f.found.AwaitedPeer, interval = cause.Dependency.String(), min(interval, maxDependencyLookInterval)
 	}
 	if cause.Reason != "" {
 		interval = max(interval, min(lookRestFactor*w.source.Since(startedAt), maxLookInterval))
@@ -142,7 +148,8 @@ func (w *serverWatcher) lookAtPod(ctx context.Context, now time.Time, hungProces
 	f.nextLookAt = now.Add(interval)
 }
 
-// listAllSockets lists the pod's sockets on all ports. It includes closed ones, which show short-lived connections.
+// listAllSockets lists the pod's sockets on all ports. It includes closed sockets, because they show the dependencies
+// that the pod uses only for short-lived connections.
 func (w *serverWatcher) listAllSockets(ctx context.Context, withTCPInfo bool) (*hangcause.Sockets, error) {
 	pod := w.pod()
 	if w.target.ProbePort != 0 {
@@ -160,7 +167,8 @@ func (w *serverWatcher) listAllSockets(ctx context.Context, withTCPInfo bool) (*
 	return all, w.podSockets.List(ctx, sockets.Query{States: states, WithTCPInfo: withTCPInfo}, add)
 }
 
-// readCgroups returns nil if they can't be read. The watcher logs that already.
+// readCgroups returns the usage of the pod's cgroups, or nil if they can't be read. It ignores errors, because
+// serverWatcher.readCgroups logs them.
 func (f *causeFinder) readCgroups() (usage []cgroup.Usage) {
 	if f.cgroups == nil && f.inspectCgroups != nil {
 		f.cgroups, _ = f.inspectCgroups()

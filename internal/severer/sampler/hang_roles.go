@@ -14,13 +14,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// comparedPods is about how many other pods of a Presence list their peers when one pod may hang. Each list is
-// a write to etcd.
+// comparedPods is about how many other pods of a Presence list their dependencies when one pod may hang. The lists show
+// the controller whether a dependency is shared. Each list is a write to etcd, so a few pods must do.
 const comparedPods = 10
 
 // HangRole is the part that a server plays while a server of its Presence may hang. The zero value means none.
 type HangRole struct {
-	// IsSuspect is true if the server itself may hang. Otherwise only its peers matter.
+	// IsSuspect is true if the server itself may hang. Otherwise the sampler only lists the server's dependencies, for
+	// comparison with those of the server that may hang.
 	IsSuspect bool
 	// IsConfirmed is true if the controller has detected the hang, and doesn't just suspect it.
 	IsConfirmed bool
@@ -61,6 +62,8 @@ func hangRoleOf(t Target, status *v1alpha1.PresenceStatus) (role HangRole) {
 			role = HangRole{IsConfirmed: role.IsConfirmed || isOverloaded, Since: timing.Latest(role.Since, m.Since.UTC())}
 		}
 	}
+	// This server isn't suspect itself. The hash of its UID decides whether it is among the comparedPods, so the
+	// samplers of all nodes needn't coordinate.
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(t.UID)) // a hash never fails
 	if hash.Sum32()%uint32(max(status.Counts.Members, 1)) >= comparedPods {
@@ -77,7 +80,8 @@ func (k *KubeCluster) HangRole(server string) HangRole {
 	return HangRole{}
 }
 
-// refreshHangRoles signals a change at once, because the controller delays a failover until the sampler has looked.
+// refreshHangRoles computes the roles again. It signals a change at once, because the controller delays a failover
+// until the sampler has looked at the pod.
 func (k *KubeCluster) refreshHangRoles(presences []v1alpha1.Presence) {
 	roles := hangRoles(presences, k.Targets())
 	if old := k.hangRoles.Swap(&roles); old == nil && len(roles) > 0 || old != nil && !maps.Equal(*old, roles) {

@@ -9,7 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 )
 
-// history is what the watchers know about their pods, for the severer: see sever.RequestHistory. A nil history keeps nothing.
+// history passes what the watchers know about their pods to package sever: see sever.RequestHistory. On a nil history,
+// set does nothing.
 type history struct {
 	mu   sync.Mutex
 	pods map[types.UID]podHistory
@@ -17,7 +18,8 @@ type history struct {
 
 type podHistory struct {
 	// tap is nil unless the pod's requests are counted.
-	tap                   outcomes.Tap
+	tap outcomes.Tap
+	// servedAt and silentSince are the results of WorkedAt and SilentSince.
 	servedAt, silentSince time.Time
 }
 
@@ -55,7 +57,8 @@ func (h *history) AnsweredAt(pod types.UID, port uint16, now time.Time) time.Tim
 	}
 	waits, err := tap.Waits(port)
 	if err != nil {
-		return now // the pod's watcher reports the error. Until then, the server may work
+		// Assume that the server works, which keeps its connections open. The pod's watcher reports the error.
+		return now
 	}
 	return waits.AnsweredAt(now)
 }

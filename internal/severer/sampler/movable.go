@@ -28,7 +28,8 @@ func (c *movableCounts) add(p handover.Protocol) {
 	}
 }
 
-// publishMovable shows before an incident how many clients a handover would save.
+// publishMovable sets the gauge of movable connections. It shows users before an incident how many clients a handover
+// would save.
 func (w *serverWatcher) publishMovable(c movableCounts) {
 	if w.movable == nil || !w.target.handsOver {
 		return

@@ -13,12 +13,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// A quick scan looks at activeConns of the most recently used connections. Until one shows work, it goes on with up
-// to spareConnsPerScan of maxSpareConns random ones. A client's pool may use any of them next.
+// A quick scan looks at the activeConns most recently used connections. If they show no recent answer, it goes on with
+// spare connections, because a client's pool may use any connection next. The spares are a random sample of up to
+// maxSpareConns of the other connections. One scan reads up to spareConnsPerScan of them, spareConnsPerLook at a time.
 const activeConns, spareConnsPerLook, spareConnsPerScan, maxSpareConns = 8, 4, 16, 96
 
-// recentWork is the age of an answer that ends a quick scan. A longer one would delay the report of a stall.
-const recentWork = 1500 * time.Millisecond
+// maxRecentAnswerAge is how old an answer may be to show that the server works. A quick scan that finds such an answer
+// skips the spare connections. A higher limit would delay the report of a stall.
+const maxRecentAnswerAge = 1500 * time.Millisecond
 
 // connSample is a sample of a server's connections, from the last full scan.
 type connSample struct {
@@ -27,12 +29,15 @@ type connSample struct {
 	offered, nextSpare int
 	// hasShrunk is true if a sampled connection has ended.
 	hasShrunk bool
-	// hadInput is true if the last quick scan found something that the server had yet to take.
+	// hadInput is true if the last quick scan found a connection that the server had yet to accept, or unread data.
 	hadInput bool
-	// lastSendAt is when the server last sent on a sampled connection. lastAnswerAt leaves streams out.
+	// lastSendAt is when the server last sent anything on a sampled connection. lastAnswerAt is when it last answered a
+	// request. Data that it sends later, as on a stream, doesn't count as an answer.
 	lastSendAt, lastAnswerAt time.Time
 }
 
+// add offers a connection to the sample. active keeps the connections that have received data most recently, and spare
+// a uniform random sample of the others.
 func (s *connSample) add(c sockets.Socket, random *timing.Source) {
 	s.offered++
 	i, _ := slices.BinarySearchFunc(s.active, c, func(a, b sockets.Socket) int {
@@ -61,7 +66,8 @@ func (s *connSample) nextSpares() []sockets.Socket {
 	return next
 }
 
-// runQuickScan looks at the accept queue and the sample.
+// runQuickScan looks at the accept queue and the sampled connections. It asks for a full scan if nothing listens, if
+// input waits for the server, or if an outdated sample may hide clients that wait.
 func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFullScan bool, err error) {
 	listeners, err := w.refreshListeners(ctx)
 	if err != nil || len(listeners.Inodes) == 0 {
@@ -79,7 +85,8 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsF
 				s.lastSendAt = timing.Latest(s.lastSendAt, now.Add(-c.SinceSend))
 				s.lastAnswerAt = timing.Latest(s.lastAnswerAt, now.Add(-c.SinceAnswer()))
 			}
-			if c.SinceReceive < sinceFullScan+policy.MinWait { // the last full scan has judged older ones
+			// Skip older input, because the last full scan has judged it already.
+			if c.SinceReceive < sinceFullScan+policy.MinWait {
 				hasInput = hasInput || c.HasInput()
 				hasOldInput = hasOldInput || c.HasInput() && c.SinceReceive >= meter.PromptTime
 			}
@@ -89,13 +96,16 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsF
 	}
 	err = look(s.active)
 	s.lastAnswerAt = timing.Latest(s.lastAnswerAt, w.requests.silence.WorkedAt())
-	isDoubtful := func() bool { return now.Sub(s.lastAnswerAt) >= recentWork || w.stuckFinder.hasSeveralProcesses() }
+	// In a pod with several processes, a recent answer shows only that one of them works.
+	isDoubtful := func() bool {
+		return now.Sub(s.lastAnswerAt) >= maxRecentAnswerAge || w.stuckFinder.hasSeveralProcesses()
+	}
 	for looked := 0; err == nil && looked < min(spareConnsPerScan, len(s.spare)) && isDoubtful(); looked += spareConnsPerLook {
 		err = look(s.nextSpares())
 	}
 	inputWaits := hasOldInput || hasInput && s.hadInput
 	s.hadInput = hasInput
-	mayMissClients := isDoubtful() && (!w.requests.showClients(now) || w.stuckFinder.hasSeveralProcesses())
+	mayMissClients := isDoubtful() && (!w.requests.coversCurrentClients(now) || w.stuckFinder.hasSeveralProcesses())
 	return inputWaits || mayMissClients && w.isSampleOutdated(sinceFullScan), err
 }
 
@@ -104,8 +114,9 @@ func (w *serverWatcher) isSampleOutdated(age time.Duration) bool {
 	return age >= minConnCountInterval && w.hasMoreSockets() || age >= shortConnRecountDelay && w.sample.hasShrunk
 }
 
-// refreshListeners looks the known listeners up, which is much cheaper than a list. That finds only one of the
-// sockets that share a port, so these need the list.
+// refreshListeners returns the current state of the listening sockets. It first looks up the known ones, which is much
+// cheaper than a listing. If a socket is missing, it lists them all. That also happens if several sockets share the
+// port, because a lookup finds only one of them.
 func (w *serverWatcher) refreshListeners(ctx context.Context) (l podconns.Listeners, err error) {
 	if err = w.podSockets.Refresh(ctx, w.listeners.Sockets, l.Add); err == nil && len(l.Sockets) == max(len(w.listeners.Sockets), 1) {
 		return l, nil
@@ -113,8 +124,8 @@ func (w *serverWatcher) refreshListeners(ctx context.Context) (l podconns.Listen
 	return podconns.ListListeners(ctx, w.podSockets, w.target.Port, w.listeners.Families)
 }
 
-// hasMoreSockets reports whether the pod has clearly more sockets than at the last full scan. Requests on new
-// connections pile up like that if the server answers none.
+// hasMoreSockets reports whether the pod has clearly more sockets than at the last full scan. If the server answers
+// nothing, the new connections of its clients pile up in this way.
 func (w *serverWatcher) hasMoreSockets() bool {
 	return w.lastSocketCount >= 0 && (w.socketCount()-w.lastSocketCount)*largeCountChangeDivisor > w.lastSocketCount
 }

@@ -11,10 +11,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 )
 
-// waitBucketStep leaves out every other bucket of the kernel, to limit the number of series.
+// waitBucketStep makes the histogram of waits export only every second bucket that the kernel counts. That limits the
+// number of series.
 const waitBucketStep = 2
 
-// requestMetrics reads the kernel's counts when Prometheus asks for them. A nil value ignores all taps.
+// requestMetrics exports the request counts of the watched pods. It reads them from the kernel at each scrape. On a nil
+// requestMetrics, add and remove do nothing.
 type requestMetrics struct {
 	log                   *slog.Logger
 	ended, waiting, waits *prometheus.Desc

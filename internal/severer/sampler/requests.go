@@ -10,7 +10,8 @@ import (
 
 // requestState follows the requests of one server.
 type requestState struct {
-	// tap is nil unless the requests are counted. problem then says why they aren't, or is empty before the first attempt.
+	// tap reads the counts from the kernel. It is nil if the requests aren't counted. problem then says why, or is
+	// empty before the first attempt.
 	tap     outcomes.Tap
 	problem string
 	total   outcomes.Counts
@@ -18,13 +19,14 @@ type requestState struct {
 	report  outcomes.Report
 	waits   outcomes.Waits
 	silence outcomes.Silence
-	// isSilenceScanned is true once a full scan has looked for the cause of an unusual silence.
+	// isSilenceScanned is true once a full scan has run during the current unusual silence. A silence is a time in
+	// which requests wait, and the server answers none.
 	isSilenceScanned bool
 	// reported is the result of the last reading.
 	reported wire.RequestCounts
 }
 
-// startCounting attaches the kernel's program to the pod that the watcher has just entered.
+// startCounting attaches the eBPF program that counts requests to the pod that the watcher has just entered.
 func (w *serverWatcher) startCounting() {
 	t := &w.target
 	tap, err := w.podSockets.CountRequests(outcomes.Target{
@@ -74,17 +76,20 @@ func (w *serverWatcher) readRequests(now time.Time) {
 	}
 }
 
-// hasUnusualSilence reports whether clients have waited for any answer for longer than they often do.
+// hasUnusualSilence reports whether the server has answered none of its waiting clients for longer than in any recent
+// silence that ended by itself, and for longer than policy.MinWait.
 func (r *requestState) hasUnusualSilence(now time.Time) bool {
 	return r.silence.Length(now) > max(r.silence.Usual(now), policy.MinWait)
 }
 
-// showClients reports whether the counts would show a stall of the server, because they cover its present clients.
-func (r *requestState) showClients(now time.Time) bool {
-	return len(r.waits.Open) > 0 || now.Sub(r.silence.WorkedAt()) < recentWork
+// coversCurrentClients reports whether the counts include the server's current clients: they show an open request or a
+// recent answer. The counts would then also show a stall of the server.
+func (r *requestState) coversCurrentClients(now time.Time) bool {
+	return len(r.waits.Open) > 0 || now.Sub(r.silence.WorkedAt()) < maxRecentAnswerAge
 }
 
-// mayGetResets reports whether a Failover may close the connections of this server now.
+// mayGetResets reports whether a Failover may close the connections of this server now. The severer's resets look like
+// requests that the server has dropped, so drops don't count in that time.
 func (w *serverWatcher) mayGetResets() bool {
 	return w.isMovingClients() && (w.isServerSuspect() || w.target.rebalances || w.stuckFinder.found.Process != "")
 }

@@ -1,10 +1,13 @@
-// Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers.
-// It enters the network namespaces of their pods, counts their connections, and finds input that they don't read
-// (internal/severer/meter). It reads which requests wait, and how the others have ended (internal/severer/outcomes).
-// The pods' cgroups show what keeps them from running,
-// such as a CPU limit, and how much of that limit they use (internal/severer/cgroup). If connections wait in a
-// pod with several processes, it checks whether one of them hangs (internal/severer/hungprocess). While a
-// server may hang, it looks for the cause (internal/severer/hangcause).
+// Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers:
+//
+//   - It enters the network namespaces of their pods, counts their connections, and finds input that they don't read
+//     (internal/severer/meter).
+//   - It reads which requests wait, and how the others have ended (internal/severer/outcomes).
+//   - It reads from the pods' cgroups what keeps them from running, such as a CPU limit, and how much of that limit
+//     they use (internal/severer/cgroup).
+//   - If connections wait in a pod with several processes, it checks whether one of the processes hangs
+//     (internal/severer/hungprocess).
+//   - While a server may hang, it looks for the cause (internal/severer/hangcause).
 //
 // The sampler reports changes to the heartbeat servers, as agents do, under a separate observer name for the
 // node's kernel. It changes nothing in any pod. It runs in the process of the severer, which has the
@@ -40,7 +43,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Config configures a Sampler. All fields are needed except TLS, Zone, Namespaces, Cgroups and ProcDir.
+// Config configures a Sampler. Node, Cluster, Presence, Servers, Token, Logger and Registerer are needed.
 type Config struct {
 	// Node is the node on which the sampler runs, and Zone its failure domain.
 	Node, Zone string
@@ -55,13 +58,14 @@ type Config struct {
 	// ProcDir is the directory where the node's /proc is mounted. If it is empty, the sampler doesn't notice
 	// that a single process of a server hangs.
 	ProcDir string
-	// CannotClose means that the severer can't close connections on this node. CannotCloseDetail is the cause
-	// and the fix, unless the kernel lacks the feature.
+	// CannotClose means that the severer can't close connections on this node. CannotCloseDetail gives the cause and
+	// the fix. It is empty if the cause is that the kernel lacks the feature.
 	CannotClose       bool
 	CannotCloseDetail string
-	// Handover is for Rollcall's own program, and may be nil. The sampler tells it which pods to follow.
+	// Handover may be nil. The sampler tells it which pods to follow. Only Rollcall's own binary can set it, because
+	// its type is internal.
 	Handover *handover.Node
-	// Counter is for Rollcall's own program, too. If it is nil, the sampler counts no requests.
+	// Counter counts requests in the kernel. If it is nil, the sampler counts none. Its type is internal, too.
 	Counter *outcomes.Counter
 	// NodeSources are the addresses from which the kubelet probes pods. If they are zero, the sampler guesses them.
 	NodeSources sockets.Sources
@@ -114,7 +118,7 @@ type Cluster interface {
 	// Awaited reports whether the controller needs this sampler's evidence to judge a server: the server is
 	// Suspect or worse, and no agent on another node can probe it.
 	Awaited(server string) bool
-	// Changed returns a channel that signals when the results of Targets, Observers or Awaited have changed.
+	// Changed returns a channel that signals when the results of Targets, Observers, HangRole or Awaited have changed.
 	// Several changes may cause one signal. Only one goroutine may read the channel.
 	Changed() <-chan struct{}
 }

@@ -13,20 +13,20 @@ import (
 )
 
 const (
-	// stuckReportDelay is how long connections must wait for a process before the sampler reports them. The
-	// controller has them closed later.
+	// stuckReportDelay is how long connections must wait for a process before the sampler reports them. The report
+	// closes nothing: the controller orders that later.
 	stuckReportDelay = 3 * time.Second
 	// minNeglectTime is how long a connection must have waited before the sampler looks at
 	// the pod's processes.
 	minNeglectTime = time.Second
 	// A working server rarely leaves data unread for maxPromptReadTime, or lets minBacklogBytes pile up.
 	maxPromptReadTime, minBacklogBytes = 100 * time.Millisecond, 4096
-	// minPodProcesses is the smallest pod in which one process can hang while another works. The pod's sandbox
-	// is a process, too.
+	// minPodProcesses is how many processes a pod needs for one to hang while another works. The third is the pod's
+	// sandbox.
 	minPodProcesses = 3
-	// The processes are checked every suspectCheckInterval while connections wait for one that may hang, and
-	// otherwise at most every idleCheckInterval. A check takes about 10 µs for each connection, so the times
-	// grow with their number.
+	// The processes are checked every suspectCheckInterval while connections wait for one that may hang, and otherwise
+	// at most every idleCheckInterval. A check takes about 10 µs for each connection. So with many connections, the
+	// intervals grow to suspectRestPerConn and idleRestPerConn for each.
 	suspectCheckInterval, suspectRestPerConn = 500 * time.Millisecond, 100 * time.Microsecond
 	idleCheckInterval, idleRestPerConn       = 2 * time.Second, time.Millisecond
 )
@@ -36,8 +36,9 @@ const (
 type stuckConnFinder struct {
 	processes hungprocess.Processes // nil if they can't be read
 	detector  hungprocess.Detector
-	// needsCheck is true after unread data was seen, and hasLongRequest after an unanswered request. Long
-	// requests are normal, so they cause a check only if a process is stopped.
+	// needsCheck is true after unread data was seen. hasLongRequest is true after a request was seen that has had no
+	// answer for minNeglectTime. Long requests are normal, so they cause a check only if a process is stopped.
+	// hasSuspect is true if the last check found a process that hangs or may hang.
 	needsCheck, hasLongRequest, hasSuspect bool
 	hasWarned                              bool
 	nextCheckAt                            time.Time
@@ -45,11 +46,13 @@ type stuckConnFinder struct {
 	hungProcess                            int // the ID of the process that found describes
 }
 
+// noteIfNeglected sets needsCheck or hasLongRequest if a connection seems to wait for the server.
 func (f *stuckConnFinder) noteIfNeglected(s sockets.Socket) {
 	switch {
 	case s.TCPInfo == nil:
 	case s.ReadQueue > 0:
-		// If a client keeps sending, its newest data is young. A working server reads that at once.
+		// The kernel dates only the newest data, so the unread data of a client that keeps sending never looks old.
+		// Such a connection counts if the server has sent nothing for minNeglectTime, and doesn't read promptly.
 		keepsSending := s.TCPInfo.TimeSinceLastSend >= minNeglectTime && (s.TCPInfo.TimeSinceLastReceive >= maxPromptReadTime || s.ReadQueue >= minBacklogBytes)
 		f.needsCheck = f.needsCheck || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime || keepsSending
 	case podconns.Counters(s).State() == meter.Running:

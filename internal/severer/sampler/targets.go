@@ -58,7 +58,8 @@ type Target struct {
 
 // StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
 type StallConfig struct {
-	// Timeout is how long requests may be unread while the server does nothing.
+	// Timeout is how long requests may stay unread, while the server does nothing, before the sampler reports that the
+	// server doesn't read.
 	Timeout time.Duration
 	// IsOnlyEvidence is true if the server gets no probes at all.
 	IsOnlyEvidence bool
@@ -154,9 +155,8 @@ func handoverTargets(all []Target) map[types.UID]handover.Target {
 	return targets
 }
 
-// suspectServers returns the servers with the status Suspect or worse. A Presence's status may not list all
-// such servers. For an unlisted server, the sampler just starts to count connections frequently a little
-// later.
+// suspectServers returns the servers with the status Suspect or worse. A Presence's status may not list all such
+// servers. For an unlisted server, the sampler only starts its frequent counts of connections a little later.
 func suspectServers(presences []v1alpha1.Presence) map[string]bool {
 	all := map[string]bool{}
 	for i := range presences {

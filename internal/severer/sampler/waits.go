@@ -13,17 +13,19 @@ import (
 const (
 	// readGracePeriod is added to the Presence's window to get the time that a server may leave requests unread.
 	readGracePeriod = time.Second
-	// Each report is a write to etcd. So a change of the waiting clients by 1/largeWaitingChangeDivisor or more is
-	// reported at most every largeWaitingChangeInterval, and a smaller one every smallWaitingChangeInterval.
+	// Each report is a write to etcd. So a large change in the number of waiting clients is reported at most every
+	// largeWaitingChangeInterval, and a smaller one at most every smallWaitingChangeInterval. A change is large from
+	// 1/largeWaitingChangeDivisor of the reported number on: see setWaiting.
 	largeWaitingChangeDivisor                              = 4
 	largeWaitingChangeInterval, smallWaitingChangeInterval = 2 * time.Second, 30 * time.Second
-	// Times are reported in steps of silenceStep, up to maxReportedTime.
-	silenceStep, maxReportedTime = 4 * time.Second, 132 * time.Second
+	// The length of a silence is reported in steps of silenceStep, up to maxReportedSilence.
+	silenceStep, maxReportedSilence = 4 * time.Second, 132 * time.Second
 	// maxReportedWait limits the longest wait in a report.
 	maxReportedWait = 30 * time.Second
-	// A server has traffic for trafficMemory after it has worked on a request.
+	// A server counts as having traffic for trafficMemory after it has worked on a request.
 	trafficMemory = 2 * time.Minute
-	// sandboxAndListener are the processes of a pod that hold no connection, if each connection has its own.
+	// sandboxAndListener is the number of extra processes in a pod that runs one process for each connection, as
+	// PostgreSQL does: the pod's sandbox, and the process that listens.
 	sandboxAndListener = 2
 )
 
@@ -35,7 +37,7 @@ func (w *serverWatcher) endMeasurement(now time.Time) meter.Waits {
 		AnsweredAt: w.requests.waits.AnsweredAt(now), HasProxy: w.connLister.HasSidecar(),
 	}
 	reading := meter.Reading{Timeout: max(t.Stall.Timeout, t.Window+readGracePeriod), IsSuspect: isSuspect}
-	if processes := w.stuckFinder.processes; processes != nil && (isSuspect || w.needsWatch()) {
+	if processes := w.stuckFinder.processes; processes != nil && (isSuspect || w.needsContinuousScans()) {
 		port.IsStopped = w.stopCheck.IsStopped(processes, w.listeners.Inodes, now)
 		reading.HasProcessPerConn = processes.Count() >= w.clients.onMainPort+sandboxAndListener
 	}
@@ -63,7 +65,8 @@ func (w *serverWatcher) describeScan() (wire.ProbeResult, string) {
 	return wire.ProbeOK, "it reads what arrives"
 }
 
-// waitReport has the rounded waits of a server, which change rarely.
+// waitReport is what the sampler reports about the clients that wait for a server. Its values are rounded and held
+// back, so that they rarely change. count is the number of waiting clients.
 type waitReport struct {
 	count int
 	wire.ClientWaits
@@ -71,8 +74,9 @@ type waitReport struct {
 	changedAt time.Time
 }
 
-// updateWaitReport combines the counts of requests with the last full scan. Only that sees the unread requests of a
-// pod without counts, and the clients in the accept queue that wait for a greeting.
+// updateWaitReport combines the kernel's counts of requests with the last full scan. The scan adds what the counts
+// miss: the unread requests of a pod whose requests aren't counted, and the clients in the accept queue that wait for
+// the server to send first.
 func (w *serverWatcher) updateWaitReport(now time.Time) {
 	r, silence := &w.waitReport, &w.requests.silence
 	isProven := silence.State() >= outcomes.ManyUnanswered && silence.Length(now) > silence.Usual(now)
@@ -82,13 +86,20 @@ func (w *serverWatcher) updateWaitReport(now time.Time) {
 	r.IsMeasured, r.HasTraffic = true, now.Sub(silence.WorkedAt()) < trafficMemory
 	r.IsRemembered = w.waits.IsRemembered || silence.State() == outcomes.Remembered && !w.waits.IsNotReading
 	r.UsualSilence = silence.Usual(now).Round(silenceStep)
-	r.Silence, r.Unanswered = min(silence.Length(now), maxReportedTime).Truncate(silenceStep), policy.MinUnanswered
-	if !isProven || r.Silence == 0 { // its length decides nothing
+	r.Silence, r.Unanswered = min(silence.Length(now), maxReportedSilence).Truncate(silenceStep), policy.MinUnanswered
+	// The length of an unproven silence decides nothing, so report at most one step of it.
+	if !isProven || r.Silence == 0 {
 		r.Silence, r.Unanswered = min(r.Silence, silenceStep), 0
 	}
 }
 
-// setWaiting sets the number of waiting clients and their longest wait, unless the change can wait.
+// setWaiting sets the number of waiting clients and their longest wait, unless the last change is too recent. These
+// changes count as large, and are reported sooner:
+//
+//   - The number changes by 1/largeWaitingChangeDivisor or more. Unless isUrgent, it must also change by at least
+//     largeWaitingChangeDivisor clients.
+//   - isUrgent is true, and the longest wait has doubled.
+//   - No client waits any more.
 func (r *waitReport) setWaiting(now time.Time, count int, longest time.Duration, isUrgent bool) {
 	change, since := max(count-r.count, r.count-count), now.Sub(r.changedAt)
 	longest = min(longest, maxReportedWait).Truncate(time.Second)
@@ -98,7 +109,7 @@ func (r *waitReport) setWaiting(now time.Time, count int, longest time.Duration,
 	}
 }
 
-// shareHistory passes on what the severer needs if the pod fails.
+// shareHistory stores what package sever needs to know about the pod's past, in case the pod fails.
 func (w *serverWatcher) shareHistory(now time.Time) {
 	known := podHistory{tap: w.requests.tap, servedAt: w.meter.ServedAt()}
 	if silence := &w.requests.silence; silence.State() >= outcomes.ManyUnanswered {

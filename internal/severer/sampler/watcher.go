@@ -119,8 +119,8 @@ type serverWatcher struct {
 	// probeUnansweredFor is how long an observer's probe request had waited at the last full scan, or zero if
 	// none was waiting.
 	probeUnansweredFor time.Duration
-	// lastReportedObservation is the last published observation. connCountChangedAt is when its number of connections last
-	// changed.
+	// lastReportedObservation is the last published observation. connCountChangedAt is when its number of connections
+	// last changed.
 	lastReportedObservation wire.Observation
 	connCountChangedAt      time.Time
 	busyConns               podconns.BusyCounter
@@ -184,8 +184,8 @@ func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Dur
 	cgroupWait := w.readCgroups(now)
 	w.readRequests(now)
 	w.setFailoverLikely(now, w.cgroups.pressure.NeedsRecheck || w.isServerSuspect())
-	// The cgroups and processes may need more frequent readings than the sockets. In that case, skip the sockets
-	// until they are nearly due.
+	// The watcher may have woken up only for the cgroups or the processes, which can need more frequent readings than
+	// the sockets. In that case, skip the sockets until they are nearly due.
 	if wait := w.nextSocketScanAt.Sub(now); cgroupWait == waitForever && !w.stuckFinder.hasSuspect || wait < quickScanInterval/4 {
 		w.nextSocketScanAt = now.Add(w.scanSockets(ctx, now))
 	}
@@ -231,7 +231,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 		return w.handleScanError(ctx, err, now)
 	}
 	w.reportScanResult(now)
-	if !w.needsWatch() {
+	if !w.needsContinuousScans() {
 		w.meter.Rest()
 	}
 	w.lastFullScanAt, w.lastSocketCount = now, w.socketCount()
@@ -331,7 +331,8 @@ func (w *serverWatcher) clientCountsToReport(now time.Time) clientCounts {
 	return w.clients
 }
 
-// isConnCountOutdated reports whether the last report has held a large change back.
+// isConnCountOutdated reports whether the last full scan found a large change in the number of connections that isn't
+// reported yet.
 func (w *serverWatcher) isConnCountOutdated() bool {
 	reported := w.lastReportedObservation.Connections
 	return reported != nil && shouldReportConnCount(*reported, w.clients.onMainPort, largeConnChangeReportInterval)

@@ -20,16 +20,18 @@ import (
 
 // keptConns counts the client connections that stay open when the others are closed.
 type keptConns struct {
-	// byFate leaves out the ports of a separate program that works, such as Redis Sentinel: its clients don't
-	// wait, and needn't move.
+	// byFate counts the connections that package policy keeps open, by the reason. It leaves out the ports of a
+	// separate program that works, such as Redis Sentinel: the clients of that program don't wait, and needn't move.
 	byFate [policy.Begun + 1]int
-	// onRoutedPorts are those of other ports that a Service still routes to, by port.
+	// onRoutedPorts counts the connections to those of the pod's other ports that a Service still routes to, by port.
 	onRoutedPorts map[uint16]int
-	forHandover   int
+	// forHandover counts the connections that stay open so that their requests can be handed over.
+	forHandover int
 	// awaitsAnswers is true while requests that were handed over still need the pod's network.
 	awaitsAnswers bool
 }
 
+// total returns the number of connections that keep the Failover going. It is at least 1 while awaitsAnswers is true.
 func (k keptConns) total() int {
 	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun] + k.forHandover
 	for _, conns := range k.onRoutedPorts {
@@ -54,16 +56,17 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	}
 	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
 	j.keptConns = keptConns{onRoutedPorts: map[uint16]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
-	var undecided []podconns.Conn // their fates depend on the whole scan
+	// undecided are the clients whose fate depends on the server's progress, which is known only after the whole scan.
+	var undecided []podconns.Conn
 	observerConns := 0
 	visit := func(c podconns.Conn) {
 		switch {
 		case c.State != sockets.Established:
-		case c.Peer == podconns.Observer:
+		case c.Caller == podconns.Observer:
 			observerConns++
-		case c.Peer != podconns.Client:
+		case c.Caller != podconns.Client:
 		case !checksProgress:
-			j.sortClient(ctx, c, order)
+			j.classifyClient(ctx, c, order)
 		case len(undecided) < maxSampledConns:
 			undecided = append(undecided, c)
 		default:
@@ -72,7 +75,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	}
 	var err error
 	if checksProgress {
-		err = j.measure(ctx, order, now, visit)
+		err = j.measureStall(ctx, order, now, visit)
 	} else {
 		err = j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: j.handover.works}, now, visit)
 	}
@@ -81,7 +84,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	}
 	j.drainClients(ctx, order, undecided, now)
 	for _, c := range undecided {
-		j.sortClient(ctx, c, order)
+		j.classifyClient(ctx, c, order)
 	}
 	j.connsListedAt = now
 	if j.sampledClientConns.offeredCount == 0 {
@@ -90,8 +93,8 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	return nil
 }
 
-// sortClient adds a client's connection to those that are to be closed, or to keptConns.
-func (j *severJob) sortClient(ctx context.Context, c podconns.Conn, order *v1alpha1.SeverOrder) {
+// classifyClient adds a client's connection to those that are to be closed, or to keptConns.
+func (j *severJob) classifyClient(ctx context.Context, c podconns.Conn, order *v1alpha1.SeverOrder) {
 	fate := j.fateOf(c, order)
 	if fate == policy.Served && c.Port != j.target.Port && j.separatePorts == nil {
 		j.separatePorts = j.findSeparatePorts(ctx)
@@ -102,7 +105,7 @@ func (j *severJob) sortClient(ctx context.Context, c podconns.Conn, order *v1alp
 		j.keptConns.onRoutedPorts[c.Port]++
 	case fate != policy.Close:
 		j.keptConns.byFate[fate]++
-	case j.spares(c.Socket, order, order.After != nil && j.stall.metersByPort[c.Port].IsActive(limitsOf(order).Deadline)):
+	case j.keepsOpenForHandover(c.Socket, order, order.After != nil && j.stall.metersByPort[c.Port].IsActive(limitsOf(order).Deadline)):
 		j.keptConns.forHandover++
 	case j.recentlyClosedAddresses.contains(c.Remote):
 		j.reconnectedConns = append(j.reconnectedConns, c.Socket)
@@ -111,8 +114,8 @@ func (j *severJob) sortClient(ctx context.Context, c podconns.Conn, order *v1alp
 	}
 }
 
-// findSeparatePorts returns the ports that another program serves than the main port. It finds none if it can't
-// read the pod's processes.
+// findSeparatePorts returns the ports that a separate program serves, and not the program on the main port. It finds
+// none if it can't read the pod's processes.
 func (j *severJob) findSeparatePorts(ctx context.Context) map[uint16]bool {
 	separate := map[uint16]bool{}
 	if j.severer.findProcesses == nil {
@@ -147,9 +150,9 @@ func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConn
 	case j.keptConns.awaitsAnswers:
 		c.reason, c.message = v1alpha1.ReasonWaiting, "Requests that were handed over wait for their answers."
 	case j.keptConns.byFate[policy.Begun] > 0:
-		c = requestsRunning(order)
+		c = requestsRunningCondition(order)
 	case j.keptConns.forHandover > 0:
-		c = awaitsRequests(order)
+		c = awaitingHandoverCondition(order)
 	case j.statusReporter.hasReason(v1alpha1.ReasonNoneLeft):
 		return // set the message only once, because the number of connected observers changes all the time
 	default:
@@ -158,7 +161,7 @@ func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConn
 	j.statusReporter.setCondition(c)
 }
 
-func requestsRunning(order *v1alpha1.SeverOrder) severCondition {
+func requestsRunningCondition(order *v1alpha1.SeverOrder) severCondition {
 	return severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning,
 		fmt.Sprintf("The server has read the remaining requests. They get %v (failover.sever.runningRequestsAfter).", limitsOf(order).Running)}
 }

@@ -145,7 +145,9 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 	return t, nil
 }
 
-// exclusiveAddresses returns the addresses that only the given pods can have. A pod that ends passes its address on.
+// exclusiveAddresses returns the addresses that only the given pods can have. It skips pods with hostNetwork, which
+// share their node's address. It also skips pods that don't run or are being deleted, because another pod may get their
+// address.
 func exclusiveAddresses(all []corev1.Pod) map[netip.Addr]bool {
 	addresses := map[netip.Addr]bool{}
 	for i := range all {
@@ -202,7 +204,8 @@ func checkOutOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
 // Service must exclude the pod while it is out of service, and none of those Services may still route to it.
 func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1.Pod, services []corev1.Service, order *v1alpha1.SeverOrder) error {
 	mode := order.Divert
-	if mode == v1alpha1.DivertEndpointSlice { // ignore Services that serve other ports or give the pod its DNS name, because they may keep routing to the pod
+	// Ignore Services that serve other ports or give the pod its DNS name, because they may keep routing to the pod.
+	if mode == v1alpha1.DivertEndpointSlice {
 		services = slices.DeleteFunc(slices.Clone(services), func(s corev1.Service) bool {
 			return !pods.ServiceRoutesTo(&s, pod, order.Port) || pods.ServiceGivesDNSName(&s, pod)
 		})
@@ -226,8 +229,8 @@ func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1
 	return nil
 }
 
-// findRoutedPorts returns those of the given ports that a Service still routes to, each with one such Service.
-// Headless Services don't count, as for the main port.
+// findRoutedPorts returns those of the given ports that a Service still routes to, each with one such Service. It
+// ignores headless Services.
 func (k *kubeCluster) findRoutedPorts(ctx context.Context, pod *corev1.Pod, services []corev1.Service, ports []uint16, mode v1alpha1.DivertMode) (map[uint16]string, error) {
 	servicesByPort := map[uint16]string{}
 	for i := range services {

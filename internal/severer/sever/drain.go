@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// routingDelay is how long the proxies get to follow the EndpointSlices, before a client is told to reconnect.
-	// kube-proxy waits up to that long between two updates (minSyncPeriod). A client that comes back to a hung pod
-	// waits in its accept queue.
+	// routingDelay is how long the severer waits after the pod has left the EndpointSlices, before it tells a client to
+	// reconnect. kube-proxy waits up to that long between two updates (minSyncPeriod). A client that reconnects earlier
+	// could reach the hung pod again, and would wait in its accept queue.
 	routingDelay = time.Second
-	// maxIdleTime is how recently an HTTP/1.x client must have used its connection. The severer has to hold that until
-	// the next request, and can hold only so many.
+	// maxIdleTime is how recently an HTTP/1.x client must have used its connection for the severer to drain it. The
+	// severer has to hold a drained connection until the client's next request, and can hold only a limited number.
 	maxIdleTime = 10 * time.Second
 )
 
@@ -29,11 +29,12 @@ type drainState struct {
 	limiter tokenBucket
 	// unroutedSince is when the severer first saw that no Service routes to the pod.
 	unroutedSince time.Time
-	// protocols has the open connections that can never be drained, by cookie.
-	protocols map[uint64]handover.Protocol
+	// undrainable has the protocol of each open connection that can never be drained, by socket cookie. The severer
+	// doesn't ask for the protocol of these connections again.
+	undrainable map[uint64]handover.Protocol
 	// leaving has the cookies of the connections that were drained, and may still finish their calls.
 	leaving map[uint64]bool
-	// hasWork is true while connections wait for their drain, or calls for their refusal.
+	// hasWork is true while connections still wait to be drained, or unread HTTP/2 calls wait to be refused.
 	hasWork bool
 }
 
@@ -42,8 +43,9 @@ func (j *severJob) drains(order *v1alpha1.SeverOrder) bool {
 	return order.Drain.ConnectionsPerSecond > 0 && j.severer.taker.Problem(order.PodUID) == nil
 }
 
-// drainClients moves the clients of a pod that is out of service. An HTTP/2 connection first gets a GOAWAY that refuses
-// nothing, and a later round refuses its unread calls.
+// drainClients moves the clients of a pod that is out of service, without failing their requests. An HTTP/2 connection
+// needs two rounds. The first sends a GOAWAY that refuses no call, and only tells the client to reconnect. A later
+// round refuses the calls that the server hasn't read, so that the client repeats them elsewhere.
 func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, now time.Time) {
 	d, rate := &j.drain, float64(order.Drain.ConnectionsPerSecond)
 	j.countDeparted(clients, now)
@@ -51,8 +53,9 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 	if !d.hasWork || now.Sub(d.unroutedSince) < routingDelay {
 		return
 	}
-	limit, protocols := d.limiter.refill(now, rate, int(rate*firstHandoverWave)), map[uint64]handover.Protocol{}
-	// A refused call may be what has blocked the pod. So before the deadline, that needs a handover's spare pods.
+	limit, undrainable := d.limiter.refill(now, rate, int(rate*firstHandoverWave)), map[uint64]handover.Protocol{}
+	// The client repeats a refused call on another pod, and that call may be what has blocked this pod. So before the
+	// deadline, calls are refused only if a handover is possible too, which needs a receiver and one more ready pod.
 	mayRefuse := func(port uint16) bool { return j.handover.works && len(j.target.receivers[port]) > 0 }
 	var ready []sockets.Socket
 	hasUnreadCalls := false
@@ -60,14 +63,14 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 		if j.target.servicesByRoutedPort[c.Port] != "" {
 			continue
 		}
-		protocol, isKnown := d.protocols[c.Cookie]
+		protocol, isKnown := d.undrainable[c.Cookie]
 		if !isKnown {
 			protocol = j.severer.taker.Protocol(order.PodUID, c.Socket)
 		}
 		hasUnreadCalls = hasUnreadCalls || protocol.IsHTTP2() && c.ReadQueue > 0 && mayRefuse(c.Port)
 		switch {
 		case protocol == handover.Other, protocol == handover.UnprovenHTTP2:
-			protocols[c.Cookie] = protocol
+			undrainable[c.Cookie] = protocol
 		case protocol.IsHTTP2() && limit > 0 && mayRefuse(c.Port) && j.refuse(ctx, order, c.Socket, false):
 			limit--
 			d.limiter.consume(1)
@@ -76,14 +79,15 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 			ready = append(ready, c.Socket)
 		}
 	}
-	d.protocols = protocols
+	d.undrainable = undrainable
 	drained := j.drainSome(ctx, order, ready, limit, now)
 	d.limiter.consume(len(drained))
 	d.hasWork = len(drained) < len(ready) || hasUnreadCalls
 }
 
-// shouldHold reports whether the severer should take an idle HTTP/1.x connection. A server that has stopped reading
-// keeps it, because the next request stays unread, and the stall may end before.
+// shouldHold reports whether the severer should take an idle HTTP/1.x connection from the server, and hold it until the
+// next request. A server that has stopped reading keeps its connections. Their next requests stay unread, so they can
+// still be handed over then, and the stall may end before they arrive.
 func (j *severJob) shouldHold(c podconns.Conn, order *v1alpha1.SeverOrder) bool {
 	return c.TCPInfo != nil && c.TCPInfo.TimeSinceLastReceive < maxIdleTime && len(j.receiversOfDrain(order)[c.Port]) > 0 &&
 		j.stall.metersByPort[c.Port].IsActive(maxIdleTime)
@@ -98,7 +102,7 @@ func (j *severJob) receiversOfDrain(order *v1alpha1.SeverOrder) map[uint16][]net
 	return nil
 }
 
-// drainSome drains up to limit connections, the first ones first. It returns their cookies.
+// drainSome drains up to limit of the connections, in the given order. It returns the cookies of the drained ones.
 func (j *severJob) drainSome(ctx context.Context, order *v1alpha1.SeverOrder, conns []sockets.Socket, limit int, now time.Time) []uint64 {
 	maxSilence := max(limitsOf(order).Running, policy.DefaultRunningLimit)
 	if order.Drain.ToAnyPod {
@@ -135,7 +139,8 @@ func (j *severJob) refuse(ctx context.Context, order *v1alpha1.SeverOrder, s soc
 	return isRefused
 }
 
-// countDeparted counts the drained connections that the server no longer has. Until then, they may get a reset.
+// countDeparted adds the drained connections that have left the server to the status. A drained connection that is
+// still among clients doesn't count yet, because it may still get a reset.
 func (j *severJob) countDeparted(clients []podconns.Conn, now time.Time) {
 	before := j.drain.leaving
 	j.drain.leaving = map[uint64]bool{}
@@ -158,7 +163,8 @@ func (j *severJob) countDrained(conns int, now time.Time) {
 	})
 }
 
-// reset ends a connection at its deadline. If that has unread HTTP/2 calls, their client may repeat them.
+// reset ends a connection, normally with a TCP reset. If the order asks for drains and the connection has unread HTTP/2
+// calls, reset first tries a GOAWAY that refuses them, so that the client may repeat them.
 func (j *severJob) reset(ctx context.Context, order *v1alpha1.SeverOrder, s sockets.Socket) error {
 	if !j.drains(order) || !j.refuse(ctx, order, s, true) {
 		if err := j.podSockets.Destroy(ctx, s); err != nil {

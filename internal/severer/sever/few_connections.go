@@ -10,15 +10,16 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// maxIdleConnWait is how long the severer waits for busy connections to be between two requests. Some never
-// look idle, such as those of gRPC. Each busy connection has had a request by then.
+// maxIdleConnWait is how long the severer waits for busy connections to be between two requests. The wait needs a
+// limit, because some connections never look idle, such as those of gRPC. Within this time, each busy connection has
+// had a request, which tells it from the unused ones.
 const maxIdleConnWait = 5 * time.Second
 
 // closePriority orders surplus connections. Those with a lower value are closed first.
 type closePriority int
 
-// A connection is busy if it has carried data in both directions since the severer first looked at it. Busy
-// ones go first, because only they take load with them.
+// A connection is busy if it has carried data in both directions since the severer first looked at it. Busy connections
+// are closed first, because only moving them moves load.
 const (
 	busyAndIdle     closePriority = iota // between two requests
 	busyAndAnswered                      // probably between two requests
@@ -59,11 +60,12 @@ func (p *fewConnPicker) pick(ctx context.Context, pod podSockets, closable *[]so
 	return ready, nil
 }
 
-// mayClose and mayDrain take a socket from the last pick. A drain needn't wait for the end of a request.
+// mayClose reports whether a socket from the last pick may be closed now.
 func (p *fewConnPicker) mayClose(s sockets.Socket, now time.Time) bool {
 	return p.priority(s) == busyAndIdle || now.Sub(p.firstCheckAt) >= maxIdleConnWait
 }
 
+// mayDrain is like mayClose, but accepts any busy connection, because a drain needn't wait for the end of a request.
 func (p *fewConnPicker) mayDrain(s sockets.Socket, now time.Time) bool {
 	return p.priority(s) <= busyWithRequest || now.Sub(p.firstCheckAt) >= maxIdleConnWait
 }
@@ -74,7 +76,7 @@ func (p *fewConnPicker) priority(s sockets.Socket) closePriority {
 		return unusedWithRequest
 	}
 	isBusy := info.BytesReceived > first.BytesReceived && info.BytesAcked > first.BytesAcked
-	// A fast server answers within the tick of the kernel's clock in which the request arrived.
+	// Equal times count as answered, because a fast server answers within the same tick of the kernel's clock.
 	isAnswered := s.ReadQueue == 0 && s.WriteQueue == 0 && info.BytesAcked > 0 && info.TimeSinceLastSend <= info.TimeSinceLastReceive
 	switch {
 	case isBusy && isConnectionIdle(s):

@@ -18,17 +18,18 @@ import (
 )
 
 const (
-	// minUnreadInService is how long a request must be unread in a pod that stays in service.
+	// minUnreadInService is how long a request must be unread before it is handed over, if its pod stays in service.
 	minUnreadInService = time.Second
-	// firstHandoverWave is the share of a second's handovers that may begin at once.
+	// firstHandoverWave is the initial burst of handovers and drains, as a share of their rate per second.
 	firstHandoverWave = 0.5
-	// maxOverdue is how much later than usual a request gets its reset, if the handovers stand still.
-	maxOverdue = time.Second
+	// maxResetDelay is how much longer than handoverState.minWait a request that is due for a reset may wait for its
+	// handover, if no handover begins in that time.
+	maxResetDelay = time.Second
 	// maxProblemLength is the limit of status.severed.handoverProblem.
 	maxProblemLength = 256
 )
 
-// requestTaker is a handover.Node.
+// requestTaker has the methods of handover.Node that a job uses.
 type requestTaker interface {
 	Round(context.Context, handover.Order) (int, error)
 	Prospect(types.UID, sockets.Socket) handover.Prospect
@@ -41,26 +42,31 @@ type requestTaker interface {
 // handoverState is the part of a job that passes unread requests to other pods.
 type handoverState struct {
 	limiter tokenBucket
+	// minWait is how long a request had to be unread in the last round to be handed over.
 	minWait time.Duration
 	// works is true if the last round had no error.
 	works bool
-	// sparingSince is when a connection first stayed open only for its handover.
-	sparingSince time.Time
-	// Since overdueSince, requests that are due for a reset have waited without any handover, most recently at overdueAt.
-	overdueSince, overdueAt time.Time
-	// running counts the requests that wait for their receivers. The last began at begunAt.
+	// firstKeptOpenAt is when the severer first kept a connection open only for its handover.
+	firstKeptOpenAt time.Time
+	// A request is overdue if it is due for a reset, but still waits for its handover. overdueSince is since when there
+	// have been overdue requests without any handover beginning. lastOverdueAt is when the severer last saw one.
+	overdueSince, lastOverdueAt time.Time
+	// running counts the requests that were handed over, and wait for the receiver's answer. begunAt is when the last
+	// handover or drain began.
 	running atomic.Int32
 	begunAt time.Time
 }
 
-// handOver runs one round, if the order asks for it. It reports whether that has begun to hand a request over.
+// handOver runs one round of handovers, if the order asks for them. It reports whether the round has begun to hand over
+// at least one request. A request must have been unread for minWait.
 func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, minWait time.Duration, now time.Time) bool {
 	h, rate := &j.handover, float64(order.Handover.RequestsPerSecond)
 	h.works, h.minWait = false, minWait
 	if rate == 0 && order.HandoversPerSecond > 0 {
 		j.reportHandoverProblem(errOldController)
 	}
-	if rate == 0 || j.target.receiverUID != order.Handover.ReceiverUID { // the next check of the pod finds a new receiver
+	// If the order names a new receiver, wait until the next check of the pod has found the receiver's endpoints.
+	if rate == 0 || j.target.receiverUID != order.Handover.ReceiverUID {
 		return false
 	}
 	begun, err := j.severer.taker.Round(ctx, handover.Order{
@@ -86,7 +92,7 @@ func (j *severJob) reportHandoverProblem(err error) {
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.HandoverProblem = fmt.Sprintf("%.*s", maxProblemLength, err) })
 }
 
-// countHandover and endHandover may be called by any goroutine.
+// countHandover counts a request that the severer has taken from the server. Any goroutine may call it.
 func (j *severJob) countHandover() {
 	j.handover.running.Add(1)
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
@@ -95,6 +101,7 @@ func (j *severJob) countHandover() {
 	})
 }
 
+// endHandover records the end of a handover. Any goroutine may call it.
 func (j *severJob) endHandover(err error) {
 	j.handover.running.Add(-1)
 	if !errors.Is(err, handover.ErrNoRequest) {
@@ -102,32 +109,35 @@ func (j *severJob) endHandover(err error) {
 	}
 }
 
-// awaitsAnswers reports whether handovers keep the Failover going. An eviction of the pod would cut them off.
+// awaitsAnswers reports whether requests that were handed over still wait for their answers, and have time left. They
+// keep the Failover going, because the answers pass through the pod's network, and an eviction would cut them off.
 func (j *severJob) awaitsAnswers(order *v1alpha1.SeverOrder, now time.Time) bool {
 	return j.handover.running.Load() > 0 && now.Sub(j.handover.begunAt) < limitsOf(order).Running
 }
 
-// spares reports whether a connection that is due for a reset stays open for its handover. It gets as long as a
-// request that the server has begun. If the server reads on, no request would stay unread.
-func (j *severJob) spares(s sockets.Socket, order *v1alpha1.SeverOrder, readsOn bool) bool {
+// keepsOpenForHandover reports whether a connection that is due for a reset stays open, so that its request can be
+// handed over. Connections stay open for at most as long as a request that the server has begun
+// (policy.Limits.Running). If serverStillReads, an idle connection doesn't stay open: the server would read its next
+// request, and only unread requests can be handed over.
+func (j *severJob) keepsOpenForHandover(s sockets.Socket, order *v1alpha1.SeverOrder, serverStillReads bool) bool {
 	h, now := &j.handover, j.severer.source.Now()
 	if !h.works || len(j.target.receivers[s.Local.Port()]) == 0 {
 		return false
 	}
 	switch prospect := j.severer.taker.Prospect(order.PodUID, s); {
-	case prospect == handover.None, prospect == handover.Idle && readsOn:
+	case prospect == handover.None, prospect == handover.Idle && serverStillReads:
 		return false
 	case prospect == handover.Waiting:
-		if now.Sub(h.overdueAt) > maxOverdue {
+		if now.Sub(h.lastOverdueAt) > maxResetDelay {
 			h.overdueSince = now
 		}
-		h.overdueAt = now
-		if now.Sub(h.overdueSince) > h.minWait+maxOverdue {
+		h.lastOverdueAt = now
+		if now.Sub(h.overdueSince) > h.minWait+maxResetDelay {
 			return false
 		}
 	}
-	h.sparingSince = timing.Earliest(h.sparingSince, now)
-	return now.Sub(h.sparingSince) < limitsOf(order).Running
+	h.firstKeptOpenAt = timing.Earliest(h.firstKeptOpenAt, now)
+	return now.Sub(h.firstKeptOpenAt) < limitsOf(order).Running
 }
 
 // noteReset counts a connection that was reset with an unread request, although handovers work.
@@ -138,7 +148,7 @@ func (j *severJob) noteReset(s sockets.Socket) {
 	}
 }
 
-func awaitsRequests(order *v1alpha1.SeverOrder) severCondition {
+func awaitingHandoverCondition(order *v1alpha1.SeverOrder) severCondition {
 	return severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning,
 		fmt.Sprintf("The severer hands the next request of each idle connection over. It waits for up to %v (failover.sever.runningRequestsAfter).", limitsOf(order).Running)}
 }

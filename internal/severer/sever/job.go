@@ -84,7 +84,9 @@ type severJob struct {
 
 	// The fields below are used only by the goroutine that calls run.
 
-	hasReceivedOrder        bool // true once the controller has ordered connections closed, even if that was before this process started
+	// hasReceivedOrder is true once the controller has ordered connections closed, even if that was before this process
+	// started.
+	hasReceivedOrder        bool
 	closeRateLimiter        tokenBucket
 	target                  severTarget
 	lastPodCheckPassedAt    time.Time
@@ -118,8 +120,11 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
 		j.statusReporter.desiredStatus.Severed = *d.DeepCopy()
-		j.closeRateLimiter.hasGrantedInitialBurst = d.Connections > 0 // a previous severer process has already used the initial burst
-		j.surplus.isClosableListFinal = d.Port != 0                   // a previous severer process chose which connections to close; that list is lost, and must not be chosen again
+		// A previous severer process has written this status. If it has closed connections, it has used the initial
+		// burst.
+		j.closeRateLimiter.hasGrantedInitialBurst = d.Connections > 0
+		// If that process has chosen the surplus connections to close, its list is lost, and must not be chosen again.
+		j.surplus.isClosableListFinal = d.Port != 0
 	}
 	s.startJob(ctx, j)
 	return j
@@ -239,7 +244,8 @@ func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.Se
 	switch mayHandOver := j.handover.works && j.keptConns.byFate[policy.Served] == 0; {
 	case isHandingOver:
 		return pause, nil
-	case order.ClientsPerSecond == 0 && !mayHandOver && !j.drain.hasWork: // this can last for hours, and a new order ends the wait
+	case order.ClientsPerSecond == 0 && !mayHandOver && !j.drain.hasWork:
+		// The order is only to watch, which can last for hours, so list less often. A new order wakes the job at once.
 		return max(pause, maxConnListAge), nil
 	}
 	return max(pause, progressCheckInterval), nil
@@ -259,7 +265,8 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 	defer cancel()
 	t, err := j.severer.cluster.resolveTarget(ctx, fo, order)
 	t.NodeSources = j.severer.cfg.NodeSources
-	j.lastPodCheckAttemptAt = j.severer.source.Now() // record the end of the check, because otherwise a slow check would be repeated immediately
+	// Record the end of the check, because otherwise a slow check would be repeated immediately.
+	j.lastPodCheckAttemptAt = j.severer.source.Now()
 	var r cannotSeverError
 	switch {
 	case err != nil && hasValidResult && !errors.As(err, &r):

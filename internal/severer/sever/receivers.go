@@ -24,9 +24,11 @@ var (
 	errOldController = errors.New("the controller names no receiver, because it is older than the severer")
 )
 
-// findReceivers returns the endpoints that may get the requests to each port of a pod: those of the receiver, or of
-// any pod if its UID is empty. The severer can't see which Service a client has used. So a pod must be ready in all
-// Services that route to that port. The receiver must not be the last ready pod of any of the pod's Services.
+// findReceivers returns the endpoints that may get the requests to each port of a pod. These are the endpoints of the
+// pod with the UID receiver, or those of any peer if that UID is empty.
+//
+// The severer can't see which Service a client has used. So a peer must be ready in all Services that route to the
+// port. If the receiver is the last ready pod of any of the pod's Services, the result is empty for all ports.
 func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, services []corev1.Service, receiver types.UID) (map[uint16][]netip.AddrPort, error) {
 	byPort := map[uint16]map[types.UID]netip.AddrPort{}
 	inService := labels.Merge(pod.Labels, labels.Set{v1alpha1.AcceptingLabel: "true"})
@@ -44,7 +46,9 @@ func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, servic
 				continue
 			}
 			ready := readyPeers(all, servicePort.Name, pod)
-			if _, isReady := ready[receiver]; isReady && len(ready) < policy.MinHandoverPeers { // a request on another port can block it, too
+			// Give up on all ports, because a request on any port could block the receiver, and leave this Service
+			// without a working pod.
+			if _, isReady := ready[receiver]; isReady && len(ready) < policy.MinHandoverPeers {
 				return map[uint16][]netip.AddrPort{}, nil
 			}
 			before, isShared := byPort[port]
@@ -63,8 +67,8 @@ func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, servic
 	return receivers, nil
 }
 
-// readyPeers returns an address for each other pod that serves a port of a Service, by the pod's UID. It checks all
-// conditions, because publishNotReadyAddresses makes every endpoint ready.
+// readyPeers returns an address for each other pod that serves a port of a Service, by the pod's UID. It checks the
+// conditions Serving and Terminating too, because publishNotReadyAddresses makes every endpoint Ready.
 func readyPeers(all []discoveryv1.EndpointSlice, portName string, pod *corev1.Pod) map[types.UID]netip.AddrPort {
 	peers := map[types.UID]netip.AddrPort{}
 	for _, s := range all {

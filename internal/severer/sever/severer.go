@@ -1,10 +1,11 @@
-// Package sever closes client connections of servers that hang, so that the clients reconnect elsewhere. The
-// controller writes an order into the status of a Failover, and renews it for as long as it applies. The
-// severer acts only on pods of its own node. It enters the pod's network namespace and makes the kernel reset
-// connections to the given ports, at the given rate. This works whatever the server's process does. If the
-// order requests it, package policy chooses the connections before each wave. If only one
-// process of a pod hangs, it closes only the connections of that process. Package handover can save unread requests
-// from the reset.
+// Package sever closes client connections of servers that hang, so that the clients reconnect elsewhere. The controller
+// writes an order into the status of a Failover, and renews it for as long as it applies. The severer acts only on pods
+// of its own node. It enters the pod's network namespace and makes the kernel reset connections to the given ports, at
+// the given rate. This works whatever the server's process does.
+//
+// If the order asks for a check of the server's progress, package policy chooses the connections before each batch. If
+// only one process of a pod hangs, the severer closes only the connections of that process. Package handover can save
+// unread requests from the reset.
 //
 // The severer doesn't end MQTT sessions: these last until their lease expires. It runs in a separate process,
 // because it needs privileges that an agent must not have.
@@ -51,17 +52,19 @@ type Config struct {
 	ProcDir string
 	// Sweeper receives the Failovers of nodes. If it is nil, the severer ignores them.
 	Sweeper Sweeper
-	// History may be nil. Unless it is a RequestHistory, the severer knows only the connections that its own scans show.
+	// History may be nil. If it isn't a RequestHistory, the severer misses the requests on connections that begin and
+	// end between its own scans.
 	History History
 	// NodeSources are the addresses from which the kubelet probes pods. If they are zero, the severer guesses them.
 	NodeSources sockets.Sources
-	// Handover is for Rollcall's own program. If it is nil, no request is handed over.
+	// Handover passes unread requests to other pods. If it is nil, no request is handed over. Only Rollcall's own
+	// binary can set it, because its type is internal.
 	Handover   *handover.Node
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
 
-// History knows what a pod did before the severer got an order for it. A sampler.Sampler is one.
+// History knows what a pod did before the severer got an order for it. sampler.Sampler implements it.
 type History interface {
 	// WorkedAt returns when the pod last worked for a client of its main port, or zero if that isn't known.
 	WorkedAt(pod types.UID) time.Time
@@ -123,13 +126,14 @@ type clusterAPI interface {
 // severTarget is a pod for which the severer may close connections.
 type severTarget struct {
 	podconns.Pod
-	// servicesByRoutedPort names a Service for each of the other ports that one still routes to. Their
-	// connections stay open, because the clients would reconnect to the pod.
+	// servicesByRoutedPort has those of the pod's other ports that a Service still routes to, each with the name of one
+	// such Service. Connections to these ports stay open, because their clients would reconnect to the pod.
 	servicesByRoutedPort map[uint16]string
-	// receivers is set if the order asks for handovers: see findReceivers.
+	// receivers is the result of findReceivers for receiverUID. It is set only if the order asks for handovers, or for
+	// drains to any pod.
 	receivers   map[uint16][]netip.AddrPort
 	receiverUID types.UID
-	// trustedObservers is handover.Order.TrustedObservers.
+	// trustedObservers are the addresses that only observers can have: see handover.Order.TrustedObservers.
 	trustedObservers map[netip.Addr]bool
 }
 
@@ -190,7 +194,7 @@ func newSeverer(cfg Config, c clusterAPI, openNamespace func(context.Context, []
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	s := &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, taker: cfg.Handover, history: withRequests(cfg.History),
+	s := &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, taker: cfg.Handover, history: asRequestHistory(cfg.History),
 		metrics: m, jobs: map[types.NamespacedName]*severJob{}}
 	s.startJob = func(ctx context.Context, j *severJob) {
 		m.activeJobs.Inc()
@@ -210,7 +214,8 @@ func Enter(ctx context.Context, dir string, addresses []netip.Addr) (*sockets.Di
 		return nil, err
 	}
 	conn, err := sockets.Open(ns)
-	if err := errors.Join(err, ns.Close()); err != nil { // ns can be closed now, because the netlink socket keeps the namespace alive
+	// ns can be closed now, because the netlink socket keeps the namespace alive.
+	if err := errors.Join(err, ns.Close()); err != nil {
 		return nil, err
 	}
 	return conn, nil
@@ -219,7 +224,8 @@ func Enter(ctx context.Context, dir string, addresses []netip.Addr) (*sockets.Di
 // Ready returns nil once the severer watches Failovers, and otherwise an error with the reason.
 func (s *Severer) Ready() error { return s.kube.checkSynced() }
 
-// Run follows Failovers until ctx ends. While the API is down, it closes no connections.
+// Run follows Failovers until ctx ends. While the API is down, no order is renewed, so the severer stops closing
+// connections within v1alpha1.SeverOrderGood.
 func (s *Severer) Run(ctx context.Context) error {
 	if _, err := os.ReadDir(s.cfg.Namespaces); err != nil {
 		s.cfg.Logger.Warn("Can't read the network namespaces of pods, so no connections can be closed on this node",

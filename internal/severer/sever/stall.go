@@ -14,20 +14,22 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// stallState has what the severer has measured in a pod that is out of service. It outlasts a break of the order,
-// because the connections that showed the stall may be closed by then.
+// stallState has what the severer has measured in a pod that is out of service. The job keeps it while the order is
+// missing or has expired, because the connections that showed the stall may be closed when the order returns.
 type stallState struct {
 	metersByPort map[uint16]*meter.Meter
 	stopCheck    hungprocess.StopCheck
-	// noStallBefore is the earliest time at which the stall can have begun. The controller gives an order to close once
-	// a stall has lasted for the deadline, so the arrival of that order dates the stall. hadRate is true after that.
+	// noStallBefore is the earliest time at which the stall can have begun. The controller orders connections closed as
+	// soon as a stall has lasted for the deadline. So the stall began one deadline before that order arrived. While the
+	// order is only to watch, noStallBefore moves along with the clock.
 	noStallBefore time.Time
-	hadRate       bool
+	// wasOrderedToClose is true if the order at the last scan was to close connections, and not only to watch.
+	wasOrderedToClose bool
 	// byPort is the result of the last scan.
 	byPort map[uint16]policy.Stall
 }
 
-// limitsOf returns the limits of an order. Only the Deadline needs order.After.
+// limitsOf returns the limits of an order. The Deadline is zero if order.After is nil.
 func limitsOf(order *v1alpha1.SeverOrder) (l policy.Limits) {
 	l.Running = policy.DefaultRunningLimit
 	if order.RunningRequestsAfter != nil {
@@ -39,8 +41,9 @@ func limitsOf(order *v1alpha1.SeverOrder) (l policy.Limits) {
 	return l
 }
 
-// measure scans all ports of the pod, and calls visit for each connection.
-func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time, visit func(podconns.Conn)) error {
+// measureStall scans all ports of the pod, and stores in j.stall.byPort what they show about the stall. It calls visit
+// for each connection.
+func (j *severJob) measureStall(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time, visit func(podconns.Conn)) error {
 	s, pod := &j.stall, j.target.Pod
 	ports, err := j.beginScan(ctx, order, now)
 	if err != nil {
@@ -55,10 +58,10 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 		clear(s.metersByPort)
 		return err
 	}
-	if !s.hadRate {
+	if !s.wasOrderedToClose {
 		s.noStallBefore = now.Add(-limitsOf(order).Deadline)
 	}
-	s.hadRate, s.byPort = order.ClientsPerSecond > 0, map[uint16]policy.Stall{}
+	s.wasOrderedToClose, s.byPort = order.ClientsPerSecond > 0, map[uint16]policy.Stall{}
 	history := j.severer.history
 	for number, port := range ports {
 		port.AnsweredAt, port.HasProxy = history.AnsweredAt(order.PodUID, number, now), j.connLister.HasSidecar()
@@ -98,7 +101,8 @@ func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, no
 	return ports, nil
 }
 
-// fateOf decides on a client's connection.
+// fateOf decides whether a client's connection may be closed. If the order asks for no check of the server's progress,
+// all connections may. If the order is only to watch, none may.
 func (j *severJob) fateOf(c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
 	fate, s := policy.Close, &j.stall
 	if order.After != nil {
@@ -115,14 +119,14 @@ func (j *severJob) fateOf(c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fa
 	return fate
 }
 
-func withRequests(h History) RequestHistory {
+func asRequestHistory(h History) RequestHistory {
 	if known, ok := h.(RequestHistory); ok {
 		return known
 	}
 	return uncountedHistory{h}
 }
 
-// uncountedHistory knows no requests. Its History may be nil.
+// uncountedHistory makes a RequestHistory from a History that has no counts of requests. The History may be nil.
 type uncountedHistory struct{ History }
 
 func (h uncountedHistory) WorkedAt(pod types.UID) time.Time {

@@ -40,8 +40,10 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 		return nil
 	}
 	found, closed, err := j.closeConnsOfHungProcesses(ctx, order, now)
-	j.handOver(ctx, order, minUnreadInService, now) // after the check, because it takes the evidence away
-	// The waiting clients may be gone before the deadline. The idle ones then keep the Failover going.
+	// Hand requests over only after the check, because the unread requests are the evidence of the hang.
+	j.handOver(ctx, order, minUnreadInService, now)
+	// Count the suspect's idle connections too. The waiting clients may give up before the deadline, and the Failover
+	// must not end while other clients are still connected to the process.
 	found.WaitingConns = max(found.WaitingConns, found.SuspectConns)
 	j.recordConnectionCounts(closed, max(0, found.WaitingConns-closed), now)
 	switch {
@@ -51,7 +53,7 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 	case found.WaitingConns == 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, "No connection waits for a hung process."})
 	case found.Description != "" && len(found.Closable) == 0:
-		j.statusReporter.setCondition(requestsRunning(order))
+		j.statusReporter.setCondition(requestsRunningCondition(order))
 	default:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, fmt.Sprintf("The severer closes the connections that wait for a process if it hangs for %v.", order.StuckAfter.Duration)})
 	}
@@ -99,7 +101,7 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 	if err != nil {
 		return found, 0, err
 	}
-	found.Closable = slices.DeleteFunc(found.Closable, func(c sockets.Socket) bool { return j.spares(c, order, false) })
+	found.Closable = slices.DeleteFunc(found.Closable, func(c sockets.Socket) bool { return j.keepsOpenForHandover(c, order, false) })
 	allowed := s.limiter.refill(now, float64(max(order.ClientsPerSecond, order.GentlePerSecond)), 0)
 	closed, _, err = j.closeConnections(ctx, order, &found.Closable, allowed, now)
 	s.limiter.consume(closed)

@@ -32,7 +32,8 @@ type surplusConnState struct {
 	connsListedAt       time.Time
 	// closedConns is how many connections this process has closed. It never exceeds spec.count.
 	closedConns int
-	// unprovenConns counts the HTTP/2 connections that stay, because they can't be drained.
+	// unprovenConns counts the HTTP/2 connections that stay open, because the severer hasn't seen all of their frames.
+	// It can't drain them, and a reset would fail their calls.
 	unprovenConns int
 	// hasFewConns is true if closableConns began with all connections of the server. Then picker chooses
 	// among them.
@@ -89,8 +90,8 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	return err
 }
 
-// drainSurplus drains up to limit of closableConns, and returns their number. For the rest of the limit, it takes out
-// connections that only a reset can move, and returns them too.
+// drainSurplus drains up to limit of closableConns, and returns their number. If it drains fewer, it fills the limit
+// with connections that only a reset can move. It removes these from closableConns, and returns them in toReset.
 func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder, limit int, now time.Time) (drained int, toReset *[]sockets.Socket) {
 	s := &j.surplus
 	count := min(len(s.closableConns), limit*wire.MaxFewConnections)
@@ -118,7 +119,8 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 	j.countDrained(drained, now)
 	resets := min(len(resettable), limit-drained)
 	waiting = slices.DeleteFunc(append(waiting, resettable[resets:]...), func(c sockets.Socket) bool { return j.drain.leaving[c.Cookie] })
-	s.closableConns, resettable = append(waiting, rest...), resettable[:resets] // the others get their turn first
+	// The next round starts at the end of the list, so put the connections that this round hasn't looked at there.
+	s.closableConns, resettable = append(waiting, rest...), resettable[:resets]
 	return drained, &resettable
 }
 
@@ -131,7 +133,7 @@ func (j *severJob) recountSurplusConns(ctx context.Context, limit int) error {
 		found.capacity = 0
 	}
 	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{}, j.severer.source.Now(), func(c podconns.Conn) {
-		if c.Peer == podconns.Client && !j.drain.leaving[c.Cookie] {
+		if c.Caller == podconns.Client && !j.drain.leaving[c.Cookie] {
 			found.offer(c.Socket)
 		}
 	})

@@ -56,8 +56,8 @@ type Namespace interface {
 
 // Stepper is a program that runs only when it is called.
 type Stepper interface {
-	// Step does the work that is due, and returns when to call it next. Zero means never. Also call it after
-	// each other method.
+	// Step does the work that is due, and returns when to call Step next. Zero means never. Also call Step after each
+	// call of another method of the Sampler or Severer.
 	Step(ctx context.Context) time.Time
 }
 
@@ -77,7 +77,7 @@ type Severer interface {
 	Forget(*v1alpha1.Failover)
 }
 
-// History is sever.RequestHistory.
+// History has the methods of sever.RequestHistory, which explains them.
 type History interface {
 	WorkedAt(pod types.UID) time.Time
 	SilentSince(pod types.UID) time.Time

@@ -55,7 +55,8 @@ func (c *DiagConn) Hide(isHidden func(cookie uint64) bool) {
 	c.SetFilter(func(s *Socket) bool { return isHidden == nil || !isHidden(s.Cookie) })
 }
 
-// passFilter copies the socket to the heap only once for the DiagConn.
+// passFilter applies the filter to a socket, and reports whether to visit it. The filter gets a pointer to c.filtered,
+// because a pointer to s would cost an allocation for each socket.
 func (c *DiagConn) passFilter(s Socket) (Socket, bool) {
 	c.filtered = s
 	if c.filter != nil && !c.filter(&c.filtered) {
@@ -219,6 +220,8 @@ func (c *DiagConn) refreshBatch(connections []Socket, visit func(Socket)) error 
 	// requests.
 	for last != c.seq {
 		err := c.readDatagram(func(m netlinkMessage) error {
+			// A response that is still due has a sequence number in (last, c.seq]. This comparison also works when the
+			// numbers wrap around.
 			if m.seq-last-1 >= c.seq-last {
 				return nil // skip a late response to an earlier request
 			}

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// InterfacesWith returns the network interfaces of the caller's namespace that have one of the addresses. A packet
-// socket should be bound to one of them: before Linux 6.15, a socket without an interface slows down all pods.
+// InterfacesWith returns the network interfaces of the caller's namespace that have one of the addresses. Bind a packet
+// socket to one of them: before Linux 6.15, a packet socket that is bound to no interface slows down all pods.
 func InterfacesWith(addresses []netip.Addr) (found []net.Interface, err error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {

@@ -81,7 +81,8 @@ func findNamespaceOnThread(ctx context.Context, dir string, addresses []netip.Ad
 	if err != nil {
 		return nil, fmt.Errorf("look for network namespaces: %w", translateKernelError(err))
 	}
-	own, err := os.Stat("/proc/thread-self/ns/net") // use the thread's namespace, because /proc/self may show another one: see RunOnDisposableThread
+	// Use the thread's namespace, because /proc/self may show another one: see RunOnDisposableThread.
+	own, err := os.Stat("/proc/thread-self/ns/net")
 	if err != nil {
 		return nil, fmt.Errorf("look for network namespaces: %w", err)
 	}

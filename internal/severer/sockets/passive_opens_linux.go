@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// PassiveOpens returns how many TCP connections peers have opened to the namespace, on all ports. The kernel
-// counts a connection when it enters the accept queue. Rollcall doesn't call it, but outside programs can,
-// through the result of agent/sever.Enter.
+// PassiveOpens returns how many incoming TCP connections the namespace has had, on all ports. The kernel counts a
+// connection when it enters the accept queue. Rollcall doesn't call this method, but outside programs can, through the
+// result of agent/sever.Enter.
 func (c *DiagConn) PassiveOpens() (int64, error) {
 	var counters []byte
 	err := c.RunInNamespace(func() (err error) {

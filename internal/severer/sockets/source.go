@@ -8,11 +8,12 @@ import (
 	"os"
 )
 
-// Sources are the addresses from which a network namespace connects. One that it lacks is zero.
+// Sources are the source addresses from which a network namespace connects. An address is zero if the namespace has
+// none for that IP version.
 type Sources struct{ IPv4, IPv6 netip.Addr }
 
-// SourcesToCaller returns the addresses from which the network namespace ns reaches that of the caller. It sends no
-// packet.
+// SourcesToCaller returns the source addresses that the network namespace ns uses to reach the caller's namespace. It
+// sends no packet.
 func SourcesToCaller(ns *os.File) (s Sources, err error) {
 	own, err := net.InterfaceAddrs()
 	if err != nil {
@@ -36,7 +37,8 @@ func SourcesToCaller(ns *os.File) (s Sources, err error) {
 	return s, errors.Join(errs...)
 }
 
-// sourceTo connects a UDP socket, for which the kernel chooses a route.
+// sourceTo returns the source address that ns uses to reach an address. Connecting a UDP socket makes the kernel choose
+// a route and a source address, without sending anything.
 func sourceTo(ns *os.File, to netip.Addr) (source netip.Addr, err error) {
 	const anyPort = 9
 	err = RunInNamespace(ns, func() error {

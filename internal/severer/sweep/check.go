@@ -18,8 +18,8 @@ import (
 // errNoNodeConntrack wraps every reason why the node's conntrack table can't be read.
 var errNoNodeConntrack = errors.New("connections through Services can't be found")
 
-// bypassedConntrackError says that the connections to a Service appear in no table that the sweeper knows. ciliumErr
-// is why it can't read Cilium's, or nil.
+// bypassedConntrackError says that the connections to a Service appear in no table that the sweeper knows. ciliumErr is
+// why the sweeper can't read Cilium's maps, or nil.
 func bypassedConntrackError(clusterIP netip.Addr, ciliumErr error) error {
 	cause := ""
 	if ciliumErr != nil {
@@ -28,7 +28,8 @@ func bypassedConntrackError(clusterIP netip.Addr, ciliumErr error) error {
 	return fmt.Errorf("%w: the network plugin routes those to %v without conntrack%s. With Cilium, set socketLB.enabled=true and socketLB.hostNamespaceOnly=false", errNoNodeConntrack, clusterIP, cause)
 }
 
-// findCiliumRoutes has no findings on a node without Cilium. Its error matters only if conntrack lacks a Service.
+// findCiliumRoutes returns the wanted routes from Cilium's maps. On a node without Cilium, it finds none. Callers
+// report its error only if the conntrack table doesn't show a Service's connections either.
 func (s *Sweeper) findCiliumRoutes(isWanted func(client, backend netip.AddrPort) bool) (cilium.Findings, error) {
 	if s.cfg.NodeRoot == "" {
 		return cilium.Findings{}, errors.New("the severer needs the Helm value agent.sever.processes to read Cilium's maps")
@@ -75,18 +76,20 @@ func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 		}
 		return cmp.Or(conn.CanDestroy(), conn.Close())
 	})
-	if err == nil && !entered { // an empty directory must be the wrong one, because at least the severer's own pod has a network namespace
+	// An empty directory must be the wrong one, because at least the severer's own pod has a network namespace.
+	if err == nil && !entered {
 		err = fmt.Errorf("%s has no network namespaces: set the Helm value agent.sever.networkNamespaces to where the container runtime keeps them", s.cfg.Namespaces)
 	}
 	return cmp.Or(err, nodeErr)
 }
 
-// checkServiceRouting checks that conntrack or Cilium shows where connections through Services lead. Its sample is
-// this process's own connection to the API server. There is none to find if the network plugin connects sockets
-// straight to pods, and sweeps work then too.
+// checkServiceRouting checks that the conntrack table or Cilium shows to which pod a connection through a Service goes.
+// As a sample, it uses this process's own connection to the cluster IP of the API server. If the network plugin
+// connects sockets straight to pods, no socket has that address. The check then passes, because a sweep needs no table
+// to find such sockets.
 func (s *Sweeper) checkServiceRouting(ctx context.Context, table *sockets.Conntrack) error {
 	clusterIP := s.cfg.APIServerClusterIP
-	if s.findsRoutes || !clusterIP.IsValid() {
+	if s.canSeeServiceBackends || !clusterIP.IsValid() {
 		return nil
 	}
 	own, err := sockets.Open(nil)
@@ -104,20 +107,20 @@ func (s *Sweeper) checkServiceRouting(ctx context.Context, table *sockets.Conntr
 		return err
 	}
 	err = table.List(func(flow sockets.ConntrackEntry) {
-		s.findsRoutes = s.findsRoutes || flow.Destination.Addr() == clusterIP && flow.Backend != flow.Destination
+		s.canSeeServiceBackends = s.canSeeServiceBackends || flow.Destination.Addr() == clusterIP && flow.Backend != flow.Destination
 	})
-	if err != nil || s.findsRoutes {
+	if err != nil || s.canSeeServiceBackends {
 		return err
 	}
 	found, err := s.findCiliumRoutes(func(client, _ netip.AddrPort) bool { return slices.Contains(ownAddresses, client) })
-	s.findsRoutes = slices.ContainsFunc(found.Routes, func(r cilium.Route) bool { return r.Service.Addr() == clusterIP })
-	if !s.findsRoutes {
+	s.canSeeServiceBackends = slices.ContainsFunc(found.Routes, func(r cilium.Route) bool { return r.Service.Addr() == clusterIP })
+	if !s.canSeeServiceBackends {
 		return bypassedConntrackError(clusterIP, err)
 	}
 	return nil
 }
 
-// reportWithError returns the report with Problem and Detail set from err. A nil err changes nothing.
+// reportWithError returns the report with SweepFailureReason and Detail set from err. A nil err changes nothing.
 func reportWithError(s wire.SweepReport, err error) wire.SweepReport {
 	switch {
 	case err == nil:

@@ -49,8 +49,9 @@ type sweepState struct {
 	// alivePods are the pods that gave a sign of life.
 	dialAddressByPod map[netip.Addr]netip.AddrPort
 	alivePods        map[netip.Addr]bool
-	// translatedClusterIPs are the Services of the target pods that conntrack or Cilium translates. If clients
-	// are connected to another one, untranslatedClusterIP is its address.
+	// translatedClusterIPs are the cluster IPs for which the conntrack table or Cilium shows the backends.
+	// untranslatedClusterIP is a cluster IP of the target pods that has clients, but that neither of the two shows. The
+	// sweeper can't tell which pod these clients are connected to.
 	translatedClusterIPs  map[netip.Addr]bool
 	untranslatedClusterIP netip.Addr
 	// openDiagConns are the sock_diag connections to the network namespaces that have stuck sockets.
@@ -98,7 +99,8 @@ func (f *sweepState) addConntrackEntry(flow sockets.ConntrackEntry) {
 	}
 }
 
-// addCiliumRoutes adds no entry to delete, because Rollcall only reads Cilium's maps.
+// addCiliumRoutes records the backends that Cilium has chosen. Unlike addConntrackEntry, it records no entry to delete,
+// because Rollcall only reads Cilium's maps.
 func (f *sweepState) addCiliumRoutes(found cilium.Findings) {
 	maps.Copy(f.translatedClusterIPs, found.Services)
 	for _, r := range found.Routes {
@@ -131,7 +133,9 @@ func (f *sweepState) collectStuckSockets(ctx context.Context, ns *os.File, obser
 		return nil
 	})
 	if err != nil {
-		f.stuckSockets = f.stuckSockets[:before] // the list of listening sockets is incomplete, so incoming connections can't be told from outgoing ones
+		// Drop this namespace's sockets. Without all listening sockets, incoming connections can't be told from
+		// outgoing ones.
+		f.stuckSockets = f.stuckSockets[:before]
 	}
 	clients := slices.DeleteFunc(f.stuckSockets[before:], func(s stuckSocket) bool { return listening[s.Local.Port()] })
 	f.stuckSockets = f.stuckSockets[:before+len(clients)]
@@ -206,6 +210,7 @@ func (f *sweepState) closeConnections(ctx context.Context, table *sockets.Conntr
 		if f.alivePods[flow.Backend.Addr()] || f.connsTooNewToJudge[c] {
 			continue
 		}
+		// A TCP connection whose socket was closed above is counted already, so its entry isn't counted again.
 		if _, uncounted := f.backendByConnection[c]; succeeded(table.Delete(flow)) && (uncounted || !flow.IsTCP()) {
 			result.DeletedConntrackEntries++
 		}

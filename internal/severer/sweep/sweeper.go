@@ -26,9 +26,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// prerequisiteCheckInterval is how often the sweeper checks that it has the permissions and kernel features
-// to close connections. The second check follows after secondCheckDelay, when this process has its connection to
-// the API server.
+// prerequisiteCheckInterval is how often the sweeper checks that it has the permissions and kernel features to close
+// connections. The second check already follows after secondCheckDelay. By then, this process has its connection to the
+// API server, which checkServiceRouting needs.
 const prerequisiteCheckInterval, secondCheckDelay = time.Minute, 3 * time.Second
 
 // Config configures a Sweeper. Node, Namespace, Namespaces, Logger and Registerer are needed.
@@ -85,8 +85,9 @@ type Sweeper struct {
 	cfg                                 Config
 	closedConnsTotal, deletedFlowsTotal prometheus.Counter
 	wake                                chan struct{}
-	// findsRoutes is true once a check has found a connection through a Service. Only Run uses it.
-	findsRoutes bool
+	// canSeeServiceBackends is true once checkServiceRouting has found the backend of a connection through a Service.
+	// Only the goroutine of Run uses it.
+	canSeeServiceBackends bool
 
 	mu   sync.Mutex
 	jobs map[types.UID]*sweepJob // keyed by the UID of the Failover

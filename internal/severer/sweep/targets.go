@@ -90,7 +90,8 @@ func (t sweepTargets) remotePodStateOf(s sockets.Socket) remotePodState {
 		return peerAlive
 	case s.TCPInfo.BytesReceived > 0 && s.TCPInfo.TimeSinceLastReceive < t.minPodSilence:
 		return peerAlive
-	case t.isNodeFrozen && s.TCPInfo.TimeSinceLastReceive < firstResponseTimeout: // if no data has arrived yet, TimeSinceLastReceive is the connection's age
+	case t.isNodeFrozen && s.TCPInfo.TimeSinceLastReceive < firstResponseTimeout:
+		// If no data has arrived yet, TimeSinceLastReceive is the connection's age.
 		return peerConnTooNew
 	}
 	return peerSilent

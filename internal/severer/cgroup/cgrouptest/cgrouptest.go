@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// PodUID is the UID of every Pod. Each has a file system of its own.
+// PodUID is the UID of every Pod. Pods don't collide, because each has its own FS.
 const PodUID = "u"
 
 const (
