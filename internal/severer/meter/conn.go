@@ -3,17 +3,19 @@ package meter
 import "time"
 
 const (
-	// tick is the longest tick of the kernel's clock that Rollcall expects (CONFIG_HZ=250).
-	tick = 4 * time.Millisecond
+	// kernelTick is the longest tick of the kernel's clock that Rollcall expects (CONFIG_HZ=250). The kernel's
+	// timestamps can't order two events that are closer together.
+	kernelTick = 4 * time.Millisecond
 	// reactionTime is how soon a program replies without real work, as it does to a ping.
 	reactionTime = 20 * time.Millisecond
-	// A client that sends oneWayRatio times as many segments as it gets doesn't wait for answers.
-	oneWayRatio = 16
+	// sendOnlySegmentRatio identifies a caller that only sends, such as a shipper of logs. It sends more than this many
+	// segments for each one that it gets, and doesn't wait for answers.
+	sendOnlySegmentRatio = 16
 	// maxControlFrameSize is enough for a TLS record with an HTTP/2 window update and ping.
 	maxControlFrameSize = 64
 	// maxHandshakeSegments is how many segments a server sends to set up TLS and HTTP/2.
 	maxHandshakeSegments = 4
-	// maxKubeletWait is how long a request from the pod's own node may be a probe of the kubelet.
+	// maxKubeletWait is the age up to which a single request from the pod's own node may be a probe of the kubelet.
 	maxKubeletWait = 3 * time.Second
 )
 
@@ -21,18 +23,25 @@ const (
 // client, an agent or the kubelet.
 type Conn struct {
 	ID uint64
-	// IsProbe is true if the caller is an agent, or a program in the pod. IsFromNode is true if it may be the kubelet.
+	// IsProbe is true if the caller is an agent, or a program in the pod. IsFromNode is true if the caller has an
+	// address of the pod's node, so that it may be the kubelet.
 	IsProbe, IsFromNode bool
-	// A sidecar splits a connection in two. The one that EndsAtProxy shows the client, and the one that IsFromProxy
-	// shows the server.
+	// A sidecar splits a client's connection in two. EndsAtProxy marks the half from the client to the sidecar, which
+	// shows how long the client waits. IsFromProxy marks the half from the sidecar to the server, which shows whether
+	// the server reads.
 	EndsAtProxy, IsFromProxy bool
-	// IsQueued is true in the accept queue. HasCallerLeft is true if the caller has closed its side.
+	// IsQueued is true while the connection is in the accept queue. HasCallerLeft is true if the caller has closed its
+	// side. IsRetransmitting is true if the kernel resends the server's data after a timeout. SinceSend may then date a
+	// retransmission, and not a write of the server.
 	IsQueued, HasCallerLeft, IsRetransmitting bool
-	// Read and Written count the server's bytes. Unread and Unacknowledged are still in the kernel.
-	Read, Written          uint64
+	// Read and Written count the bytes that the server has read and written since the connection opened.
+	Read, Written uint64
+	// Unread counts the bytes that wait for the server to read them. Unacknowledged counts the written bytes that the
+	// caller hasn't acknowledged yet.
 	Unread, Unacknowledged uint32
 	// SegmentsIn and SegmentsOut count the segments with data.
-	SegmentsIn, SegmentsOut      uint32
+	SegmentsIn, SegmentsOut uint32
+	// SinceReceive and SinceSend are the times since the kernel last received and sent data.
 	SinceReceive, SinceSend, RTT time.Duration
 }
 
@@ -56,6 +65,7 @@ const (
 
 // State returns the state of the connection.
 func (c Conn) State() State {
+	// Data that follows the other side's data within this margin may be an automatic reply to it.
 	margin := reactionTime + 2*c.RTT
 	switch {
 	case c.IsQueued:
@@ -82,7 +92,8 @@ func (s State) Waits() bool { return s == Unread || s == Running }
 // isBegun reports whether the server has begun a request, and not finished it.
 func (s State) isBegun() bool { return s == Running || s == Transfer }
 
-// HasBegunRequest is like isBegun, for a connection of a process that hangs.
+// HasBegunRequest reports whether the server has begun a request, and not finished it. It needs no Meter, and serves to
+// judge the connections of one hung process. An Unclear connection counts if its last request seems to lack an answer.
 func (c Conn) HasBegunRequest() bool {
 	return c.State().isBegun() || c.State() == Unclear && c.lacksOneAnswer()
 }
@@ -90,35 +101,46 @@ func (c Conn) HasBegunRequest() bool {
 // HasInput reports whether the server has something to accept or to read.
 func (c Conn) HasInput() bool { return c.IsQueued || c.Unread > 0 }
 
-func (c Conn) isOneWay() bool { return c.SegmentsIn/oneWayRatio > c.SegmentsOut }
+func (c Conn) isCallerSendOnly() bool { return c.SegmentsIn/sendOnlySegmentRatio > c.SegmentsOut }
 
-// lacksOneAnswer reports whether the caller has sent last, and once more than the server.
+// lacksOneAnswer reports whether the caller has sent last, and has sent one segment more than the server. If each
+// request and each answer is one segment, the last request is then unanswered.
 func (c Conn) lacksOneAnswer() bool {
 	return c.SegmentsIn == c.SegmentsOut+1 && c.SinceSend >= c.SinceReceive
 }
 
-// isUpload is also true if the server has read only a part of the first request.
-func (c Conn) isUpload() bool { return c.Read > 0 && (c.isOneWay() || c.Unread > 0 && c.Written == 0) }
+// isUpload reports whether the server has begun to read an upload. Either the caller only sends, or the server has read
+// a part of the first request and has written nothing yet.
+func (c Conn) isUpload() bool {
+	return c.Read > 0 && (c.isCallerSendOnly() || c.Unread > 0 && c.Written == 0)
+}
 
-// isClient reports whether the caller is a real client. Clients of a NodePort can have the node's address, too.
+// isClient reports whether the caller is a real client, and not a probe, a sidecar or the kubelet. The node's address
+// alone doesn't identify the kubelet, because clients of a NodePort can have it too. So a caller from the node counts
+// as a client once it has sent a second segment, or is still connected maxKubeletWait after its request.
 func (c Conn) isClient() bool {
 	mayBeKubelet := c.IsFromNode && c.SegmentsIn <= 1 && (c.SinceReceive < maxKubeletWait || c.HasCallerLeft)
 	return !c.IsProbe && !c.IsFromProxy && !mayBeKubelet
 }
 
-// SinceAnswer returns the longest time since the server can have answered. Later data may belong to a stream.
+// SinceAnswer estimates the time since the server's last answer, and errs on the long side. Data that the server has
+// sent long after the last request may belong to a stream. So it uses the older of the two timestamps.
 func (c Conn) SinceAnswer() time.Duration { return max(c.SinceSend, c.SinceReceive) }
 
-// hasSentSince reports whether the server has written more than a runtime does while all handlers hang.
-// gRPC then still pings after each request, and the client acknowledges the ping.
-func (c Conn) hasSentSince(before Conn) bool {
+// hasSentPayloadSince reports whether the server has written more than control frames since an earlier scan.
+//
+// A gRPC server still sends a ping after each request while all its handlers hang, and the client acknowledges the
+// ping. That traffic has three marks: the server's segments are small, the client sends two segments for each of them,
+// and the client sends last.
+func (c Conn) hasSentPayloadSince(before Conn) bool {
 	in, out := c.SegmentsIn-before.SegmentsIn, max(1, c.SegmentsOut-before.SegmentsOut)
 	isControl := c.Written-before.Written <= maxControlFrameSize*uint64(out) && in >= 2*out && c.SinceReceive <= c.SinceSend
 	return c.Written > before.Written && !c.IsRetransmitting && !isControl
 }
 
-// hasSent reports whether the server has ever written more than a handshake.
-func (c Conn) hasSent() bool {
+// hasSentMoreThanHandshake reports whether the server has ever written more than the handshakes of TLS and HTTP/2. It
+// takes the place of hasSentPayloadSince for a connection that the previous scan didn't have.
+func (c Conn) hasSentMoreThanHandshake() bool {
 	isHandshake := c.SegmentsOut <= maxHandshakeSegments && c.SegmentsIn > c.SegmentsOut+1 && c.State() != Idle
 	return c.Written > 0 && !c.IsRetransmitting && !isHandshake
 }

@@ -8,18 +8,21 @@ import (
 
 // queue is the state of the accept queue.
 type queue struct {
-	// oldestAt dates its oldest connection. It is zero while the queue is empty.
+	// oldestAt is when the oldest connection in the queue arrived. It is zero if and only if the last scan found the
+	// queue empty. Once set, it changes only when the server or the severer takes a connection from the queue.
 	oldestAt time.Time
-	// movedAt is when the server last accepted a connection, or read a request that had waited.
+	// movedAt is when the server last accepted a connection from the queue, or read a request that had waited for
+	// policy.MinWait. The severer's own dequeuing doesn't change it.
 	movedAt time.Time
 }
 
-// followQueue notes whether the server has accepted a connection that the last scan saw in the queue.
+// followQueue notes whether the server has accepted a connection that the previous scan saw in the queue. It must run
+// before End stores port, because it compares port with m.port.
 func (m *Meter) followQueue(port Port) {
 	joined, left, oldest := 0, 0, m.now
 	for id, c := range m.conns {
 		if c.IsQueued {
-			oldest = timing.Earliest(oldest, c.since)
+			oldest = timing.Earliest(oldest, c.arrivedAt)
 			if !m.previous[id].IsQueued {
 				joined++
 			}
@@ -32,8 +35,11 @@ func (m *Meter) followQueue(port Port) {
 	}
 	switch before := m.port.QueueLength; {
 	case m.queue.oldestAt.IsZero(), port.DequeuedAt.After(m.lastScanAt):
+		// The queue was empty, or the severer has taken connections from it. Neither case shows work of the server.
 		m.queue.oldestAt = oldest
 	case port.QueueLength < before, left > 0 && port.QueueLength < before+joined:
+		// The server has accepted a connection: the queue is shorter, or has grown by less than the new connections. A
+		// connection that has left the list isn't enough. If its caller has reset it, it is still in the queue.
 		m.noteTaken(m.queue.oldestAt)
 		m.queue = queue{oldestAt: oldest, movedAt: m.now}
 	}
@@ -45,7 +51,8 @@ func (m *Meter) followQueue(port Port) {
 // queuedFor returns how long the oldest connection in the accept queue has waited.
 func (m *Meter) queuedFor() time.Duration { return m.now.Sub(timing.Earliest(m.queue.oldestAt, m.now)) }
 
-// queueStuckFor returns how long scans have shown that the server accepts nothing.
+// queueStuckFor returns how long connections have waited in the accept queue while the queue didn't move. Only the time
+// since startedAt counts. It returns 0 while the server may be starting.
 func (m *Meter) queueStuckFor() time.Duration {
 	if m.mayBeStarting() {
 		return 0

@@ -8,76 +8,97 @@ import (
 )
 
 const (
-	// A server leaves data unread on purpose if it does other work for neglectTime.
-	neglectTime = time.Second
-	// minUploadSize of unread bytes are more likely an upload that the server slows down than a request.
+	// deliberateUnreadTime identifies data that a server leaves unread on purpose. The server still does other I/O more
+	// than this long after the data has arrived.
+	deliberateUnreadTime = time.Second
+	// minUploadSize is the number of unread bytes from which they are more likely an upload than a request. A healthy
+	// server may leave an upload unread to slow it down.
 	minUploadSize = 16 << 10
 )
 
-// readState says whether a server takes its input. Any activity leads back to reads.
+// readState says whether a server takes its input. The states change like this:
+//
+//   - reads becomes blocked when input has been ignored for PromptTime, or a signal has stopped the server.
+//   - blocked becomes provenNotReading in Meter.Waits, if provesNotReading is true.
+//   - provenNotReading becomes blocked again after policy.StallMemory without any waiting input or client.
+//   - Both become reads as soon as the server does I/O again.
 type readState uint8
 
 const (
 	reads readState = iota
 	// blocked means that the server has left input unread, and has done nothing since.
 	blocked
-	// provenNotReading means that enough of that input was from clients, and has waited for Reading.Timeout.
+	// provenNotReading means that enough of the unread input came from clients, and has waited for Reading.Timeout.
 	provenNotReading
 )
 
-// reader follows the readState. The state outlasts the connections that showed it.
+// reader follows the readState. The state outlasts the connections that showed it, because a hung server without
+// connections looks like an idle one.
+//
+// None of its times ever moves back.
 type reader struct {
 	state readState
-	// activeAt also counts probes and prompt reads, which a runtime such as Go's does while all handlers hang.
-	activeAt time.Time
-	// lastRequestAt dates the last request that the server has read.
+	// lastIOAt is when the server last accepted, read or sent anything. Unlike watch.servedAt, it also counts probes
+	// and prompt reads. Go's runtime, for example, still reads while all handlers hang.
+	lastIOAt time.Time
+	// lastRequestAt is when the newest request arrived that the server has read completely. It is never later than
+	// lastIOAt.
 	lastRequestAt time.Time
-	// evidenceAt is when a scan last showed that something waits for the blocked server.
-	evidenceAt time.Time
+	// waitSeenAt is when a scan last showed that input or a client waits for the blocked server. While the state isn't
+	// reads, waitSeenAt is later than lastIOAt.
+	waitSeenAt time.Time
 }
 
 func (r *reader) isBlocked() bool { return r.state != reads }
 
-func (r *reader) noteActive(at time.Time) {
-	r.activeAt = timing.Latest(r.activeAt, at)
-	if !r.activeAt.Before(r.evidenceAt) {
+// noteIO notes I/O of the server. I/O from before waitSeenAt doesn't unblock the server, because each scan reports the
+// same old timestamps again.
+func (r *reader) noteIO(at time.Time) {
+	r.lastIOAt = timing.Latest(r.lastIOAt, at)
+	if !r.lastIOAt.Before(r.waitSeenAt) {
 		r.state = reads
 	}
 }
 
-// noteActivity reads the kernel's timestamps of a connection.
-func (r *reader) noteActivity(t trackedConn, now time.Time) {
+// noteTimestamps notes the I/O that the kernel's timestamps of a connection show. The kernel doesn't date reads. So if
+// the server has read everything, the arrival of the data stands in for the time of the read.
+func (r *reader) noteTimestamps(t trackedConn, now time.Time) {
 	if t.Written > 0 && !t.IsRetransmitting {
-		r.noteActive(now.Add(-t.SinceSend))
+		r.noteIO(now.Add(-t.SinceSend))
 	}
 	if t.Read > 0 && t.Unread == 0 {
-		r.noteActive(t.since)
-		r.lastRequestAt = timing.Latest(r.lastRequestAt, t.since)
+		r.noteIO(t.arrivedAt)
+		r.lastRequestAt = timing.Latest(r.lastRequestAt, t.arrivedAt)
 	}
 }
 
-// follow ends a scan.
+// follow updates the state at the end of a scan. ignoresInput is true if the server is stopped, or has ignored input
+// for PromptTime. A waiting client doesn't make a server blocked, but renews waitSeenAt for a blocked server.
 func (r *reader) follow(now time.Time, ignoresInput, hasWaitingClient bool) {
 	switch {
-	case ignoresInput && now.After(r.activeAt):
-		r.state, r.evidenceAt = max(r.state, blocked), now
+	case ignoresInput && now.After(r.lastIOAt):
+		r.state, r.waitSeenAt = max(r.state, blocked), now
 	case r.isBlocked() && hasWaitingClient:
-		r.evidenceAt = now
-	case r.state == provenNotReading && now.Sub(r.evidenceAt) >= policy.StallMemory:
+		r.waitSeenAt = now
+	case r.state == provenNotReading && now.Sub(r.waitSeenAt) >= policy.StallMemory:
 		r.state = blocked
 	}
 }
 
 // Reading says when unread requests prove that a server doesn't read.
 type Reading struct {
+	// Timeout is how long the server must have ignored the requests.
 	Timeout time.Duration
-	// HasProcessPerConn is true for a server such as PostgreSQL. A client may send more while its query runs.
+	// HasProcessPerConn is true for a server such as PostgreSQL. Its client may send more while a query runs, so unread
+	// data on an accepted connection is no evidence.
 	HasProcessPerConn bool
 	// IsSuspect is true if the controller already doubts the server.
 	IsSuspect bool
 }
 
-// provesNotReading reports whether enough requests of clients have been ignored for long enough.
+// provesNotReading reports whether enough requests of clients have been ignored for long enough. A running server must
+// have ignored policy.MinUnreadRequests. For a stopped server one is enough, and none is needed if the controller
+// already doubts it.
 func (m *Meter) provesNotReading(r Reading) bool {
 	if m.port.IsStopped && r.IsSuspect {
 		return true
@@ -87,8 +108,10 @@ func (m *Meter) provesNotReading(r Reading) bool {
 		switch {
 		case m.ignoredFor(c) < r.Timeout || !c.isClient() && !c.IsFromProxy:
 		case c.IsQueued || m.port.IsStopped:
+			// All input of a stopped server counts, also on accepted connections.
 			queued++
-		case c.Unread < minUploadSize && !c.HasCallerLeft && !r.HasProcessPerConn && (c.state == Unread || c.isOneWay()):
+		case c.Unread < minUploadSize && !c.HasCallerLeft && !r.HasProcessPerConn && (c.state == Unread || c.isCallerSendOnly()):
+			// A running server may have a reason not to read an accepted connection, so fewer of these count.
 			accepted++
 		}
 	}
@@ -101,28 +124,31 @@ func (m *Meter) provesNotReading(r Reading) bool {
 	return queued+accepted >= policy.MinUnreadRequests && !m.mayBeStarting()
 }
 
-// hasIgnoredInput reports whether a request or a probe is unread, and the server does nothing else.
+// hasIgnoredInput reports whether a request or a probe has waited for PromptTime while the server did no I/O.
 func (m *Meter) hasIgnoredInput() bool {
 	for _, c := range m.conns {
 		if m.ignoredFor(c) >= PromptTime {
 			return true
 		}
 	}
-	return min(m.queuedFor(), m.now.Sub(m.reader.activeAt)) >= PromptTime
+	// The accept queue can also hold connections that were reset, which m.conns doesn't have.
+	return min(m.queuedFor(), m.now.Sub(m.reader.lastIOAt)) >= PromptTime
 }
 
-// ignoredFor returns how long a connection has had input while the server did nothing at all.
+// ignoredFor returns how long a connection has had input while the server did no I/O on any connection. It returns 0
+// for input that waits for a sidecar, and for input that the server leaves unread on purpose.
 func (m *Meter) ignoredFor(c trackedConn) time.Duration {
-	if !c.HasInput() || c.EndsAtProxy || !c.IsQueued && m.reader.activeAt.Sub(c.since) > neglectTime {
+	if !c.HasInput() || c.EndsAtProxy || !c.IsQueued && m.reader.lastIOAt.Sub(c.arrivedAt) > deliberateUnreadTime {
 		return 0
 	}
-	return m.now.Sub(timing.Latest(c.since, m.reader.activeAt))
+	return m.now.Sub(timing.Latest(c.arrivedAt, m.reader.lastIOAt))
 }
 
-// hasWaitingClient reports whether a client has waited since about the server's last work.
+// hasWaitingClient reports whether a client waits with a request that has arrived since the server's last work. A
+// request that is older than policy.MaxWait doesn't count.
 func (m *Meter) hasWaitingClient() bool {
 	for _, c := range m.conns {
-		if c.isClient() && c.state.Waits() && !c.since.Before(m.servedAt) && m.now.Sub(c.since) <= policy.MaxWait {
+		if c.isClient() && c.state.Waits() && !c.arrivedAt.Before(m.servedAt) && m.now.Sub(c.arrivedAt) <= policy.MaxWait {
 			return true
 		}
 	}

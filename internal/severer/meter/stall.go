@@ -6,7 +6,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
-// Stall returns what the last scan shows about the port. The caller adds what the Meter can't know.
+// Stall returns what the last scan shows about the port. MaxLength and Silence stay zero, because the Meter can't know
+// them. Package sever sets them.
 func (m *Meter) Stall() policy.Stall {
 	return policy.Stall{
 		WatchedFor: m.now.Sub(m.startedAt), HasHistory: m.watchState == withHistory,
@@ -22,32 +23,38 @@ func (m *Meter) Describe(c Conn) policy.Conn {
 	}
 	described := policy.Conn{IsClient: c.isClient(), IsQueued: c.IsQueued, IsBegun: m.hasReadRequest(t)}
 	if t.state.Waits() {
-		described.Wait = min(t.SinceSend, m.now.Sub(t.since))
+		described.Wait = min(t.SinceSend, m.now.Sub(t.arrivedAt))
 	}
 	return described
 }
 
-// IsActive reports whether the server has read or sent anything within a time, as Go's does in a deadlock.
+// IsActive reports whether the server isn't blocked, and has recently read or sent anything. An active server may still
+// answer no client: a Go server in a deadlock goes on reading.
 func (m *Meter) IsActive(within time.Duration) bool {
-	return !m.reader.isBlocked() && m.now.Sub(m.reader.activeAt) < within
+	return !m.reader.isBlocked() && m.now.Sub(m.reader.lastIOAt) < within
 }
 
 // hasReadRequest reports whether the server has read a request on a connection, and hasn't finished its answer.
 func (m *Meter) hasReadRequest(c trackedConn) bool {
-	if m.reader.isBlocked() && c.since.Sub(m.reader.lastRequestAt) >= tick && c.state != Transfer {
-		return false // it arrived after the server had stopped reading, so only a sidecar can have read it
+	if m.reader.isBlocked() && c.arrivedAt.Sub(m.reader.lastRequestAt) >= kernelTick && c.state != Transfer {
+		// The request arrived after the server had stopped reading. If it was read at all, only a sidecar has read it.
+		return false
 	}
 	return c.state.isBegun() || c.state == Unclear && m.endsWithRequest(c)
 }
 
-// endsWithRequest reports whether the client's last data on an Unclear connection is a request without an answer.
-// The server's data at the same time is then a handshake, a ping, or the answer to an earlier request.
+// endsWithRequest reports whether the client's last data on an Unclear connection is a request without an answer. The
+// server has sent data at nearly the same time. If the result is true, that data was a handshake, a ping, or the answer
+// to an earlier request.
 func (m *Meter) endsWithRequest(c trackedConn) bool {
 	if !m.reader.isBlocked() {
-		hasAnsweredNoneSince := c.since.Sub(m.servedAt) > reactionTime
+		// An answer would have advanced servedAt to the time of the request.
+		hasAnsweredNoneSince := c.arrivedAt.Sub(m.servedAt) > reactionTime
 		return hasAnsweredNoneSince || c.lacksOneAnswer()
 	}
-	age := m.reader.lastRequestAt.Sub(c.since)
-	mayHaveBlockedServer := age < tick && !m.port.IsStopped
+	// The last request that a blocked server has read may be the one that blocks it, unless a signal is the cause. An
+	// earlier request counts only if it lacks an answer, and arrived shortly before the last one.
+	age := m.reader.lastRequestAt.Sub(c.arrivedAt)
+	mayHaveBlockedServer := age < kernelTick && !m.port.IsStopped
 	return mayHaveBlockedServer || c.lacksOneAnswer() && age < policy.BlindTime
 }

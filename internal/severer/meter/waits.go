@@ -6,17 +6,18 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
-// A server has a backlog for backlogMemory after something has waited for minBacklogWait while it worked.
+// A server has a backlog if it still works minBacklogWait after a waiting probe or a queued connection has arrived. The
+// Meter remembers the backlog for backlogMemory.
 const minBacklogWait, backlogMemory = 400 * time.Millisecond, 10 * time.Second
 
-// Waits says what waits for a server to take it.
+// Waits describes the input that waits for a server to accept or read it.
 type Waits struct {
 	// Unread is the number of clients whose request has been unread for policy.MinWait. Longest is their longest wait.
 	Unread  int
 	Longest time.Duration
 	// IsNotReading is true if the server has ignored its clients' requests for Reading.Timeout.
 	IsNotReading bool
-	// IsRemembered is true if the connections that showed that have gone.
+	// IsRemembered is true if IsNotReading comes from earlier scans only, because nothing waits any more.
 	IsRemembered bool
 	// IsBacklogged is true if the server answers clients, while probes or new connections wait for their turn.
 	IsBacklogged bool
@@ -24,22 +25,23 @@ type Waits struct {
 	HasFreedWorker bool
 	// QueueStuckFor is how long the server has left its accept queue alone.
 	QueueStuckFor time.Duration
-	// IsUrgent is true if input waits, so that the next scan may change a decision.
+	// IsUrgent is true if the next scan may change a decision: input waits, or IsBacklogged or IsNotReading is true.
 	IsUrgent bool
 }
 
-// Waits sums the last scan up.
+// Waits sums the last scan up. Call it after each End: only Waits knows the Reading, so only it can change the reader's
+// state to provenNotReading.
 func (m *Meter) Waits(r Reading) Waits {
 	if m.reader.state == blocked && m.provesNotReading(r) {
 		m.reader.state = provenNotReading
 	}
 	w := Waits{IsNotReading: m.reader.state == provenNotReading, HasFreedWorker: m.hasFreedWorker, QueueStuckFor: m.queueStuckFor()}
-	w.IsRemembered = w.IsNotReading && m.reader.evidenceAt.Before(m.now)
+	w.IsRemembered = w.IsNotReading && m.reader.waitSeenAt.Before(m.now)
 	hasClients, hasNewInput := false, false
 	for _, c := range m.conns {
 		hasClients = hasClients || c.isClient()
-		hasNewInput = hasNewInput || c.HasInput() && c.since.After(m.reader.activeAt)
-		if wait := m.now.Sub(c.since); c.isClient() && c.state == Unread && !c.HasCallerLeft && wait >= policy.MinWait {
+		hasNewInput = hasNewInput || c.HasInput() && c.arrivedAt.After(m.reader.lastIOAt)
+		if wait := m.now.Sub(c.arrivedAt); c.isClient() && c.state == Unread && !c.HasCallerLeft && wait >= policy.MinWait {
 			w.Unread, w.Longest = w.Unread+1, max(w.Longest, wait)
 		}
 	}
@@ -48,10 +50,11 @@ func (m *Meter) Waits(r Reading) Waits {
 	return w
 }
 
+// followBacklog advances backloggedAt if the server has worked for others while a probe or a queued connection waited.
 func (m *Meter) followBacklog() {
 	for _, c := range m.conns {
-		waitsForTurn := (c.IsProbe || c.IsQueued) && c.state.Waits() && !c.HasCallerLeft && m.now.Sub(c.since) <= policy.MaxWait
-		if waitsForTurn && m.servedAt.Sub(c.since) >= minBacklogWait {
+		waitsForTurn := (c.IsProbe || c.IsQueued) && c.state.Waits() && !c.HasCallerLeft && m.now.Sub(c.arrivedAt) <= policy.MaxWait
+		if waitsForTurn && m.servedAt.Sub(c.arrivedAt) >= minBacklogWait {
 			m.backloggedAt = m.servedAt
 			return
 		}
