@@ -3,12 +3,15 @@ package policy
 import "time"
 
 const (
-	// BlindTime is how far back a new watch of a pod trusts the kernel's timestamps. They miss the connections that have
-	// ended, so the severer assumes that the server worked until then.
+	// BlindTime is how far back a new watch of a pod trusts the kernel's timestamps. The kernel has timestamps only for
+	// open connections, so they miss the answers on connections that have ended. The severer therefore assumes that the
+	// server still worked BlindTime before the watch began.
 	BlindTime = 4 * time.Second
-	// A watch without a history must last for a third of the deadline, or of BlindTime if that is shorter.
-	watchDivisor = 3
-	// MinWatchTime is how long scans must have shown a stall in any case. The kernel's timestamps give the rest.
+	// minWatchDivisor sets how long a watch without a history must last before a connection may close. That time is the
+	// deadline or BlindTime, whichever is shorter, divided by minWatchDivisor.
+	minWatchDivisor = 3
+	// MinWatchTime is how long the severer's own scans must have shown a stall, however old the kernel's timestamps say
+	// it is.
 	MinWatchTime = 400 * time.Millisecond
 )
 
@@ -36,12 +39,13 @@ type Stall struct {
 	HasHistory bool
 	// SinceWork is the time since the server last worked for a client, also on a stream.
 	SinceWork time.Duration
-	// MaxLength is the longest that the stall can have lasted. The sockets of a quiet server don't show that: its last
-	// answer, and the request that it runs, can both be much older than the stall.
+	// MaxLength is the longest that the stall can have lasted. SinceWork alone would overstate the stall of a server
+	// with little traffic. Its last answer, and the request that it runs, can both be much older than the stall.
 	MaxLength time.Duration
 	// QueueStuckFor is how long the server has left its accept queue alone.
 	QueueStuckFor time.Duration
-	// Silence is how long the server has answered no request. It is zero unless at least MinUnanswered have waited.
+	// Silence is how long the server has answered no request. It is zero unless at least MinUnanswered requests have
+	// waited in that time.
 	Silence time.Duration
 }
 
@@ -55,10 +59,11 @@ type Conn struct {
 	Wait time.Duration
 }
 
-// FateOf decides on a connection.
+// FateOf decides whether the severer may close a connection.
 //
-// The clock is the pod's stall, and not the connection's wait. The listener of a stream never seems to wait, and
-// each new call on an HTTP/2 connection would restart that connection's clock.
+// The deadline applies to the length of the pod's stall, and not to the wait of each connection. That wait would be a
+// poor clock. A client that only listens to a stream never seems to wait, and each new call on an HTTP/2 connection
+// would start the wait again.
 func (s Stall) FateOf(c Conn, l Limits) Fate {
 	deadline := max(l.Deadline, MinWait)
 	switch {
@@ -67,14 +72,15 @@ func (s Stall) FateOf(c Conn, l Limits) Fate {
 	case !s.isWatchedEnough(l):
 		return TooEarly
 	case c.IsQueued && s.QueueStuckFor >= deadline:
-		return Close // the server serves only the connections that it has
-	case s.ShowsWork(l) && min(c.Wait, s.Silence, s.MaxLength) > l.forReadRequest():
-		// The server only sends to others. That may be a deadlock. But the request may also wait for a stream to end,
-		// so it gets as long as one that the server has read.
+		// The server may still serve its open connections, but it accepts no new ones.
+		return Close
+	case s.ShowsWork(l) && min(c.Wait, s.Silence, s.MaxLength) > l.limitForReadRequest():
+		// The server still sends on streams, but answers no request. That may be a deadlock. But this request may also
+		// wait for a stream to end, so it gets as much time as a request that the server has read.
 		return Close
 	case s.ShowsWork(l):
 		return Served
-	case s.SinceWork < deadline+MeasurementError: // the stall began a moment after the last answer
+	case s.SinceWork < deadline+MeasurementError: // SinceWork starts at the last answer, a moment before the stall
 		return TooEarly
 	case c.IsBegun && min(s.SinceWork, s.MaxLength) < l.Running:
 		return Begun
@@ -91,13 +97,14 @@ func (s Stall) FateBeside(mainPort Stall, c Conn, l Limits) Fate {
 	return s.FateOf(c, l)
 }
 
-// ShowsWork reports whether the severer has seen the server work for a client within the deadline.
+// ShowsWork reports whether the server has worked for a client within the deadline. Work from before the watch doesn't
+// count, because the severer may only have assumed it (see BlindTime).
 func (s Stall) ShowsWork(l Limits) bool {
 	return s.SinceWork < min(s.WatchedFor, max(l.Deadline, MinWait))
 }
 
 func (s Stall) isWatchedEnough(l Limits) bool {
-	enough := min(l.Deadline, BlindTime) / watchDivisor
+	enough := min(l.Deadline, BlindTime) / minWatchDivisor
 	if s.HasHistory {
 		enough = min(enough, MinWatchTime)
 	}

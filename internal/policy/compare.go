@@ -8,49 +8,60 @@ import (
 )
 
 const (
-	// MinWait is the time from which a client counts as waiting. After MaxWait, it probably expects no answer.
+	// A client counts as waiting once it has waited for MinWait. After MaxWait, it probably expects no answer.
 	MinWait, MaxWait = time.Second, 5 * time.Minute
-	// StallMemory is how long a stall outlasts its connections. Without them, a hung server looks like an idle
-	// one, and only new clients can show which it is.
+	// StallMemory is how long a server still counts as stalled after its waiting clients have left. Without clients, a
+	// hung server looks like an idle one, and only new clients can tell the two apart.
 	StallMemory = time.Minute
-	// MinUnreadRequests must wait for a running process. A single connection may have a problem of its own.
+	// MinUnreadRequests is how many requests a running process must leave unread before it counts as hung. A single
+	// connection may have a problem of its own.
 	MinUnreadRequests = 2
-	// MinUnanswered is how many requests in a row must be unanswered, if the probes show nothing.
+	// MinUnanswered is how many requests in a row must be unanswered before a pod that passes its probes is Silent.
 	MinUnanswered = 4
-	// A silence must last for minSilence, and silenceFactor times as long as those that the Service has recovered from.
+	// A silence is a time in which clients wait, and the pod answers none. To be a failure, it must last for
+	// minSilence. It must also last silenceFactor times as long as the longest recent silence that ended by itself on
+	// any pod.
 	minSilence, silenceFactor = 8 * time.Second, 2
-	// A slow pod has a client that has waited for minSlowWait, and slowFactor times the waiting clients of its peers.
+	// A pod is slow if one of its clients has waited for minSlowWait, and if it has over slowFactor times as many
+	// waiting clients as the average peer.
 	minSlowWait, slowFactor = 2 * time.Second, 4
 )
 
 // Pod is what the controller knows about the clients of one pod.
 type Pod struct {
-	// IsPeer is true if the pod is ready, and hasn't failed. Other pods are compared with it.
+	// IsPeer is true if the pod is ready, and hasn't failed. Only such a pod counts as a peer of the others.
 	IsPeer bool
 	// IsReachable is true if the agents can connect to it.
 	IsReachable bool
 	// Waiting is the number of clients that have waited for MinWait.
 	Waiting int
-	// PauseEndedAt is when the pod last began to answer again after it had left in vain, or zero.
+	// PauseEndedAt is when the pod last began to answer again after a failure that WasOnlyPause, or zero.
 	PauseEndedAt time.Time
 	wire.ClientWaits
 	Requests wire.RequestCounts
 }
 
-// Service sums the pods of a Presence up. Add each pod.
+// Service holds the sums over all pods of a Presence, so that each pod can be compared with its peers. Call Add for
+// every pod before any other method.
 type Service struct {
-	peers                   peerCounts
+	peers peerCounts
+	// These are the highest and the latest values of any pod, even if it isn't a peer.
 	usualSilence, usualWait time.Duration
 	pauseEndedAt            time.Time
 }
 
+// peerCounts has the sums over the pods with Pod.IsPeer.
 type peerCounts struct {
+	// withoutSilence counts the measured peers that are in no silence. answering counts those of them that have
+	// recently had traffic. waiting counts clients, and not peers.
 	all, withoutSilence, answering, reachable, waiting int
 	// full counts the peers that have no room for more clients.
 	full     int
 	requests Tally
 }
 
+// plus returns the counts with a pod added (sign 1) or removed (sign -1). Removing a pod leaves the counts of its
+// peers.
 func (c peerCounts) plus(p Pod, sign int) peerCounts {
 	if !p.IsPeer {
 		return c
@@ -80,9 +91,12 @@ func (s *Service) Add(p Pod) {
 	s.pauseEndedAt = timing.Latest(s.pauseEndedAt, p.PauseEndedAt)
 }
 
-// isSilent reports whether a pod answers no client, whatever its probes say. Long polls and a hung dependency look
-// the same, but on its peers too. Idle peers show little, so the pod then gets as long as a running request.
-// A pod that wasSilent gets no more requests, and stays silent until it answers.
+// isSilent reports whether a pod answers no client, whatever its probes say.
+//
+// Long polls and a hung dependency also cause a silence, but they cause it on the peers too. So most peers must answer
+// their clients. An idle peer proves little, and counts only once the silence has lasted for DefaultRunningLimit.
+//
+// A pod that wasSilent gets no more requests. It stays silent until it answers, whatever its peers do.
 func (s *Service) isSilent(p Pod, wasSilent bool) bool {
 	if p.Unanswered < MinUnanswered || p.Silence < max(minSilence, silenceFactor*s.usualSilence) {
 		return false

@@ -15,7 +15,8 @@ const (
 
 // The defaults of nodes.failover.severAfter. A node that answers nothing at all rarely comes back soon.
 const (
-	// DeadNodeDeadline and frozenNodeDeadline apply to pods with a Presence in mode Automatic.
+	// DeadNodeDeadline and frozenNodeDeadline apply to pods with a Presence in mode Automatic. The kernel of a frozen
+	// node still answers, but its processes don't run.
 	DeadNodeDeadline   = 4 * time.Second
 	frozenNodeDeadline = 8 * time.Second
 	// unwatchedNodeDeadline applies to all other pods.
@@ -38,12 +39,12 @@ func NodeDeadline(isAutomatic, isNodeFrozen bool) time.Duration {
 type Limits struct {
 	// Deadline applies to all connections.
 	Deadline time.Duration
-	// Running also applies to those with a request that the server has read.
+	// Running must also have passed for a connection with a request that the server has read.
 	Running time.Duration
 }
 
-// forReadRequest returns how long a stall must last before a request fails that the server has read.
-func (l Limits) forReadRequest() time.Duration { return max(l.Deadline, l.Running) }
+// limitForReadRequest returns how long a stall must last before Rollcall may fail a request that the server has read.
+func (l Limits) limitForReadRequest() time.Duration { return max(l.Deadline, l.Running) }
 
 // FailedPod is what the controller knows about a pod that has failed. It says when Rollcall may do what can fail a
 // request.
@@ -65,14 +66,14 @@ func (p FailedPod) MayLoseConns(now time.Time) bool {
 	return !p.StalledSince.IsZero() && p.TimeToRecover(now) <= 0
 }
 
-// LosesAllConns reports whether the severer closes without asking Stall.FateOf. If a pod's own metrics show that it
-// finishes no work, activity on its sockets means nothing.
+// LosesAllConns reports whether the severer closes all connections without asking Stall.FateOf. FateOf would spare a
+// pod that still sends data. But if the pod's own metrics show that it finishes no work, that data means nothing.
 func (p FailedPod) LosesAllConns(now time.Time) bool {
-	return p.MetricsShowStall && p.MayLoseConns(now) && now.Sub(p.StalledSince) >= p.forReadRequest()
+	return p.MetricsShowStall && p.MayLoseConns(now) && now.Sub(p.StalledSince) >= p.limitForReadRequest()
 }
 
-// LosesSessionsAt returns when the pod may leave a Service with sessionAffinity. That Service then binds the pod's
-// clients to other pods for good, which lack their sessions.
+// LosesSessionsAt returns when the pod may leave a Service with sessionAffinity. Leaving waits for the deadline,
+// because the Service then binds the pod's clients to other pods for good. Those pods lack the clients' sessions.
 func (p FailedPod) LosesSessionsAt() time.Time {
 	if p.StalledSince.IsZero() {
 		return p.FailedAt.Add(p.Deadline)

@@ -3,8 +3,8 @@ package policy
 import "time"
 
 const (
-	// firstLookWait is the longest delay of a failover until the severer has looked at the hung pod. It starts to
-	// look when the pod becomes Suspect, so its report often arrives before the verdict.
+	// firstLookWait is how long a failover waits, at most, for the severer's first look at the hung pod. The severer
+	// starts to look when the pod becomes Suspect, so its report often arrives before the verdict.
 	firstLookWait = 400 * time.Millisecond
 	// dependencyCheckWait is the longest delay if that look shows that the pod may wait for a dependency. The
 	// severer has to confirm it, and the severers of other pods have to list their dependencies.
@@ -12,20 +12,22 @@ const (
 	// enoughOtherPods is how many other pods show whether a dependency is shared. In a large Presence, severers
 	// look only at a few pods.
 	enoughOtherPods = 4
-	// loneWaitLimit is how long a pod may wait for a dependency while all other pods answer. After that, the cause
-	// is probably the pod's own connection, and only a failover or a restart helps.
+	// loneWaitLimit is how long a pod keeps its clients if it waits for a shared dependency while all other pods
+	// answer. After that time, the cause is probably the pod's own connection to the dependency. Only a failover or a
+	// restart helps then.
 	loneWaitLimit = time.Minute
 )
 
-// Dependency is what the severers know about something that a hung pod waits for, such as a database. If the other
-// pods use it too, the pod's clients stay: they would hang there as well. The API calls that a SharedPeer.
+// Dependency is what the severers know about something that a hung pod waits for, such as a database. If the other pods
+// use it too, the pod keeps its clients, because they would hang on the other pods as well. The API reports that with
+// the reason SharedPeer.
 type Dependency struct {
 	// HasLooked is true once the severer has looked at the pod. IsUnconfirmed is true while it checks a dependency.
 	HasLooked, IsUnconfirmed bool
-	// These count the other pods for a confirmed dependency: those that severers can look at, those that they
-	// have looked at, and those of them that use it.
+	// These count the other pods, once the dependency is confirmed. Severers can look at Inspectable pods, and have
+	// looked at Inspected pods. Users is how many of the inspected pods use the dependency.
 	Inspectable, Inspected, Users int
-	// OverloadedSince is zero unless the pod is Overloaded. HangsAlone is true if no other pod is.
+	// OverloadedSince is zero unless the pod is Overloaded. HangsAlone is true if no other pod is Overloaded.
 	OverloadedSince time.Time
 	HangsAlone      bool
 }
@@ -42,7 +44,7 @@ const (
 	HoldShared
 )
 
-// Hold decides on the pod's clients. until is when the hold ends by itself, or zero.
+// Hold decides whether the pod's clients must stay. until is when the hold ends by itself, or zero.
 func (d Dependency) Hold(now time.Time) (_ Hold, until time.Time) {
 	hold, limit := HoldUndecided, dependencyCheckWait
 	switch isShared := d.Users > 0 && 2*d.Users >= d.Inspected; {

@@ -2,14 +2,16 @@
 // connections may be closed. docs/policy.md and docs/detection.md state that for users. The package has no
 // clock and no I/O.
 //
-//   - judge.go finds the failures that probes miss, and excuses those that clients don't feel.
+//   - judge.go finds the failures that probes miss, and excuses failed probes if the pod's clients don't suffer.
 //   - compare.go compares a pod with its peers.
-//   - outlier.go fails a pod if its requests fail clearly more often than its peers', and tally.go says what is clear.
+//   - outlier.go fails a pod if its requests fail clearly more often than those of its peers.
+//   - tally.go has the statistics for that comparison.
 //   - deadline.go says how long Rollcall waits before it does what can fail a request.
 //   - repeated_stalls.go keeps the pods of a Service in service if they pause all the time.
 //   - trial.go puts a pod back in service if its peers become worse.
 //   - closing.go chooses the connections to close, and process.go does so for one hung process.
-//   - dependency.go keeps the clients of a pod that waits for a shared dependency.
+//   - handover.go chooses the pod that receives the unread requests of hung pods.
+//   - dependency.go keeps the clients on a pod that waits for a dependency that its peers use too.
 //   - stale_gauges.go tells an idle pod from a hung one, if their metrics look the same.
 //   - restart.go says when a restart wouldn't help.
 //

@@ -7,9 +7,11 @@ import (
 )
 
 const (
-	// MinHandoverPeers is how many pods must work for a handover: the receiver, and one that it can't harm.
+	// MinHandoverPeers is how many pods must work for a handover. One is the receiver. The other remains if a request
+	// blocks the receiver too.
 	MinHandoverPeers = 2
-	// ReceiverWatch is how long a pod stays the receiver after the last handover. A stall takes seconds to show.
+	// ReceiverWatch is how long a pod stays the receiver after the last handover. If a request has blocked the
+	// receiver, its stall takes seconds to show.
 	ReceiverWatch = 10 * time.Second
 )
 
@@ -27,9 +29,9 @@ type HandoverPod struct {
 	Works bool
 	// HasFailed is true if the pod, or one of its processes, hangs or is dead.
 	HasFailed bool
-	// IsSource is true while a Failover for a hang of this pod runs.
+	// IsSource is true while a Failover for a hang of this pod runs. The requests of a source go to the receiver.
 	IsSource bool
-	// SharedServices counts its Services that also have a source.
+	// SharedServices counts the pod's Services that also route to a source.
 	SharedServices int
 	// SharedZones counts the sources in its zone.
 	SharedZones int
@@ -43,21 +45,24 @@ type HandoverObstacle string
 
 // The obstacles to a handover.
 const (
-	// ReceiverFailed lasts until no pod has failed for ReceiverWatch.
+	// ReceiverFailed means that the receiver has failed, has restarted or is gone. The obstacle lasts until no pod has
+	// been failed for ReceiverWatch.
 	ReceiverFailed HandoverObstacle = "ReceiverFailed"
-	// ReceiverInDoubt means that the receiver isn't known to work, or to have failed.
+	// ReceiverInDoubt means that the receiver is neither known to work nor known to have failed.
 	ReceiverInDoubt HandoverObstacle = "ReceiverInDoubt"
 	// NoSparePod means that fewer than MinHandoverPeers pods work.
 	NoSparePod HandoverObstacle = "NoSparePod"
 )
 
-// Handovers is the state of the handovers of one Presence. A request may be what has blocked its pod. So all
-// requests go to one receiver, which is never the last pod that works, and no other pod replaces it if it fails.
-// The zero value means that no pod hangs.
+// Handovers is the state of the handovers of one Presence. The zero value means that no pod hangs.
+//
+// A request may be what has blocked its pod, and would then block the next pod too. So all requests go to one receiver,
+// which is never the last pod that works. If the receiver fails, no other pod replaces it.
 type Handovers struct {
 	Receiver PodRun
 	Obstacle HandoverObstacle
-	// EndsAt is when the state is forgotten. It is zero while it is needed.
+	// EndsAt is when the state returns to the zero value. It is zero while a source exists, and while any pod is failed
+	// after ReceiverFailed.
 	EndsAt time.Time
 }
 
@@ -71,6 +76,7 @@ func (h Handovers) Next(now time.Time, pods []HandoverPod) Handovers {
 	candidates := slices.DeleteFunc(slices.Clone(pods), func(p HandoverPod) bool { return !p.canReceive() })
 	switch {
 	case h.Receiver != PodRun{}:
+		// Keep the receiver, even if it has failed.
 	case !hasSource:
 		return Handovers{}
 	case len(candidates) < MinHandoverPeers:
@@ -87,7 +93,10 @@ func (h Handovers) Next(now time.Time, pods []HandoverPod) Handovers {
 	return h
 }
 
-// findObstacle assumes that the receiver has got requests, because the severers' counts arrive late.
+// findObstacle returns why the receiver must get no requests now, or "". working counts the pods that could receive.
+//
+// It blames any failure of the receiver on a handover, even if no severer has reported one. The severers' counts arrive
+// too late to rule that out.
 func (h Handovers) findObstacle(pods []HandoverPod, working int) HandoverObstacle {
 	i := slices.IndexFunc(pods, func(p HandoverPod) bool { return p.PodRun == h.Receiver })
 	switch {

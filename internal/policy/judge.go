@@ -6,9 +6,9 @@ const (
 	// KernelConfirmationTime is how long the kernel must show a hang before a pod without probes has failed. It
 	// takes the place of the agents' wait for an answer.
 	KernelConfirmationTime = 1500 * time.Millisecond
-	// kernelReportDelay is how long a server has done nothing by the time that its severer reports so.
+	// kernelReportDelay is how long a server has already been stalled when its severer first reports the hang.
 	kernelReportDelay = 2 * time.Second
-	// minCutOffTime is how long the agents must reach only the peers of a pod.
+	// minCutOffTime is how long the agents must fail to reach a pod, while they reach its peers, until it is CutOff.
 	minCutOffTime = 4 * time.Second
 )
 
@@ -17,7 +17,7 @@ type Evidence struct {
 	Pod
 	Kernel Kernel
 	Probes Probes
-	// HasFailed and WasSilent are from the last judgement.
+	// HasFailed is true if the last judgement found any failure, and WasSilent if that failure was Silent.
 	HasFailed, WasSilent bool
 	// HandsOver is true if the severer can hand the pod's unread requests over.
 	HandsOver bool
@@ -39,13 +39,13 @@ type Kernel struct {
 
 // Probes summarizes the agents' reports on a pod.
 type Probes struct {
-	// AreOff is true for probe.kernel, and behind a NetworkPolicy that blocks the agents.
-	// IncludeProgress is true for a progress probe.
+	// AreOff is true if no probe can judge the pod: the Presence has probe.kernel, or a NetworkPolicy blocks the
+	// agents. IncludeProgress is true if the agents read from the pod's metrics whether it gets work done.
 	AreOff, IncludeProgress bool
 	// AreUnanswered is true if most agents wait for an answer, or are refused.
 	AreUnanswered bool
-	// LostSince is since when the agents can't reach a pod that they once reached, while they reach its peers and
-	// its node works. Otherwise it is zero.
+	// LostSince is when the agents lost contact with a pod that has answered before. It is zero unless they still reach
+	// its peers, and its node works.
 	LostSince time.Time
 	// Round is the time in which each agent probes a healthy pod once.
 	Round time.Duration
@@ -59,18 +59,20 @@ const (
 	NoFailure Failure = iota
 	// Silent means that the pod answers no client, while its peers do.
 	Silent
-	// CutOff means that the agents only reach the pod's peers.
+	// CutOff means that the agents reach the pod's peers, but not the pod.
 	CutOff
 	// NotReading means that a pod without probes leaves requests unread.
 	NotReading
 )
 
-// Judge returns the failure that the evidence shows. It is proven if the evidence lasts until provenAt. Zero: at once.
+// Judge returns the failure that the evidence shows. The failure is proven if the evidence lasts until provenAt. A zero
+// provenAt means that it is proven at once.
 func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 	switch {
 	case e.Probes.AreOff && e.Kernel.ShowsHang:
 		return NotReading, e.Kernel.Since.Add(KernelConfirmationTime)
 	case !e.IsMeasured:
+		// The other rules need a severer that measures how long clients wait.
 	case e.doesSilenceCount() && s.isSilent(e.Pod, e.WasSilent):
 		return Silent, time.Time{}
 	case !e.Probes.LostSince.IsZero() && s.arePeersReachable(e.Pod):
@@ -80,15 +82,18 @@ func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 	return NoFailure, time.Time{}
 }
 
+// doesSilenceCount reports whether the pod may be judged by its silence: the time in which it has answered no client.
 func (e *Evidence) doesSilenceCount() bool {
 	if e.Probes.IncludeProgress || e.Probes.AreUnanswered || e.Kernel.ShowsHungProcess {
-		return false // each of these says more than a silence
+		// Each of these is more specific evidence than a silence, and has its own rule.
+		return false
 	}
-	return e.WasSilent || e.Kernel.IsCurrent // the server may have been paused together with its severer
+	// A new silence needs a current report. If the severer was held up, the server may have been paused with it.
+	return e.WasSilent || e.Kernel.IsCurrent
 }
 
-// ExcusesLateProbes reports whether late probes just wait for their turn among clients that the pod answers. It
-// doesn't read e.Probes, so the caller can ask before it counts them.
+// ExcusesLateProbes reports whether probes are late only because they wait for their turn among clients that the pod
+// answers. It doesn't read e.Probes, so the caller can ask before it counts the agents' reports.
 func (s *Service) ExcusesLateProbes(e *Evidence) bool {
 	if !e.IsMeasured { // the severer of an older release reports only the backlog
 		return e.Kernel.ShowsBacklog && e.Kernel.IsCurrent
@@ -96,14 +101,20 @@ func (s *Service) ExcusesLateProbes(e *Evidence) bool {
 	return e.Kernel.ShowsBacklog && !e.HasFailed && !s.isSlow(e.Pod)
 }
 
-// ExcusesLostProbes reports whether the agents can't reach the pod's peers either. A NetworkPolicy can apply to one
-// pod before the others, and must not keep that pod out of service.
+// ExcusesLostProbes reports whether the agents can't reach the pod's peers either. The cause is then probably a
+// NetworkPolicy, and not the pod. A new NetworkPolicy can apply to one pod before the others, so that this pod fails.
+// It must be able to return once its peers are blocked too.
 func (s *Service) ExcusesLostProbes(e *Evidence) bool {
 	return e.IsMeasured && !s.arePeersReachable(e.Pod)
 }
 
-// HiddenStall dates a stall that the probes don't show. A Silent pod still answers them, and a proxy can answer with
-// errors for a hung server. Any other pod that answers hasn't stalled, and keeps its connections.
+// HiddenStall reports whether a failed pod has stalled although its probes get answers, and since when. There are two
+// such cases:
+//
+//   - The pod isSilent. It answers its probes, but no client.
+//   - The pod answersErrors while its kernel shows a hang. The errors can come from a proxy in front of a hung server.
+//
+// Any other pod that answers its probes hasn't stalled, and keeps its connections.
 func (e *Evidence) HiddenStall(now time.Time, isSilent, answersErrors bool) (since time.Time, hasStalled bool) {
 	if isSilent {
 		return now.Add(-e.Silence), true

@@ -8,13 +8,16 @@ import (
 )
 
 const (
-	// A pod must stand out for outlierConfirmationTime, so that its peers can report a fault that they share.
+	// outlierConfirmationTime is how long a pod must stand out before it has failed. If its peers have the same fault,
+	// their reports arrive in that time.
 	outlierConfirmationTime = 3 * time.Second
-	// Its requests must also go on failing for minFailureSpan. A client that restarts abandons all of them at once.
+	// minFailureSpan is how long the pod's requests must also go on failing. A client that restarts abandons all its
+	// requests at one moment, which says nothing about the pod.
 	minFailureSpan = 2 * time.Second
-	// Clients are only impatient if the pod gives one equally late answer for every patientShareDivisor of them.
-	patientShareDivisor = 4
-	// A pod is full if it sheds any request, or if one in fullShareDivisor times out.
+	// Abandoned requests don't count if the pod gives at least one equally late answer for every lateAnswerShareDivisor
+	// of them. Such waits are then normal for the pod, and these clients were only impatient.
+	lateAnswerShareDivisor = 4
+	// A pod is full if it sheds any request, or if its clients abandon at least one request in fullShareDivisor.
 	fullShareDivisor = 100
 )
 
@@ -23,20 +26,21 @@ func IsFull(r wire.RequestCounts) bool {
 	return r.Shed > 0 || r.Abandoned > 0 && fullShareDivisor*r.Abandoned >= r.Ended
 }
 
-// Comparison is the requests of one pod beside those of its peers.
+// Comparison holds the request counts of one pod and those of its peers.
 type Comparison struct {
 	// Own has only the failures that count against the pod.
 	Own   wire.RequestCounts `json:"Own"`
 	Peers Tally              `json:"Peers"`
-	// CanPeersHelp is false if there are none, if they share the failure, or if most of them are full.
+	// CanPeersHelp is false if the pod has no peers, if many of their requests fail too, or if most of them are full.
 	CanPeersHelp bool `json:"CanPeersHelp"`
 }
 
 // CompareRequests compares a pod with its peers. 5xx answers count against the pod only with countsErrors.
 func (s *Service) CompareRequests(p Pod, countsErrors bool) Comparison {
 	peers, own := s.peers.plus(p, -1), p.Requests
-	// Users leave long polls. A pod that has just started has answered none yet, but its peers have.
-	if patientShareDivisor*own.AnsweredAsLate >= own.Abandoned || s.usualWait > own.AbandonedAfter {
+	// Abandoned requests don't count if answers often take as long, as with long polls that users leave. A pod that has
+	// just started has answered no long poll yet, so the usual wait on the other pods counts too.
+	if lateAnswerShareDivisor*own.AnsweredAsLate >= own.Abandoned || s.usualWait > own.AbandonedAfter {
 		own.Abandoned = 0
 	}
 	if !countsErrors {
@@ -51,7 +55,8 @@ func (c Comparison) IsClearlyWorse() bool {
 	return c.CanPeersHelp && Tally{c.Own.Ended, c.Own.Failed()}.isClearlyWorseThan(c.Peers)
 }
 
-// standsOut also rules out that one client causes the failures, because it asks only for a broken route.
+// standsOut reports whether the pod IsClearlyWorse, and whether many requests fail even without the client that has the
+// most failures. That one client may only ask for a broken route.
 func (c Comparison) standsOut() bool {
 	return c.IsClearlyWorse() && Tally{c.Own.OthersEnded, c.Own.OthersFailed}.hasHighShare()
 }
@@ -61,10 +66,12 @@ func (c Comparison) standsOut() bool {
 // A pod that has left its Services gets no new clients, so only its return can show whether it has recovered. It
 // therefore stays out for a set time, which doubles with each failure.
 type Outlier struct {
-	// StandsOutSince is zero unless the pod stands out now. FirstFailureMillis is from its report at that time.
+	// StandsOutSince is zero unless the pod stands out now. FirstFailureMillis is the LastFailureMillis that the pod
+	// had at StandsOutSince. minFailureSpan counts from it.
 	StandsOutSince     time.Time `json:"StandsOutSince"`
 	FirstFailureMillis int64     `json:"FirstFailureMillis"`
-	// IsProven is true while the pod has stood out for long enough. Proof is the last comparison of that time.
+	// IsProven is true while the pod stands out, and has done so for long enough. Proof is the last comparison for
+	// which IsProven was true.
 	IsProven bool       `json:"IsProven"`
 	Proof    Comparison `json:"Proof"`
 	// ReturnAt is when the pod may return, Delay after its failure was proven.
@@ -80,7 +87,9 @@ func (o Outlier) HasFailed(now time.Time) bool { return o.IsProven || now.Before
 // Next returns the state after a new comparison.
 func (o Outlier) Next(now time.Time, c Comparison) Outlier {
 	if o.HasFailed(now) && !c.CanPeersHelp {
-		o = o.excuse(now, o.Delay) // the peers recover when it returns, and that must not take it out again
+		// The pod must return, because its peers can't do without it. Its return relieves them, so that they soon seem
+		// able to help again. The excuse keeps that from taking the pod out once more.
+		o = o.excuse(now, o.Delay)
 	}
 	if isExcused := now.Before(o.ExcusedUntil); isExcused || !c.standsOut() {
 		o.StandsOutSince, o.FirstFailureMillis, o.IsProven = time.Time{}, 0, false
@@ -104,16 +113,20 @@ func (o Outlier) Next(now time.Time, c Comparison) Outlier {
 	return o
 }
 
-// Yield takes the place of Next while other evidence proves a failure, such as a stall. That evidence also shows
-// when the failure ends. The requests that have failed until then stay in the reports, and must not count again.
-func (o Outlier) Yield(now time.Time, requests wire.RequestCounts) Outlier {
+// YieldToOtherProof takes the place of Next while other evidence, such as a stall, proves that the pod has failed. That
+// evidence also shows when the failure ends, so the pod needn't wait for ReturnAt.
+//
+// The requests that fail meanwhile stay in the reports for wire.RequestWindow. The pod is excused until they are gone,
+// or they would fail it a second time.
+func (o Outlier) YieldToOtherProof(now time.Time, requests wire.RequestCounts) Outlier {
 	if o == (Outlier{}) && requests.Failed() == 0 {
 		return o
 	}
 	return o.excuse(now, wire.RequestWindow+outlierConfirmationTime)
 }
 
-// excuse lets the pod return at once, and ignores its requests for a time.
+// excuse lets the pod return at once, and ignores its requests for d. It keeps Delay, so that the pod's next failure
+// still doubles it.
 func (o Outlier) excuse(now time.Time, d time.Duration) Outlier {
 	next := Outlier{Delay: o.Delay, ExcusedUntil: timing.Latest(o.ExcusedUntil, now.Add(d))}
 	if o.Delay > 0 {

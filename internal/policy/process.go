@@ -7,8 +7,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// maxUnwatchedHang is how much of a hang before the first check counts. The kernel dates only the requests, and
-// these can be older than the hang.
+// maxUnwatchedHang is how long a hang is assumed to have lasted before the first check, at most. The kernel dates only
+// the waiting requests, and they can be older than the hang.
 const maxUnwatchedHang = 1500 * time.Millisecond
 
 // Process follows one of several processes of a server from check to check. The caller sets the exported fields at
@@ -20,7 +20,7 @@ const maxUnwatchedHang = 1500 * time.Millisecond
 //   - Data waits unread on two of its connections. If a signal has stopped the process, one request is enough,
 //     whether it was read or not.
 //   - It reads and writes on none of its connections, and accepts no new one.
-//   - It doesn't wait for the network. If it did, it would leave the data unread on purpose.
+//   - It doesn't wait for the network. A process that does is ready to read, so it leaves the data unread on purpose.
 type Process struct {
 	FirstSeenAt, LastProgressAt time.Time
 	// neglectedSince is when enough connections began to wait. It stays set after they have ended, until the
@@ -57,10 +57,13 @@ func (c *ProcessCheck) minIgnored() int {
 	return MinUnreadRequests
 }
 
-// Follow decides whether the process is a suspect. It calls waitsForNetwork only for a suspect, because that is expensive.
+// Follow decides whether the process is a suspect. It calls waitsForNetwork only for a suspect, because that call is
+// expensive.
 func (p *Process) Follow(now time.Time, c *ProcessCheck, waitsForNetwork func() bool) {
 	if !p.IsSuspect() && c.ShowsNeglect() {
 		slices.SortFunc(c.ignoredSince, time.Time.Compare)
+		// The neglect began when enough requests had arrived, but not before the previous check, which found no
+		// suspect.
 		p.neglectedSince = timing.Latest(c.ignoredSince[c.minIgnored()-1], p.checkedAt)
 	}
 	if c.HasProgressed || p.IsSuspect() && !c.IsStopped && waitsForNetwork() {
@@ -77,7 +80,8 @@ func (p *Process) HungFor(now time.Time) time.Duration {
 	return now.Sub(timing.Latest(p.neglectedSince, p.LastProgressAt, p.FirstSeenAt.Add(-maxUnwatchedHang)))
 }
 
-// FateOf decides on a connection of a suspect. isBegun is Conn.IsBegun.
+// FateOf decides whether the severer may close a connection of a suspect. isBegun is true if the process has read a
+// request on it, and hasn't finished the answer.
 func (p *Process) FateOf(now time.Time, isBegun bool, l Limits) Fate {
 	switch hungFor := p.HungFor(now); {
 	case hungFor < l.Deadline:

@@ -14,12 +14,12 @@ type RestartEvidence struct {
 	// MayBeIdle is true while only gauges that may be stale show a stall, and all connections of the server may
 	// come from monitoring.
 	MayBeIdle bool `json:"MayBeIdle"`
-	// DoubtEndedAt is when one of these two last became false. The time until a restart begins again then, or a
-	// single late answer or the next few clients would cause one.
+	// DoubtEndedAt is when IsDatabaseRecovering or MayBeIdle last became false. The delay before a restart begins again
+	// at that time. Otherwise a single late answer, or the next few clients, would cause a restart at once.
 	DoubtEndedAt time.Time `json:"DoubtEnded"`
 	// EndlessScriptSince is since when Redis has refused all commands because a script runs, or zero.
 	EndlessScriptSince time.Time `json:"EndlessScript"`
-	// IsRemembered is true if only connections that have gone showed the failure.
+	// IsRemembered is true if only waiting clients showed the failure, and their connections have gone since.
 	IsRemembered bool `json:"Remembered,omitempty"`
 }
 
@@ -27,7 +27,8 @@ type RestartEvidence struct {
 type RestartFindings struct {
 	// RunsScript is true if Redis answers BUSY to most agents. RestartEvidence explains the other two fields.
 	IsDatabaseRecovering, IsRemembered, RunsScript bool
-	// RestsOnGauges is true if gauges that may be stale show the stall, and the pod has no work without clients.
+	// RestsOnGauges is true if the only evidence of the stall is gauges that may be stale (see stale_gauges.go). It is
+	// false for a pod that may work without clients.
 	RestsOnGauges bool
 	// KnowsSockets is true if a severer reports on the pod's sockets. Connections is as in GaugeEvidence.
 	KnowsSockets bool
@@ -41,7 +42,9 @@ func (r RestartEvidence) Next(now time.Time, f RestartFindings) RestartEvidence 
 		next.EndlessScriptSince = timing.Earliest(r.EndlessScriptSince, now)
 	}
 	if f.RestsOnGauges {
-		next.MayBeIdle = r.MayBeIdle // the last count stays valid, or an upgrade of the severer would evict idle pods
+		// Without a report on the sockets, keep the last result. Otherwise an upgrade of the severer would lead to the
+		// eviction of idle pods.
+		next.MayBeIdle = r.MayBeIdle
 		if f.KnowsSockets {
 			next.MayBeIdle = f.Connections >= 0 && f.Connections <= MaxMonitoringConnections
 		}
@@ -61,7 +64,7 @@ func (r RestartEvidence) DelayStartsAt(failedSince time.Time) time.Time {
 }
 
 // UselessSince returns since when a pod has done nothing for any client, or zero. A pod that can't leave its
-// Service is only restarted then.
+// Service is restarted only if this time is set.
 //
 // A server that answers, even late or with errors, is still of some use. It may also wait for a dependency or load
 // its data, and a restart would only make that take longer. An endless script is the exception.

@@ -13,22 +13,23 @@ import "time"
 //     wait during each probation, so the time between two probations grows quickly.
 const (
 	// firstProbationFactor times stalledAfter is how long a server stays out before its first probation. That is
-	// usually longer than failover.restart.after, and a restart helps in both cases.
+	// usually longer than failover.restart.after, and a restart ends a hang as well as it resets stale gauges.
 	firstProbationFactor = 10
-	// probationBackoffFactor is how much longer a server stays out after each failed probation, up to maxTimeUntilProbation.
+	// probationBackoffFactor is how much longer a server stays out after each failed probation, up to
+	// maxTimeUntilProbation.
 	probationBackoffFactor = 6
 	maxTimeUntilProbation  = 24 * time.Hour
-	// MaxMonitoringConnections is how many connections to a server that is out of service may come from
-	// monitoring. With more, clients still wait for the server, and a probation has nothing to add.
+	// MaxMonitoringConnections is how many connections to a server that is out of service may come from monitoring. If
+	// the server has more, clients still wait for it. A probation would then show nothing new.
 	MaxMonitoringConnections = 2
 )
 
 // DoubtfulStall is the history of a stall that only gauges show, which may be stale. It ends when the server
 // does work. The zero value means that there is no such stall.
 type DoubtfulStall struct {
-	// IsIgnored is true while the server counts as idle. Otherwise the stall counts, and NextProbationAt is when the
-	// server returns to service, if it is out.
-	IsIgnored       bool      `json:"Ignored"`
+	// IsIgnored is true while the server counts as idle, and false while the stall counts as a failure.
+	IsIgnored bool `json:"Ignored"`
+	// NextProbationAt is when a server that is out of service returns on probation. It is zero while IsIgnored is true.
 	NextProbationAt time.Time `json:"NextTrial"`
 	// ProbationCount is how often the server has returned on probation.
 	ProbationCount int `json:"Trials"`
@@ -45,27 +46,33 @@ type DoubtfulStall struct {
 type GaugeEvidence struct {
 	// StalledAfter is the setting of the progress probe.
 	StalledAfter time.Duration
-	// Connections counts those of clients and of monitoring. It is negative unless the kernel shows that the pod reads.
+	// Connections counts the connections of clients and of monitoring. It is negative if they aren't counted, or if the
+	// kernel doesn't show that the pod reads.
 	Connections int
 	// MayWorkWithoutClients is true for a server such as a queue worker.
 	MayWorkWithoutClients bool
-	// HasFailed is from the last judgement. ClientsMoved is true if a Failover has taken the pod out of service, and has ended.
+	// HasFailed is true if the last judgement found a failure. ClientsMoved is true if a Failover has taken the pod out
+	// of service, and has ended.
 	HasFailed, ClientsMoved bool
 }
 
-// Follow decides whether the stall IsIgnored. It returns when to call it again, or zero.
+// Follow updates s with new evidence, and so decides whether the stall IsIgnored. It returns when to call it again, or
+// zero.
 func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.Time) {
 	switch {
 	case s.IsIgnored:
 	case s.NextProbationAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !e.HasFailed:
+		// The stall is new, and the server has no client, so it may only be idle.
 		s.IsIgnored = true
 	case s.NextProbationAt.IsZero():
-		s.count(now, e.StalledAfter)
+		s.countAsFailure(now, e.StalledAfter)
 	case !now.Before(s.NextProbationAt) && e.ClientsMoved && e.Connections <= MaxMonitoringConnections:
+		// The server has been out of service for long enough, so a probation begins.
 		*s = DoubtfulStall{IsIgnored: true, ProbationCount: s.ProbationCount + 1, MonitoringConnections: max(0, e.Connections)}
 	}
 	if s.IsIgnored {
-		// If no count can tell, assume that work comes as soon as the server is back in service.
+		// Without a count of connections, or for a server that works without clients, the kernel can't show whether
+		// work arrives. Assume that it does while the server is in service.
 		hasClients := e.Connections > s.MonitoringConnections || (e.Connections < 0 || e.MayWorkWithoutClients) && !e.ClientsMoved
 		recheckAt = s.trackClients(now, hasClients, e.StalledAfter)
 	}
@@ -91,12 +98,12 @@ func (s *DoubtfulStall) trackClients(now time.Time, hasClients bool, stalledAfte
 	if at := s.HasClientsSince.Add(stalledAfter - s.TimeWithClients); now.Before(at) {
 		return at
 	}
-	s.count(now, stalledAfter)
+	s.countAsFailure(now, stalledAfter)
 	return time.Time{}
 }
 
-// count lets the stall count as a failure, and schedules the next probation.
-func (s *DoubtfulStall) count(now time.Time, stalledAfter time.Duration) {
+// countAsFailure lets the stall count as a failure, and schedules the next probation.
+func (s *DoubtfulStall) countAsFailure(now time.Time, stalledAfter time.Duration) {
 	wait := firstProbationFactor * stalledAfter
 	for range s.ProbationCount {
 		wait = min(wait*probationBackoffFactor, maxTimeUntilProbation)

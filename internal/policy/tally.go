@@ -3,7 +3,8 @@ package policy
 import "math"
 
 const (
-	// Many requests fail if at least minFailedRequests do, and at least one in failedShareDivisor.
+	// A tally has many failures if at least minFailedRequests have failed, and at least one request in
+	// failedShareDivisor.
 	minFailedRequests, failedShareDivisor = 5, 5
 	// A share of failures is clearly higher than another if it is outlierFactor times as high, and if the two have
 	// a Contrast of minContrast. Equal pods reach that by chance in one of three million comparisons.
@@ -25,8 +26,9 @@ func (t Tally) isClearlyWorseThan(other Tally) bool {
 	return t.HasManyFailures() && t.Failed*other.Ended >= outlierFactor*other.Failed*t.Ended && t.Contrast(other) >= minContrast
 }
 
-// Contrast says how unlikely it is that the requests of two tallies fail equally often. It is the statistic of the
-// G-test, which is about the square of their distance in standard deviations.
+// Contrast measures how clearly the shares of failures in two tallies differ. The higher it is, the less likely chance
+// explains the difference. It is the statistic of the G-test, which is about the square of the difference in standard
+// deviations.
 func (t Tally) Contrast(other Tally) float64 {
 	both := Tally{t.Ended + other.Ended, t.Failed + other.Failed}
 	return 2 * (t.logLikelihood() + other.logLikelihood() - both.logLikelihood())

@@ -53,8 +53,8 @@ const (
 	// MinPercentAboveMean is the percentage by which a server's load must exceed the mean before a rebalance
 	// or a failback takes clients from it.
 	MinPercentAboveMean = 5
-	// MaxLoadRatioAfterFailure is the highest load of a server after a failure, relative to the mean, until the load is even
-	// again. At other times, the limit is MaxLoadRatio.
+	// MaxLoadRatioAfterFailure is the highest load of a server after a failure, relative to the mean, until the load is
+	// even again. At other times, the limit is MaxLoadRatio.
 	MaxLoadRatioAfterFailure = 1.1
 	// RebalanceDelay is how long the load must be uneven before Rollcall evens it.
 	RebalanceDelay = 60 * time.Second
@@ -85,11 +85,12 @@ const (
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
 // a moment (verdict.Brake.DelayFailoverUntil).
 //
-// While failover is stopped, Decide does nothing, with three exceptions. The brake may exempt unresponsive servers.
-// With Policy.CannotRedirectClients, a healthy
-// server comes back in service if too many servers have failed. The servers in service can't refuse
-// clients, so they could fail as well if they had to serve its clients, too. And the only server is
-// restarted, although too few servers are healthy.
+// While failover is stopped, Decide does nothing, with three exceptions:
+//
+//   - Clients leave an unresponsive server if the brake exempts it (verdict.Brake.ExemptsUnresponsive).
+//   - With Policy.CannotRedirectClients, a recovered server returns to service if the reason for the stop is too many
+//     failed or too few healthy servers. The servers in service can't refuse clients, so they could fail without it.
+//   - The only server of a Presence is restarted, although too few servers are healthy.
 //
 // Clients only move to even the load, or to a server that is back, while no Failover is in progress. The load
 // isn't evened while a server comes back, because that server gets its share soon.
@@ -162,15 +163,15 @@ type fleetState struct {
 	slowAnswerThreshold     time.Duration   // a server with this answer time is too slow to receive clients
 	servers                 []*ServerState  // sorted by name; read-only
 	leavingService          map[string]bool // the servers that a Failover takes out of service
-	withOnlyBegunRequests   []string        // the servers that a Failover has taken all other clients from
-	overloadedKeptInService []*ServerState  // the Overloaded servers that stay in service because of Policy.MaxLoadPercent
+	withOnlyBegunRequests   []string        // the servers of the Failovers with HasOnlyBegunRequests
+	overloadedKeptInService []*ServerState  // the Overloaded servers that Policy.MaxLoadPercent keeps in service
 	outOfServiceCount       int             // includes servers that will soon be out of service
 	countedFailedNodes      map[string]bool // the failed nodes that outOfServiceCount includes
 	incomingClients         map[string]int  // number of clients still on their way, by target server
 	activeFailovers         int
 	closesExcessConnections bool // Rollcall rebalances by closing connections, or advises doing so
-	reachableCount          int  // how many servers are managed and have an address
-	receiverCount           int  // how many servers are available and not slow
+	reachableCount          int  // how many servers pass isPotentialReceiver
+	receiverCount           int  // how many servers pass canReceive
 }
 
 func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fleetState {
@@ -206,7 +207,7 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 			f.countOutOfService(s)
 		}
 	}
-	f.reachableCount = f.count(isReachable)
+	f.reachableCount = f.count(isPotentialReceiver)
 	f.receiverCount = f.count(f.canReceive)
 	return f
 }
@@ -251,7 +252,8 @@ func movesAllClients(reason string) bool {
 // when failover is switched off.
 func (f *fleetState) recoveredServers(now time.Time, m FailoverMode) (stable []string, flapping []*ServerState) {
 	for _, s := range f.servers {
-		isOnlyBlocked := s.Verdict.State == verdict.Suspect && s.Verdict.IsProbeBlocked(now) // it can't become Alive
+		// A server stays Suspect while the network blocks its probes. It would never return if it had to be Alive.
+		isOnlyBlocked := s.Verdict.State == verdict.Suspect && s.Verdict.IsProbeBlocked(now)
 		switch {
 		case !s.OutOfService || s.Verdict.State != verdict.Alive && !isOnlyBlocked || s.ExemptFromFailover || s.Drained || f.leavingService[s.Name]:
 		case m == ModeAutomatic && isFlapping(s):

@@ -14,14 +14,14 @@ import (
 // often leaves a server with twice its share. Rollcall therefore closes only the surplus, looks where the
 // clients went, and repeats that. Only busy, long-lived connections count (ServerState.BusyConnections).
 const (
-	// MaxRebalanceRounds is how many rounds of closing one attempt to even few connections has, at most. A
-	// client loses a connection at most once in each round.
+	// MaxRebalanceRounds is the highest number of rounds in one attempt to rebalance few connections. A client loses a
+	// connection at most once in each round.
 	MaxRebalanceRounds = 6
-	// MinBusyConnectionGap is how many more busy connections than the emptiest server a server must have
-	// before Rollcall closes any of few connections.
+	// MinBusyConnectionGap is the smallest difference in busy connections between a server and the emptiest server at
+	// which Rollcall closes any.
 	MinBusyConnectionGap = 3
-	// maxClosesWithoutEffect ends an attempt: if so many closed connections have changed no server's count,
-	// the clients return to their servers. With two servers, chance does that once in 256 times.
+	// maxClosesWithoutEffect ends an attempt. If so many closed connections have changed no server's count, the clients
+	// evidently reconnect to the same servers. With two servers, that happens by chance once in 256 times.
 	maxClosesWithoutEffect = 8
 	// maxReconnectWait is how long Rollcall waits after a round until all busy connections are counted again.
 	// Some clients may be gone for good.
@@ -35,7 +35,7 @@ type RebalanceRounds struct {
 	// BusyBefore is the number of busy connections of each server before the last round. It is never changed
 	// in place.
 	BusyBefore map[string]int
-	// ClosesWithoutEffect is how many connections the rounds were to close since BusyBefore last differed.
+	// ClosesWithoutEffect is how many connections the rounds have ordered closed since a server's count last changed.
 	ClosesWithoutEffect int
 }
 
@@ -68,9 +68,9 @@ func busyLoadOf(available []*ServerState) busyLoad {
 	return l
 }
 
-func (l busyLoad) isFew() bool { return l.busiest != nil }
+func (l busyLoad) hasFewConnections() bool { return l.busiest != nil }
 
-func (l busyLoad) isUneven() bool { return l.isFew() && l.hasSurplus(l.busiest) }
+func (l busyLoad) isUneven() bool { return l.hasFewConnections() && l.hasSurplus(l.busiest) }
 
 // share is how many busy connections a server keeps.
 func (l busyLoad) share() int { return int(math.Ceil(l.mean)) }
@@ -78,13 +78,15 @@ func (l busyLoad) share() int { return int(math.Ceil(l.mean)) }
 // hasSurplus reports whether a server has so many busy connections that closing some is worth it.
 func (l busyLoad) hasSurplus(s *ServerState) bool {
 	n := s.BusyConnections
-	// If a server has only its share of all connections, chance decides how many of their users are active.
+	// A server with a fair share of all connections can have more busy ones by chance, because more of its clients
+	// happen to be active. It then has a surplus only beyond SurplusStdDevs.
 	isChance := float64(s.Sessions) <= MaxLoadRatio*l.meanOfAll && float64(n) <= l.mean+SurplusStdDevs*math.Sqrt(l.mean)
 	return !isChance && n > l.share() && float64(n) > MaxLoadRatio*l.mean && n-l.least >= MinBusyConnectionGap
 }
 
-// trackBusySurplus notes which server has too many busy connections. It returns true if that server is another
-// one than before, because a surplus that wanders among the servers goes away by itself.
+// trackBusySurplus notes which server has too many busy connections. It returns true if the surplus has moved to
+// another server. The caller then starts RebalanceDelay again, because a surplus that wanders among the servers goes
+// away by itself.
 func (d *Decision) trackBusySurplus(p Policy, l busyLoad, available []*ServerState) (hasChanged bool) {
 	last := p.History.ServerWithSurplus
 	if slices.ContainsFunc(available, func(s *ServerState) bool { return s.Name == last && l.hasSurplus(s) }) {
@@ -137,8 +139,8 @@ func (r RebalanceRounds) allowsAnother(l busyLoad) bool {
 	return r.Count > 0 && r.Count < MaxRebalanceRounds && l.isUneven() && !doClientsReturn
 }
 
-// after returns the state after a round with these moves has started.
-func (r RebalanceRounds) after(l busyLoad, moves []ClientMove) RebalanceRounds {
+// afterRound returns the state after a round with these moves has started.
+func (r RebalanceRounds) afterRound(l busyLoad, moves []ClientMove) RebalanceRounds {
 	if l.total == 0 {
 		return RebalanceRounds{}
 	}

@@ -8,12 +8,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// These limits protect capacity. A server that answers no client has none, so they apply to it only if its Presence
-// sets them.
+// The limits in this file protect the capacity of a Service. A server that answers no client adds no capacity, so they
+// apply to such a server only if its Presence sets them.
 
 const defaultMaxOutOfServicePercent = 10
 
-// IsStopped reports whether the brake stops the failover of one of the servers.
+// IsStopped reports whether the brake stops the failover of the named server. The brake can exempt an unresponsive
+// server, so IsStopped looks the server's verdict up in servers.
 func IsStopped(brake verdict.Brake, server string, servers []ServerState) bool {
 	return brake.FailoverStopped && !slices.ContainsFunc(servers, func(s ServerState) bool {
 		return s.Name == server && !brake.Stops(&s.Verdict)
@@ -41,7 +42,8 @@ func (f *fleetState) whyTooManyAreOut(p Policy, s *ServerState) string {
 	return why
 }
 
-// whyOthersAreTooBusy does the same for Policy.MaxLoadPercent. planned are the moves of this decision.
+// whyOthersAreTooBusy explains why Policy.MaxLoadPercent keeps a server in service. It returns "" if it doesn't.
+// planned are the moves that this decision has planned so far.
 func (f *fleetState) whyOthersAreTooBusy(p Policy, s *ServerState, planned []ClientMove) string {
 	isExempt := s.Verdict.IsUnresponsive && p.MaxLoadPercent == 0
 	if isExempt || !p.CannotRedirectClients || s.Verdict.State != verdict.Overloaded {

@@ -14,7 +14,8 @@ const DefaultMaxLoadPercent = 90
 // server's load can't be measured, so the forecast assumes that it equals the mean load of the working servers.
 type loadForecast struct {
 	servers, percentSum int
-	// leaving counts the other failed servers that have just handed their work over, or are about to.
+	// leaving counts the other failed servers whose work percentSum may not include yet. Their clients have just moved,
+	// or are about to.
 	leaving int
 }
 
@@ -25,6 +26,7 @@ func (a routingArea) contains(s *ServerState) bool {
 	return (a.node == "" || a.node == s.RoutingNode) && (a.zone == "" || a.zone == s.RoutingZone)
 }
 
+// takesLoad reports whether a server would get a share of the work of a server that leaves.
 func takesLoad(s *ServerState) bool {
 	return !s.Verdict.State.IsFailed() && !s.OutOfService && !s.BeingReplaced && s.Address != ""
 }
@@ -50,7 +52,8 @@ func (f *fleetState) forecastLoad(m FailoverMode, area routingArea, planned []Cl
 			l.servers++
 			l.percentSum += s.Load
 		case !v.State.IsFailed():
-		case (s.OutOfService || v.State == verdict.Dead) && !v.IsOldFailure, // the load is a mean of 30 s
+		// ServerState.Load is a mean over 30 s, so it doesn't show yet the work that a recent failure has added.
+		case (s.OutOfService || v.State == verdict.Dead) && !v.IsOldFailure,
 			f.leavingService[s.Name] || m == ModeAdvise && s.HasAdvisoryFailover,
 			slices.ContainsFunc(planned, func(move ClientMove) bool { return move.Server == s.Name }):
 			l.leaving++
@@ -59,8 +62,8 @@ func (f *fleetState) forecastLoad(m FailoverMode, area routingArea, planned []Cl
 	return l
 }
 
-// overloadAfterAnyFailure explains why the others couldn't take the work of some working server. It returns ""
-// if they could take that of each.
+// overloadAfterAnyFailure assumes for each working server that it fails, and checks whether the others could take its
+// work. It explains the first case in which they couldn't, or returns "".
 func (f *fleetState) overloadAfterAnyFailure(p Policy) string {
 	checked := map[[2]string]bool{}
 	for _, s := range f.servers {
@@ -70,6 +73,7 @@ func (f *fleetState) overloadAfterAnyFailure(p Policy) string {
 		}
 		checked[place] = true
 		if load := f.forecastLoad(p.Mode, f.receivingArea(s), nil); load.servers > 1 {
+			// Remove one server with the mean load, which stands for the server that fails.
 			load.servers, load.percentSum = load.servers-1, load.percentSum-load.percentSum/load.servers
 			if why := load.overloadMessage(p.MaxLoadPercent); why != "" {
 				return why
@@ -85,6 +89,7 @@ func (l loadForecast) overloadMessage(maxLoad int) string {
 	if l.servers == 0 {
 		return ""
 	}
+	// The mean load grows by the factor (servers + leaving + 1) / servers. The 1 is the server that would leave now.
 	after := l.percentSum * (l.servers + l.leaving + 1) / (l.servers * l.servers)
 	if after <= maxLoad {
 		return ""

@@ -22,22 +22,22 @@ const (
 // Obstacle is why Rollcall wouldn't handle the hang of a server. The zero value means that it would.
 type Obstacle struct {
 	Reason string
-	// Cause continues a sentence. Fix is empty if the usual fix for the reason applies.
+	// Cause is a clause that the caller puts into a sentence. Fix is empty if the usual fix for the reason applies.
 	Cause, Fix string
 }
 
 // Outlook says what would happen in the mode Automatic if a server hung.
 type Outlook struct {
 	Obstacle Obstacle
-	// NeedsRestart is a server that can't be taken out of service, so that only a restart would help its
-	// clients. Empty: none. Hangs is true if this server hangs now.
+	// NeedsRestart names a server that can't be taken out of service, so that only a restart would help its clients.
+	// Empty: none. Hangs is true if this server hangs now.
 	NeedsRestart string
 	Hangs        bool
 }
 
-// Forecast returns the Outlook for servers that can't redirect their clients. It names no obstacle that lasts
-// only as long as a rollout or a failover. It leaves ServerState.ServiceLacksAcceptingLabel to the caller,
-// which knows the cause.
+// Forecast returns the Outlook for servers that can't redirect their clients. It ignores obstacles that last only as
+// long as a rollout or a failover. It also returns no Obstacle for ServerState.ServiceLacksAcceptingLabel. The caller
+// reports that, because it knows the cause.
 func Forecast(now time.Time, p Policy, servers []ServerState) Outlook {
 	p = p.withDefaults()
 	f := newFleetState(p, servers, nil)
@@ -48,7 +48,7 @@ func Forecast(now time.Time, p Policy, servers []ServerState) Outlook {
 	for _, s := range f.servers {
 		switch {
 		case !isManaged(s):
-		case hangs(s) && f.hasNoWayOut(s):
+		case hangs(s) && f.cannotLeaveServiceNow(s):
 			hung = append(hung, s)
 		case s.ServiceLacksAcceptingLabel || settled && f.mustStayInService(s):
 			others = append(others, s)
@@ -121,7 +121,8 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 	return Obstacle{}
 }
 
-// areAnswersSlow reports whether a server could hang for which only slow servers are left.
+// areAnswersSlow reports whether slow answers could keep the clients of a hung server from moving. That is so if
+// several servers are available, but fewer than two are fast enough to receive clients: the fast one may hang.
 func (f *fleetState) areAnswersSlow() bool { return f.receiverCount < 2 && f.count(f.isAvailable) > 1 }
 
 // trackSlowAnswers notes since when the answers are slow, so that Forecast can ignore a slow moment.

@@ -14,8 +14,8 @@ import (
 const (
 	// PaceAdjustInterval is the shortest time between two changes of a move's pace.
 	PaceAdjustInterval = time.Second
-	// PaceStepPercent is how much the pace grows with each adjustment, in percent, while all receivers answer
-	// fast.
+	// PaceStepPercent is how much the pace grows with each adjustment while all receivers answer fast. It is a
+	// percentage of the move's share of the initial rate (see rateRange), so the steps don't grow with the pace.
 	PaceStepPercent = 10
 	// MaxPaceFactor is the highest pace, as a multiple of Policy.Rate.
 	MaxPaceFactor = 4
@@ -58,7 +58,8 @@ type MovePace struct {
 //     All moves share it.
 //   - If a receiver can't take clients any more, the rest of the clients is divided again among the
 //     servers that can.
-//   - A move that only evens the load pauses in this case, and while clients leave a failed server.
+//   - A move that only evens the load gets no new receivers, and pauses instead. It also pauses while clients leave
+//     a failed server.
 func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, servers []ServerState, active []ActiveFailover) MovePace {
 	last := m.Pace
 	if !last.AdjustedAt.IsZero() && now.Before(last.AdjustedAt.Add(PaceAdjustInterval)) {
@@ -109,7 +110,8 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 	case known && worst < f.slowAnswerThreshold/2 && last.PauseReason == "":
 		next.DesiredRate += base * PaceStepPercent / 100
 	}
-	next.DesiredRate = max(1, min(next.DesiredRate, maxRate, float64(room)/MinFillTime.Seconds())) // keep the fraction, because one increase may be less than one client per second
+	// DesiredRate keeps its fraction, because one increase may be less than one client per second.
+	next.DesiredRate = max(1, min(next.DesiredRate, maxRate, float64(room)/MinFillTime.Seconds()))
 	rate := roundRateDown(next.DesiredRate)
 	switch change := math.Abs(rate - last.Rate); {
 	case next.PauseReason != "":

@@ -35,7 +35,7 @@ import (
 // does nothing (ModeOff).
 type FailoverMode string
 
-// The values of Mode. The API has the same ones.
+// The values of FailoverMode. The API has the same ones.
 const (
 	ModeAutomatic FailoverMode = "Automatic"
 	ModeAdvise    FailoverMode = "Advise"
@@ -72,8 +72,8 @@ type Policy struct {
 	// Zero: DefaultMaxRestarts. RecentRestarts are the times of such restarts, the oldest first.
 	MaxRestarts    int
 	RecentRestarts []time.Time
-	// NodesStopFailover is true while the brake of the nodes holds. The combined brake doesn't show that if
-	// the brake of the servers holds, too.
+	// NodesStopFailover is true while the brake of the nodes stops failover. The combined brake doesn't show that if
+	// the brake of the servers stops failover too, because it then has the servers' reason.
 	NodesStopFailover bool
 	// MinHealthy is the same as in verdict.ServerPolicy. Only Forecast uses it. Nil: no limit.
 	MinHealthy func(total int) int
@@ -96,9 +96,11 @@ type DecisionHistory struct {
 	LastImbalance     float64
 	// Rounds is the state of the attempt in progress, if the servers have few connections.
 	Rounds RebalanceRounds
-	// ServerWithSurplus has had too many busy connections since LoadUnevenSince. Empty: other connections count.
+	// ServerWithSurplus is the server that has had too many busy connections since LoadUnevenSince. It is empty unless
+	// Rollcall rebalances by the number of busy connections (see few_connections.go).
 	ServerWithSurplus string
-	// AnswersSlowSince is since when slow answers would keep the servers from taking over from each other.
+	// AnswersSlowSince is since when so many servers answer slowly that a hung server might find no receiver for its
+	// clients. It is zero while that isn't so.
 	AnswersSlowSince time.Time
 	// LastFailbackAt is when clients last moved to a server that was back in service. Zero: never.
 	LastFailbackAt time.Time
@@ -109,7 +111,7 @@ type DecisionHistory struct {
 	// returned to service. The time is zero while the server is still out of service. Each decision creates a
 	// new map.
 	ReturnedToServiceAt map[string]time.Time
-	// Trial watches how the servers do without those that have failed.
+	// Trial watches whether the servers in service become worse after a failed server has left.
 	Trial policy.Trial
 }
 
@@ -132,8 +134,9 @@ type ServerState struct {
 	Capacity    int    // the highest number of clients. Zero: not known.
 	Load        int    // how much of its CPU limit it uses, in percent. Zero: low, or not known.
 	Verdict     verdict.Verdict
-	// WaitingClients is how many clients wait for the server, if AreWaitsMeasured. Then a trial shows whether it
-	// can take more clients, and its AnswerTime doesn't matter for a failover.
+	// WaitingClients is how many clients wait for the server. It is valid only if AreWaitsMeasured is true. In that
+	// case, a slow AnswerTime doesn't keep the server from receiving the clients of a failed server. Instead,
+	// policy.Trial shows afterwards whether it can handle them.
 	WaitingClients   int
 	AreWaitsMeasured bool
 	// HasBacklog is true if the server answers clients, while others wait for their turn.
@@ -204,7 +207,8 @@ type ActiveFailover struct {
 	// PendingClients is how many clients are still to arrive at Targets. Zero: not known.
 	PendingClients int
 	Targets        []MoveTarget
-	// HasOnlyBegunRequests is true if the severer has closed all other connections.
+	// HasOnlyBegunRequests is true if the server's only remaining connections have a request that it has read. The
+	// severer has closed all others.
 	HasOnlyBegunRequests bool
 	// Pace is the result of the last call of AdjustPace.
 	Pace MovePace
@@ -244,13 +248,13 @@ type Decision struct {
 	Moves []ClientMove
 	// ServersToReadmit are the servers to put back in service.
 	ServersToReadmit []string
-	// FailedServersToKeepServing are servers that must still get clients, although a Failover takes
-	// them out of service, because the others have become worse.
+	// FailedServersToKeepServing are failed servers that must get clients again, although a Failover has taken them out
+	// of service. The other servers have become worse without them.
 	FailedServersToKeepServing []string
 	// ServerToRestart is the server to restart now. Empty: none.
 	ServerToRestart string
-	// InServiceRestart is the next restart of a server that stays in service. It is due if its server is
-	// ServerToRestart.
+	// InServiceRestart is the next restart of a server that stays in service. It happens now if ServerToRestart names
+	// the same server.
 	InServiceRestart InServiceRestart
 	// DependsOnRestart is true if restarts are enabled, and a server can't be taken out of service.
 	DependsOnRestart bool

@@ -47,7 +47,7 @@ func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict
 	if f.closesExcessConnections && slices.ContainsFunc(active, movesClients) {
 		rebalanced = now
 	}
-	// An attempt doesn't go on after other moves, or after a long interruption.
+	// An attempt with several rounds ends if clients move for another reason, or after a long interruption.
 	rounds := m.Rounds
 	if now.Sub(m.LastRebalanceAt) >= MinRebalanceInterval || slices.ContainsFunc(active, func(a ActiveFailover) bool { return a.Reason != ReasonRebalance }) {
 		rounds = RebalanceRounds{}

@@ -80,6 +80,7 @@ func (r receiverList) distribute(clients int) (targets []MoveTarget, blocked str
 	r = r.withMostFreeCapacity(MaxLoadRatio * mean)
 	maxLevel := max(math.Floor(MaxLoadRatio*mean), math.Ceil(mean))
 	newest, others := r.splitByRevision()
+	// first is the number of clients up to which the newest pods are filled, and rest is that number for the others.
 	first := newest.minLoadToFit(min(clients, newest.totalFreeCapacityUpTo(maxLevel)))
 	rest := others.minLoadToFit(max(0, clients-newest.totalFreeCapacityUpTo(first)))
 	if rest > maxLevel {

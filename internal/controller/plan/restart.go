@@ -48,7 +48,7 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 		}
 		at := evidence.DelayStartsAt(s.Verdict.Since).Add(p.RestartOverloadedAfter)
 		switch {
-		case p.CannotRedirectClients && f.hasNoWayOut(s):
+		case p.CannotRedirectClients && f.cannotLeaveServiceNow(s):
 			uselessSince := evidence.UselessSince(s.Verdict.StalledSince)
 			if uselessSince.IsZero() || s.MayRejectOnlyProbes || s.WhyNotReplaced != "" || s.FailedNode != "" || s.Terminating {
 				continue
@@ -70,9 +70,9 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 	}
 }
 
-// hangs reports whether the evidence proves that a server is Overloaded, or that its process runs but doesn't
-// listen any more. If a process has ended, Kubernetes restarts it. A server that only fails some requests still
-// answers others, which a restart would fail.
+// hangs reports whether the evidence proves that a server is Overloaded, or that its process runs but doesn't listen
+// any more. A process that has ended doesn't count, because Kubernetes restarts it. Nor does a server with
+// verdict.ReasonRequestsFail: it still answers some requests, and a restart would fail these too.
 func hangs(s *ServerState) bool {
 	v := &s.Verdict
 	if v.Reason == verdict.ReasonRequestsFail {
@@ -81,8 +81,9 @@ func hangs(s *ServerState) bool {
 	return v.FailureProven && (v.State == verdict.Overloaded || v.State == verdict.Dead && v.Reason == verdict.ReasonRefused && s.ProcessNotRestarted)
 }
 
-// isRestartableAfterFailover reports whether failover has done all it can for the clients of a hung server. The
-// server is then out of service, or it answers nothing and the others can't carry its load.
+// isRestartableAfterFailover reports whether failover has done all it can for the clients of a hung server. Either the
+// server is out of service, or it has stalled and stays in service because the others can't carry its load. If its
+// Failover still runs, only connections with begun requests may be left.
 func (d *Decision) isRestartableAfterFailover(f *fleetState, s *ServerState) bool {
 	needed := slices.Contains(f.overloadedKeptInService, s) && !s.Verdict.StalledSince.IsZero()
 	out := s.OutOfService && !slices.Contains(d.FailedServersToKeepServing, s.Name)
@@ -95,18 +96,19 @@ func (f *fleetState) isStoppedByOnlyServer(p Policy, brake verdict.Brake) bool {
 	return p.CannotRedirectClients && brake.Reason == verdict.BrakeTooFewHealthy && !p.NodesStopFailover && f.count(isRunning) == 1
 }
 
-// hasNoWayOut reports whether Rollcall can't take a failed server out of service now.
-func (f *fleetState) hasNoWayOut(s *ServerState) bool {
+// cannotLeaveServiceNow reports whether Rollcall can't take a failed server out of service now. Unlike
+// mustStayInService, it is also true while no other server is able to receive the clients.
+func (f *fleetState) cannotLeaveServiceNow(s *ServerState) bool {
 	return f.mustStayInService(s) || !s.OutOfService && !f.leavingService[s.Name] && f.receiverCount == 0
 }
 
 // mustStayInService reports whether a server can't be taken out of service, however healthy the others are.
 func (f *fleetState) mustStayInService(s *ServerState) bool {
-	return s.ServiceLacksAcceptingLabel || s.IsLastEndpoint || f.reachableCount == 0 || f.reachableCount == 1 && isReachable(s)
+	return s.ServiceLacksAcceptingLabel || s.IsLastEndpoint || f.reachableCount == 0 || f.reachableCount == 1 && isPotentialReceiver(s)
 }
 
-// isReachable reports whether a server could take clients if it were healthy.
-func isReachable(s *ServerState) bool { return isManaged(s) && s.Address != "" }
+// isPotentialReceiver reports whether a server could take clients if it were healthy.
+func isPotentialReceiver(s *ServerState) bool { return isManaged(s) && s.Address != "" }
 
 // isRunning reports whether a server has started, and isn't about to end.
 func isRunning(s *ServerState) bool { return !s.BeingReplaced && !s.Terminating }

@@ -59,7 +59,8 @@ const (
 	// mean. Some variation is normal, because a Service picks servers at random. With a mean of 100
 	// connections, a server may have 130.
 	SurplusStdDevs = 3
-	// maxUnreportedShare is how much a server's connections can grow before its severer hurries to report that.
+	// maxUnreportedShare is the fraction by which a server can have more connections than its severer has reported. The
+	// severer reports a larger change within seconds.
 	maxUnreportedShare = 1.0 / wire.LargeCountChangeDivisor
 	// MaxServersRebalancedAtOnce is how many servers lose surplus connections at the same time, at most.
 	MaxServersRebalancedAtOnce = 100
@@ -93,7 +94,7 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 		}
 	}
 	busy := busyLoadOf(available)
-	if until := d.History.LastRebalanceAt.Add(maxReconnectWait); !inProgress && busy.isFew() && d.History.Rounds.areClientsMissing(busy) && now.Before(until) {
+	if until := d.History.LastRebalanceAt.Add(maxReconnectWait); !inProgress && busy.hasFewConnections() && d.History.Rounds.areClientsMissing(busy) && now.Before(until) {
 		d.Balance = BalanceStatus{ReasonRebalancing, "Rollcall has closed surplus connections, and waits for the clients to reconnect."}
 		d.recheckAt(until)
 		return
@@ -108,11 +109,13 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 	if !inProgress && !isUneven && !busy.isUneven() {
 		d.Balance = BalanceStatus{ReasonBalanced, balancedMessage(busiest.Sessions, mean, busy)}
 		d.History.LoadEvenSince = timeOrNow(p.History.LoadEvenSince, now)
-		if !busy.isFew() { // few connections can be even for a moment by chance
+		// Few connections can be even for a moment by chance, so that alone doesn't reset the attempts.
+		if !busy.hasFewConnections() {
 			d.History.RebalanceAttempts = 0
 		}
 		return
 	}
+	// Rebalance by the busy connections if only they are uneven, or if an attempt with rounds is under way.
 	onlyBusyCount := busy.isUneven() && (!isUneven || d.History.Rounds.Count > 0)
 	load := fmt.Sprintf("%s has %d connections, and the mean is %.0f.", busiest.Name, busiest.Sessions, mean)
 	if onlyBusyCount {
@@ -149,7 +152,9 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 	} else {
 		moves, imbalance = excessConnectionMoves(available, mean), float64(busiest.Sessions)/mean-1
 	}
-	// Few busy connections get better and worse by chance. After an attempt in vain, only an even load counts as success.
+	// A clearly lower imbalance shows that the last attempt has helped, and resets the delay between attempts. But the
+	// imbalance of few busy connections also falls by chance. So from their second attempt on, only an even load counts
+	// as success.
 	mayBeChance := busy.total > 0 && d.History.RebalanceAttempts > 1
 	if !mayBeChance && imbalance < MaxImbalanceAfterRebalance*d.History.LastImbalance {
 		d.History.RebalanceAttempts = 0
@@ -176,7 +181,7 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 func (d *Decision) startRound(now time.Time, p Policy, busy busyLoad, moves []ClientMove) {
 	d.Moves = moves
 	d.divideRateAmongMoves(p.ConnectionRebalance.Rate, MaxServersRebalancedAtOnce)
-	d.History.LoadUnevenSince, d.History.LastRebalanceAt, d.History.Rounds = time.Time{}, now, d.History.Rounds.after(busy, d.Moves)
+	d.History.LoadUnevenSince, d.History.LastRebalanceAt, d.History.Rounds = time.Time{}, now, d.History.Rounds.afterRound(busy, d.Moves)
 }
 
 func clientsToMove(moves []ClientMove) (n int) {
@@ -191,7 +196,7 @@ func balancedMessage(most int, mean float64, busy busyLoad) string {
 	switch {
 	case float64(most) <= max(math.Ceil(mean), MaxLoadRatioAfterFailure*mean):
 		return "No server has more than its share of connections."
-	case busy.isFew():
+	case busy.hasFewConnections():
 		return "No server has much more than its share of the connections that are busy and long-lived."
 	}
 	return "The differences between the servers are too small to close connections."
@@ -229,7 +234,8 @@ func excessConnectionMoves(available []*ServerState, mean float64) (moves []Clie
 	keep := max(math.Ceil(SurplusKeepRatio*mean), mean+1)
 	available = slices.Clone(available)
 	slices.SortStableFunc(available, func(a, b *ServerState) int { return b.Sessions - a.Sessions })
-	k, excess, returning := 0, 0.0, 0.0 // excess is the total surplus of the k busiest servers; returning is the number of clients that reconnect to each server
+	// excess is the total surplus of the k busiest servers. returning is how many clients reconnect to each server.
+	k, excess, returning := 0, 0.0, 0.0
 	for ; k < len(available) && float64(available[k].Sessions)+returning > keep; k++ {
 		excess += float64(available[k].Sessions) - keep
 		returning = excess / float64(len(available)-k-1)
@@ -240,8 +246,9 @@ func excessConnectionMoves(available []*ServerState, mean float64) (moves []Clie
 			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: max(1, int(keep)-s.Sessions)})
 		}
 	}
-	// A severer stops when its server is down to keep, so the count is only a limit. Chance decides how many clients
-	// return to a server, and also how many must reconnect until the other servers are full.
+	// A severer stops once its server is down to keep, so count is only an upper limit and can be generous. It includes
+	// a margin for two random numbers: how many clients return to this server, and how many must reconnect until the
+	// other servers are full.
 	stdDev := math.Sqrt(returning + returning/float64(len(available)-k))
 	for _, s := range available[:k] {
 		count := (1+maxUnreportedShare)*float64(s.Sessions) + returning - keep + SurplusStdDevs*stdDev

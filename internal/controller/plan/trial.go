@@ -19,7 +19,9 @@ func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState)
 		case !s.OutOfService && !f.leavingService[s.Name]:
 			e.Waiting += s.WaitingClients
 			e.HasRoom = e.HasRoom || !v.State.IsFailed() && !s.HasBacklog
-		// A server that has recovered keeps its directive for a moment. That must not take it out again.
+		// A server that has recovered is still OutOfService for a moment, until its directive in etcd is removed. If
+		// the trial is undone, it must stay among the answering servers. Otherwise its recovery would take it out
+		// again.
 		case s.OutOfService && (stillAnswers(v) || v.State == verdict.Alive && !isFlapping(s) && trial.IsUndone(now)):
 			e.HasDiverted, e.CanUndo, answering = true, true, append(answering, s.Name)
 		default:
@@ -39,7 +41,8 @@ func stillAnswers(v *verdict.Verdict) bool {
 	switch v.Reason {
 	case verdict.ReasonAnswersLate, verdict.ReasonRecovering:
 		return v.State == verdict.Overloaded
-	case verdict.ReasonAnswersErrors, verdict.ReasonRequestsFail, verdict.ReasonNotRecovered: // a proxy may send the errors, and mixed reports may hide a stall
+	// These reasons can hide a stall: a proxy may send the errors, and ReasonNotRecovered covers mixed reports.
+	case verdict.ReasonAnswersErrors, verdict.ReasonRequestsFail, verdict.ReasonNotRecovered:
 		return v.State == verdict.Overloaded && v.StalledSince.IsZero()
 	}
 	return false

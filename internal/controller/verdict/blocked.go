@@ -54,14 +54,17 @@ func (j *podJudge) areRefusalsContradicted(e *ServerEvidence, last Verdict) bool
 
 // block says how the network keeps the agents from probing a server that runs.
 type block struct {
-	// since is zero without a block. isForMetrics is true if it applies only to the port of the metrics.
-	since                    time.Time
+	// since is when the block began, or zero if there is none.
+	since time.Time
+	// isForMetrics is true if the block applies only to the port of the metrics. isRejected is true if the network
+	// refuses the agents' connections, and false if it drops their packets. Both mean nothing while since is zero.
 	isForMetrics, isRejected bool
 	// isPossible is false if something else explains why the agents can't connect.
 	isPossible bool
 }
 
-// findBlock reads the votes. A hang explains why new connections fail, but doesn't end a block that was known before.
+// findBlock finds out from the votes whether the network blocks the agents. A hang also makes new connections fail, so
+// no block begins during a hang. But a block that was known before the hang continues.
 func (j *podJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block {
 	now := j.controller.Now
 	knowsSockets := e.Kernel.knowsSockets(now)
@@ -85,8 +88,10 @@ func (j *podJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block 
 	return b
 }
 
-// blockedAloneSince returns Verdict.BlockedAloneSince. The end of a NetworkPolicy reaches one pod after the other, so
-// the time behind it must not count against the last one.
+// blockedAloneSince returns the new Verdict.BlockedAloneSince. It is zero while the peers are blocked too.
+//
+// When a NetworkPolicy is removed, the pods become reachable one after the other. For a moment, the last pod is blocked
+// alone. If its whole time behind the NetworkPolicy counted, it would fail as cut off at once.
 func (j *podJudge) blockedAloneSince(b block, last Verdict) time.Time {
 	if b.since.IsZero() || j.service.ExcusesLostProbes(&j.pod) {
 		return time.Time{}
@@ -94,10 +99,11 @@ func (j *podJudge) blockedAloneSince(b block, last Verdict) time.Time {
 	return timing.Earliest(last.BlockedAloneSince, j.controller.Now)
 }
 
-// dropBlockedProbes lets the kernel decide alone, as with probe.kernel, if the agents reach neither the server nor its
-// peers. A server that they alone can't reach has a fault of its own.
+// dropBlockedProbes discards all votes if the agents have been blocked for BlockedAfter, and can't reach the server's
+// peers either. The kernel then decides alone, as with probe.kernel. If the agents reach the peers, the votes stay,
+// because the server has a fault of its own.
 func (j *podJudge) dropBlockedProbes(b block) {
-	if b.since.IsZero() || b.isForMetrics || !j.hasCome(b.since.Add(BlockedAfter)) || !j.service.ExcusesLostProbes(&j.pod) {
+	if b.since.IsZero() || b.isForMetrics || !j.isDueElseRecheck(b.since.Add(BlockedAfter)) || !j.service.ExcusesLostProbes(&j.pod) {
 		return
 	}
 	j.voteTally, j.pod.Probes = voteTally{recheckAt: j.recheckAt}, policy.Probes{AreOff: true}
@@ -111,7 +117,7 @@ func (j *podJudge) explainBlock(v *Verdict, e *ServerEvidence, b block) {
 	switch {
 	case !b.isPossible:
 	case !b.since.IsZero():
-		if j.hasCome(b.since.Add(BlockedAfter)) && v.IsProbeBlocked(now) && (v.State != Alive || j.pod.Probes.AreOff) {
+		if j.isDueElseRecheck(b.since.Add(BlockedAfter)) && v.IsProbeBlocked(now) && (v.State != Alive || j.pod.Probes.AreOff) {
 			v.Message += ". " + describeBlock(e.Kernel.knowsSockets(now), b.isRejected)
 		}
 	case v.State == Alive:

@@ -46,7 +46,8 @@ type memberCounts struct {
 	failed         []memberFailure // excludes old failures (Verdict.IsOldFailure)
 	maxFailed      int             // how many members may fail at once
 	minHealthy     int             // how many members must be healthy
-	// countsOnlyCapacity is true if failed members without capacity don't count toward maxFailed.
+	// countsOnlyCapacity is true if failures with memberFailure.hasNoCapacity don't count toward maxFailed. Taking such
+	// a member out of service costs no capacity.
 	countsOnlyCapacity bool
 }
 
@@ -128,7 +129,8 @@ func (b *Brake) resumeDelay() time.Duration {
 // healthy members. It returns the message that explains ThresholdStopReason.
 func (b *Brake) updateThresholdStop(now time.Time, c *memberCounts) string {
 	reason, message := c.brakeReason()
-	wasStarting := !b.MembersStarted // members that were still starting haven't failed, so failover can resume without a delay
+	// Members that were still starting haven't failed, so failover can resume without a delay.
+	wasStarting := !b.MembersStarted
 	b.MembersStarted = b.MembersStarted || reason == "" || len(c.failed) > 0
 	switch {
 	case reason != "":

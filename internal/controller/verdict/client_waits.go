@@ -58,7 +58,7 @@ func (j *podJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict) {
 // it returns false.
 func (j *podJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState State) bool {
 	failure, provenAt := j.service.Judge(&j.pod)
-	v.FailureProven = failure != policy.NoFailure && j.hasCome(provenAt)
+	v.FailureProven = failure != policy.NoFailure && j.isDueElseRecheck(provenAt)
 	switch {
 	case failure == policy.NotReading:
 		j.setNotReading(v, e, prevState)
@@ -77,19 +77,21 @@ func (j *podJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState Sta
 	return true
 }
 
-// excuseRepeatedStall keeps a server Suspect that has just failed its probes, if another has recently left in vain.
+// excuseRepeatedStall changes a new failure back to Suspect while policy.Service.DivertAt delays it. That happens if a
+// pod of the Presence has recently left its Service for a mere pause.
 func (j *podJudge) excuseRepeatedStall(v *Verdict) {
 	isLate := v.Reason == ReasonNotAnswering || v.Reason == ReasonNotReading || v.Reason == ReasonAnswersLate
-	if isLate && !j.hasCome(j.service.DivertAt(&j.pod, j.stalledSince(time.Time{}))) {
+	if isLate && !j.isDueElseRecheck(j.service.DivertAt(&j.pod, j.stalledSince(time.Time{}))) {
 		v.State, v.Reason, v.FailureProven = Suspect, ReasonUsualStall, false
 		v.Message += ". A pod of this Presence has just recovered from that by itself, so Rollcall waits"
 	}
 }
 
-// pauseEndedAt returns Verdict.PauseEndedAt.
+// pauseEndedAt returns the new Verdict.PauseEndedAt. It changes if an Overloaded server answers again soon, without a
+// restart.
 func pauseEndedAt(v *Verdict, last Verdict) time.Time {
 	answersAgain := v.State == Overloaded && v.Reason == ReasonRecovering && v.Incarnation == last.Incarnation
-	if answersAgain && policy.HasLeftInVain(v.RecoveringSince.Sub(last.FailedAt)) {
+	if answersAgain && policy.WasOnlyPause(v.RecoveringSince.Sub(last.FailedAt)) {
 		return v.RecoveringSince
 	}
 	return last.PauseEndedAt

@@ -7,8 +7,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// judgeGroup gets a verdict on each server from judgeOne, which counts that server's votes in j. It then applies the
-// limits. If the time and the evidence are the same, a second judgement has the same result.
+// judgeGroup gets a verdict on each server from judgeOne, and then sets the brake. judgeOne must leave the server's
+// votes in j, because judgeGroup reads them afterwards. If the time and the evidence are the same, a second judgement
+// has the same result.
 func judgeGroup(j *voteJudge, judgeOne func(e *ServerEvidence, last Verdict, isKnown bool) Verdict, all []ServerEvidence, last Judgement) Judgement {
 	result := Judgement{Verdicts: make(map[string]Verdict, len(all))}
 	health := groupHealth{memberCounts: memberCounts{memberKind: "servers"}, failedNodes: map[string]bool{}}
@@ -38,9 +39,11 @@ type groupHealth struct {
 	// slow counts the failed servers that still serve their clients.
 	slow            int
 	hasUnresponsive bool
-	// These have the time of detection for each Suspect server with such votes.
+	// These hold the Verdict.DetectedAt of Suspect servers. suspectedSince has the servers with any vote for a failure,
+	// and unreachableSince those that most observers can't reach.
 	suspectedSince, unreachableSince []time.Time
-	// failedNodes have been counted. All servers of such a node are one failure.
+	// failedNodes has the failed nodes of which one server has been counted. All servers of such a node are one
+	// failure.
 	failedNodes map[string]bool
 }
 
@@ -73,9 +76,9 @@ func (h *groupHealth) add(e *ServerEvidence, v *Verdict, votes *voteTally) {
 		})
 	case v.State == Alive, v.State == Suspect && len(votes.ok) >= votes.quorum():
 		h.healthy++
-	case v.Reason == ReasonCannotProbe: // the problem lies with the probe
+	case v.Reason == ReasonCannotProbe: // the probe has a problem, and not the server
 		h.healthy++
-	case v.Reason == ReasonUsualStall: // otherwise it would stop the failover of a real hang
+	case v.Reason == ReasonUsualStall: // as an unhealthy server, it could stop the failover of a real hang
 		h.healthy++
 	}
 }

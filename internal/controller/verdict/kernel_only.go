@@ -41,7 +41,8 @@ func (j *podJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State,
 		}
 		v.State, v.Reason, v.Message = Alive, ReasonReading, "Its kernel shows no hang"
 	case last.State == Alive && k.ObserverOnline && k.Result == string(wire.ProbeOK):
-		// A severer is often held up for a moment on a busy node. That says nothing against its servers.
+		// The report isn't usable, because the severer has just started or was held up. That often happens for a moment
+		// on a busy node, and says nothing against the server.
 		v.State, v.Reason, v.Message = Alive, ReasonReading, last.Message
 	case prevState.IsFailed():
 		v.State, v.Reason = prevState, ReasonNoUsableReports

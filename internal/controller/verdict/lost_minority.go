@@ -2,16 +2,18 @@ package verdict
 
 import "time"
 
-// If many nodes fail at once, the brake of the nodes holds, because Rollcall may be the one that is cut off. Two
-// facts rule that out: Rollcall reaches most nodes, and the API server doesn't hear from the others either. A zone
-// of three without power is such a lost minority.
+// If many nodes fail at once, the brake of the nodes stops failover, because Rollcall itself may be cut off. Two
+// facts together rule that out: Rollcall reaches most nodes, and the kubelets of the failed nodes don't renew their
+// Leases either. The failed nodes are then a lost minority, as when one of three zones loses power.
 //
-// Rollcall then moves the clients of those nodes. It still adds no taint, because a wrong one can't be undone.
+// Rollcall then moves the clients of those nodes. It still adds no taint, because the effect of a wrong taint can't be
+// undone.
 
 // NodeLoss counts the nodes of a cluster, to find out whether it has lost a minority.
 type NodeLoss struct {
 	total, alive int
-	// off counts the Dead nodes with a silent kubelet. doubtful counts those that may only be cut off.
+	// off counts the proven Dead nodes whose kubelet has stopped renewing its Lease. doubtful counts the other proven
+	// Dead nodes, which may only be cut off from Rollcall.
 	off, doubtful int
 }
 
@@ -31,8 +33,8 @@ func (l *NodeLoss) Add(v Verdict, kubeletSilentFor time.Duration) {
 	l.total++
 }
 
-// IsMinority reports whether the brake of the nodes holds only because of a lost minority. wasMinority is the last
-// result, which lasts while these nodes return.
+// IsMinority reports whether the brake of the nodes stops failover only because of a lost minority. wasMinority is the
+// previous result. It keeps the result true while the lost nodes return, and fewer than two are still off.
 func (l *NodeLoss) IsMinority(nodes Brake, wasMinority bool) bool {
 	return nodes.Reason == BrakeTooManyLost && 2*l.alive > l.total && l.doubtful == 0 && (l.off > 1 || wasMinority)
 }

@@ -32,7 +32,8 @@ func JudgeNodes(controller ControllerState, ev []NodeEvidence, aliveCount int, p
 		if v.State == Dead {
 			failures = append(failures, memberFailure{name: e.Name, failedAt: v.FailedAt})
 		} else if (v.State == Suspect || v.Reason == ReasonGossipLost) && !e.IsRetiring && judge.twoSourcesReportNodeGone() {
-			// A dead node seems to have lost only its gossip until etcd has the end of its sessions.
+			// ReasonGossipLost counts too. A dead node has that reason until etcd shows that its agent's sessions have
+			// ended.
 			missingSince = append(missingSince, v.DetectedAt)
 		}
 	}
@@ -50,7 +51,8 @@ type nodeJudge struct {
 	// Usable reports, grouped by their wire.NodeState.
 	aliveVotes, suspectVotes, deadVotes, agentDownVotes, agentShutdownVotes, silentVotes, udpBlockedVotes []vote
 	nonAgentReports                                                                                       nodeSignals
-	blockedPort                                                                                           string // the blocked gossip port, as named by a report in udpBlockedVotes
+	// blockedPort is the blocked gossip port, as named by a report in udpBlockedVotes.
+	blockedPort string
 	// multiZone is true if running reporters are in at least two zones. Then reporters from two zones
 	// must agree.
 	multiZone     bool
@@ -68,7 +70,8 @@ type nodeJudge struct {
 // the other servers, which can then be slow and so Suspect.
 //
 // If a node fails together with all servers that have a session of its agent, no server reports that the
-// heartbeats stopped. But a working agent would have connected to another server.
+// heartbeats stopped. But a working agent would have connected to another server, so these sessions are presumed to
+// have ended.
 type agentSessionCounts struct {
 	online, offline                                 int // sessions on servers that are Alive
 	onlineOnSuspectServers, offlineOnSuspectServers int
@@ -82,8 +85,8 @@ func (b agentSessionCounts) isHeartbeating() bool { return b.online > 0 }
 // heartbeatsStopped reports whether the heartbeats have stopped, according to Alive servers.
 func (b agentSessionCounts) heartbeatsStopped() bool { return b.online == 0 && b.offline > 0 }
 
-// heartbeatsProbablyStopped is like heartbeatsStopped, but also accepts the reports of Suspect servers, and abandoned
-// sessions.
+// heartbeatsProbablyStopped is like heartbeatsStopped, but also accepts the reports of Suspect servers, and sessions
+// with AgentSession.PresumedEnded.
 func (b agentSessionCounts) heartbeatsProbablyStopped() bool {
 	return b.heartbeatsStopped() || b.online+b.onlineOnSuspectServers == 0 && b.offlineOnSuspectServers+b.presumedEnded > 0
 }

@@ -15,10 +15,10 @@ const (
 	// freezeCorrelationWindow is the longest time between two symptoms that are attributed to the same freeze
 	// of a node.
 	freezeCorrelationWindow = 5 * time.Second
-	// These constants are used to estimate when a node stopped answering. The node has been silent for at
-	// least minSilenceAtDetection when the first evidence arrives (eight unanswered pings take 700 ms), and
-	// for at least minSilenceAtProof when the failure is proven (fifteen take 1.5 s). policy.MeasurementError
-	// is subtracted as a safety margin. Both are needed, because reports can be late while etcd elects a
+	// These constants estimate when a node stopped answering. When the first evidence arrives, the node has been silent
+	// for at least minSilenceAtDetection (eight unanswered pings take 700 ms). When the failure is proven, it has been
+	// silent for at least minSilenceAtProof (fifteen take 1.5 s). Both subtract policy.MeasurementError as a safety
+	// margin. JudgeOutage takes the earlier of the two estimates, because reports can be late while etcd elects a
 	// leader.
 	minSilenceAtDetection, minSilenceAtProof = 700*time.Millisecond - policy.MeasurementError, 1500*time.Millisecond - policy.MeasurementError
 	// maxOutageEvidenceAge is the maximum age of evidence that is used to date the start of a node outage.
@@ -63,8 +63,8 @@ type OutageEvidence struct {
 	IsRetiring bool
 	// Servers are the verdicts on the servers that run on the node.
 	Servers []Verdict
-	// SevererSilent is true if the node has a severer, and it doesn't report any more. SevererSessionEndedAt is when its
-	// last session ended. Zero: not known.
+	// SevererSilent is true if the node has a severer, and it doesn't report any more. SevererSessionEndedAt is when
+	// its last session ended. Zero: not known.
 	SevererSilent         bool
 	SevererSessionEndedAt time.Time
 	// AgentDownCauseKnown is true if Kubernetes shows why no agent runs on the node.
@@ -142,9 +142,9 @@ func (e OutageEvidence) hasRecovered(now, provenAt time.Time) bool {
 	}
 }
 
-// OutageBrake decides whether the failover of whole nodes must stop because too many nodes have an outage. It
-// extends the Brake nodes, which counts only dead nodes, by also counting frozen and cut-off nodes. total is
-// the number of nodes. The dead nodes of a lost minority don't count.
+// OutageBrake decides whether the failover of whole nodes must stop because too many nodes have an outage. The argument
+// nodes is the brake of JudgeNodes, which counts only dead nodes. OutageBrake also counts frozen and cut-off nodes.
+// total is the number of nodes. With hasLostMinority (see NodeLoss), dead nodes don't count.
 func OutageBrake(now time.Time, nodes Brake, outages map[string]Outage, total int, hasLostMinority bool) Brake {
 	c, since := memberCounts{memberKind: "nodes", total: total, maxFailed: defaultMaxFailed(total), countsOnlyCapacity: hasLostMinority}, time.Time{}
 	for name, o := range outages {

@@ -8,7 +8,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// trackStall sets StalledSince of a failed server. Failed requests alone show no stall, and so lead to no reset.
+// trackStall sets StalledSince of a failed server. It stays zero for ReasonRequestsFail, because failed requests alone
+// show no stall. Without a stall, the severer resets no connection.
 func (j *podJudge) trackStall(v *Verdict, last Verdict) {
 	if !v.State.IsFailed() || v.Reason == ReasonRequestsFail {
 		return
@@ -25,7 +26,8 @@ func (j *podJudge) trackStall(v *Verdict, last Verdict) {
 func (j *voteJudge) stalledSince(last time.Time) time.Time {
 	var silent []time.Time
 	for _, v := range slices.Concat(j.hung, j.unreachable) {
-		silent = append(silent, v.firstSeenAt.Add(-max(HungAfter, j.policy.MaxAnswerTime))) // subtract the time that observers wait before they report
+		// Subtract the time that observers wait before they report.
+		silent = append(silent, v.firstSeenAt.Add(-max(HungAfter, j.policy.MaxAnswerTime)))
 	}
 	for _, v := range j.refused {
 		silent = append(silent, v.firstSeenAt)
@@ -38,7 +40,8 @@ func (j *voteJudge) stalledSince(last time.Time) time.Time {
 		return time.Time{}
 	case last.IsZero():
 		slices.SortFunc(silent, time.Time.Compare)
-		last = silent[len(silent)/2] // use the median, because a single observer's probe may be stuck for an unrelated reason
+		// Use the median, because a single observer's probe may be stuck for an unrelated reason.
+		last = silent[len(silent)/2]
 	}
 	for _, v := range answered { // the stall can't have begun before an observer started to get answers
 		last = timing.Latest(last, v.firstSeenAt)

@@ -28,7 +28,7 @@ const (
 	// MaxFlapPenalty is the upper limit of a server's penalty. It decays to FlapReuseThreshold in one hour,
 	// so flapping keeps a server out of service for an hour at most.
 	MaxFlapPenalty = FlapReuseThreshold << 4
-	// maxPenaltyDelay is the longest failure of a service that earns no penalty.
+	// maxPenaltyDelay is how long an application's server can be Overloaded without earning a penalty.
 	maxPenaltyDelay = 15 * time.Second
 )
 
@@ -37,8 +37,9 @@ type penaltyRule bool
 
 const (
 	penalizeAtOnce penaltyRule = false
-	// excusePauses waits until an overload has lasted for maxPenaltyDelay, because a pause costs the clients of a
-	// Service little. An overload earns nothing if its node is the cause. Failed requests have their own delays.
+	// excusePauses adds the penalty only once an overload has lasted for maxPenaltyDelay, because a short pause costs
+	// the clients of a Service little. An overload earns no penalty if the server's node has failed. Nor does
+	// ReasonRequestsFail, because policy.Outlier already keeps such a server out for longer each time.
 	excusePauses penaltyRule = true
 )
 

@@ -64,8 +64,8 @@ func (j *voteJudge) overloadReason(e *ServerEvidence) string {
 	return ReasonAnswersLate
 }
 
-// tryProveUnreachable finds a server that no observer gets an answer from. The network may be the cause, so its lease
-// or its node must be gone too.
+// tryProveUnreachable finds a server that no observer gets an answer from. The network may be the cause, so the
+// server's lease or its node must be gone too.
 func (j *voteJudge) tryProveUnreachable(v *Verdict, e *ServerEvidence) bool {
 	source := j.sourceOfAbsence(e)
 	if !j.isUnreachable() || source == "" {

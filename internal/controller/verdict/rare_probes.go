@@ -16,19 +16,22 @@ const (
 	MaxHurry = 30 * time.Second
 )
 
-// areAnswersCurrent reports whether the observers have checked their answers since the kernel's report.
-// Observers that probe rarely do so only after the server has become Suspect.
+// areAnswersCurrent reports whether the observers have had time to probe the server since the kernel's report.
+// Observers that probe rarely send a new probe only after the server has become Suspect. Until then, their good results
+// may be older than the hang.
 func (j *voteJudge) areAnswersCurrent(e *ServerEvidence) bool {
 	if e.ProbeInterval == 0 {
 		return true
 	}
 	reportedAt := timing.Latest(e.Kernel.FirstSeenAt, e.Kernel.ObserverStartedAt.Add(ObserverWarmup))
-	return j.hasCome(reportedAt.Add(max(HungAfter, j.policy.MaxAnswerTime) + HurryDelay))
+	return j.isDueElseRecheck(reportedAt.Add(max(HungAfter, j.policy.MaxAnswerTime) + HurryDelay))
 }
 
-// dropOutdatedFailures removes the failures that observers haven't checked since another observer began to get
-// answers. An observer probes rarely if a failure is old, or if the server has never answered it. Without this
-// rule, the refusals of a starting server would prove its death as soon as it answers the first observer.
+// dropOutdatedFailures removes the votes for a failure that may be out of date, because another observer has begun to
+// get answers since. It applies only until all observers have had time to probe again.
+//
+// An observer probes rarely if its failure is older than MaxHurry, or if the server has never answered it. Without this
+// rule, the old refusals of a starting server would prove it Dead as soon as it answers the first observer.
 func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
 	if e.ProbeInterval == 0 || len(j.ok) == 0 {
 		return
@@ -51,9 +54,9 @@ func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
 	j.rejectedCount, j.onlyNewConnectionsFailCount = min(j.rejectedCount, len(j.refused)), min(j.onlyNewConnectionsFailCount, len(j.unreachable))
 }
 
-// excuseUnreadiness keeps errors of a readiness probe from counting as failures. With them, a pod asks
-// Kubernetes for no clients, for example as a standby, or while it warms up or drains. It returns one of these
-// errors, or "".
+// excuseUnreadiness keeps the errors of a readiness probe from counting as failures. A pod uses such errors to tell
+// Kubernetes that it wants no clients, for example as a standby, or while it warms up or drains. The result is one of
+// these errors, or "".
 func (j *podJudge) excuseUnreadiness(e *ServerEvidence) (response string) {
 	if !e.UsesReadinessProbe {
 		return ""

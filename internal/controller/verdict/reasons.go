@@ -22,7 +22,8 @@ const (
 	ReasonClientsUnanswered = "ClientsUnanswered"
 	// ReasonRequestsFail means that the server's requests fail clearly more often than those of its peers.
 	ReasonRequestsFail = "RequestsFail"
-	// ReasonUsualStall means that the server fails its probes in a way that its Service has recovered from before.
+	// ReasonUsualStall means that the server stalls or answers late, but doesn't count as failed yet. A pod of its
+	// Presence has recently recovered from a short failure by itself (see policy.Service.DivertAt).
 	ReasonUsualStall = "UsualStall"
 	// ReasonNotReady means that the server answers its readiness probe with errors.
 	ReasonNotReady = "NotReady"

@@ -37,7 +37,8 @@ func relatedFailures(now time.Time, failures []memberFailure) (related []memberF
 		}
 		if failure.clientsMoved && len(related) > 0 {
 			if later := related[len(related)-1]; later.failedAt.Before(end) {
-				related = append(related, failure) // this failure counts for as long as the failure that followed it does
+				// This failure counts for as long as the failure that followed it does.
+				related = append(related, failure)
 			}
 		} else if now.Before(end) {
 			related, until = append(related, failure), timing.Earliest(until, end)

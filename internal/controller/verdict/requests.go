@@ -9,15 +9,16 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// judgeByRequests fails a server if its requests fail clearly more often than those of its peers. Other proof comes
-// first, because it can also date a stall, and show its end.
+// judgeByRequests fails a server if its requests fail clearly more often than those of its peers. If other evidence has
+// already proven a failure, that verdict stays. Such evidence can also show when a stall began and when it ends, which
+// the counts of requests can't.
 func (j *podJudge) judgeByRequests(v *Verdict, last Verdict) {
 	now := j.controller.Now
 	if v.Incarnation != last.Incarnation {
 		last.Outlier = policy.Outlier{}
 	}
 	if v.FailureProven {
-		v.Outlier = last.Outlier.Yield(now, j.pod.Requests)
+		v.Outlier = last.Outlier.YieldToOtherProof(now, j.pod.Requests)
 		return
 	}
 	v.Outlier = last.Outlier.Next(now, j.service.CompareRequests(j.pod.Pod, j.policy.ActsOnErrors))
@@ -34,7 +35,8 @@ func (j *podJudge) judgeByRequests(v *Verdict, last Verdict) {
 	}
 }
 
-// describeIgnoredErrors returns Verdict.IgnoredErrors.
+// describeIgnoredErrors describes the 5xx answers that would fail the server with ServerPolicy.ActsOnErrors. It returns
+// "" if that setting is on, or wouldn't change the result.
 func (j *podJudge) describeIgnoredErrors() string {
 	c := j.service.CompareRequests(j.pod.Pod, true)
 	areMostErrors := 2*(c.Own.Errors+c.Own.Shed) > c.Own.Failed()

@@ -15,7 +15,7 @@ func (j *voteJudge) trackRestartEvidence(v *Verdict, e *ServerEvidence, last Ver
 	now := j.controller.Now
 	f := policy.RestartFindings{
 		IsRemembered:  e.Kernel.Waits.IsRemembered && (v.Reason == ReasonNotReading || v.Reason == ReasonClientsUnanswered),
-		RestsOnGauges: !e.MayWorkWithoutClients && slices.ContainsFunc(j.hung, e.isDoubtful),
+		RestsOnGauges: !e.MayWorkWithoutClients && slices.ContainsFunc(j.hung, e.isBasedOnlyOnGauges),
 		KnowsSockets:  e.Kernel.knowsSockets(now), Connections: e.Kernel.connectionsIfReading(now),
 	}
 	if e.IsDatabase {

@@ -34,7 +34,8 @@ func (j *voteJudge) sourceOfAbsence(e *ServerEvidence) string {
 	return ""
 }
 
-// doesKernelConfirmHang is false while most observers get answers.
+// doesKernelConfirmHang reports whether the kernel shows a hang. That doesn't count while most observers get answers in
+// time.
 func (j *voteJudge) doesKernelConfirmHang(e *ServerEvidence) bool {
 	return e.Kernel.showsHang(j.controller.Now) && len(j.ok) < j.quorum()
 }
@@ -56,7 +57,7 @@ func (j *voteJudge) sourceOfOverload(e *ServerEvidence) string {
 	case isSignificantClientLoss(e.TimedOutClients, e):
 		return sourceClientTimeouts
 	case j.isLeaseGone(e) && len(j.ok) < j.quorum():
-		// A lease also expires when a healthy server can't reach etcd. Most observers get answers then.
+		// A lease also expires when a healthy server can't reach etcd. But most observers would then get answers.
 		return sourceLease
 	}
 	return ""

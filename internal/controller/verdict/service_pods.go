@@ -18,8 +18,8 @@ func JudgeServicePods(controller ControllerState, p ServerPolicy, all []ServerEv
 	return judgeGroup(&j.voteJudge, j.judge, all, last)
 }
 
-// podJudge judges programs that know nothing of Rollcall. Their probe may be wrong, blocked or absent. So what their
-// clients see can excuse the votes, or overrule them.
+// podJudge judges programs that know nothing of Rollcall. Their probe may be wrong, blocked or absent. So the severer's
+// evidence about their clients can excuse failed probes, or prove a failure that the probes miss.
 type podJudge struct {
 	voteJudge
 	service policy.Service
@@ -42,7 +42,8 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 	j.dropBlockedProbes(block)
 	prevState := last.stateToRecoverFrom(e)
 
-	// Find the state. A pod that has never answered may listen on another port, so refusals prove nothing then.
+	// Find the state. The first case that sets v wins. A pod that has never answered may listen on another port, so
+	// refusals prove nothing then.
 	doRefusalsCount := v.HasAnsweredProbe && !v.RefusalsContradicted
 	switch {
 	case j.tryJudgeByPolicy(&v, e, prevState):
@@ -50,7 +51,7 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 		j.judgeByKernel(&v, e, prevState, last)
 	case doRefusalsCount && j.tryProveRefusal(&v, e), j.tryProveOverload(&v, e), j.tryProveUnreachable(&v, e):
 	case !prevState.IsFailed() || j.hasRecovered(&v, prevState, last):
-		j.setNonFailedState(&v, e, j.doubtRefusals(&v))
+		j.setNonFailedState(&v, e, j.explainIgnoredRefusals(&v))
 	}
 	if !prevState.IsFailed() {
 		j.excuseRepeatedStall(&v)
@@ -58,13 +59,13 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 	j.judgeByRequests(&v, last)
 	v.PauseEndedAt = pauseEndedAt(&v, last)
 
-	// Say why evidence hasn't counted.
+	// Add to the message why some evidence hasn't counted.
 	v.explainDoubtfulStall()
 	v.explainUnreadiness(unreadyResponse)
 	v.applyExemption(e, prevState, last.State)
 	j.explainBlock(&v, e, block)
 
-	// Note what the limits and the deadlines need.
+	// Set the fields that the limits, the deadlines and restarts depend on.
 	j.trackStall(&v, last)
 	v.IsUnresponsive = j.isUnresponsive(&v, e, last)
 	j.trackRestartEvidence(&v, e, last)
@@ -77,8 +78,8 @@ func (e *ServerEvidence) hasAnsweredAnObserver() bool {
 	return slices.ContainsFunc(e.Observations, func(o Observation) bool { return o.ServerHasAnswered })
 }
 
-// hasRecovered is trackRecovery. It also counts the observers that get no answer through no fault of the pod.
-// Otherwise a wrong probe or a firewall would keep the pod out of service for good.
+// hasRecovered calls trackRecovery for a pod. An observer also counts as a healthy vote if it gets no answer through no
+// fault of the pod. Otherwise a wrong probe or a firewall would keep the pod out of service for good.
 func (j *podJudge) hasRecovered(v *Verdict, prevState State, last Verdict) bool {
 	healthy := j.ok
 	if j.failureCount() == 0 {
@@ -93,8 +94,8 @@ func (j *podJudge) hasRecovered(v *Verdict, prevState State, last Verdict) bool 
 	return j.trackRecovery(v, healthy, prevState, last)
 }
 
-// doubtRefusals says why refused connections aren't a failure, or returns "".
-func (j *podJudge) doubtRefusals(v *Verdict) string {
+// explainIgnoredRefusals says why refused connections aren't a failure, or returns "".
+func (j *podJudge) explainIgnoredRefusals(v *Verdict) string {
 	const doubt = "but it has not answered since it started"
 	switch {
 	case len(j.refused) == 0 || v.HasAnsweredProbe:

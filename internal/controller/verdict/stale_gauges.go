@@ -9,14 +9,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// weighDoubtfulStall sets v.DoubtfulStall. If the server counts as idle, it turns the votes for a stall into
-// votes for the server.
+// weighDoubtfulStall sets v.DoubtfulStall. If the server counts as idle, it moves the votes that are based only on
+// gauges from j.hung to j.ok.
 func (j *podJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	s, now := &v.DoubtfulStall, j.controller.Now
 	if v.Incarnation == last.Incarnation {
 		*s = last.DoubtfulStall
 	}
-	first := slices.IndexFunc(j.hung, e.isDoubtful)
+	first := slices.IndexFunc(j.hung, e.isBasedOnlyOnGauges)
 	if first < 0 || !e.IsBehindService {
 		if len(j.ok) >= j.quorum() {
 			*s = policy.DoubtfulStall{}
@@ -33,16 +33,16 @@ func (j *podJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Verdic
 		return
 	}
 	for _, h := range j.hung {
-		if e.isDoubtful(h) {
+		if e.isBasedOnlyOnGauges(h) {
 			j.ok = append(j.ok, h)
 		}
 	}
-	j.hung = slices.DeleteFunc(j.hung, e.isDoubtful)
+	j.hung = slices.DeleteFunc(j.hung, e.isBasedOnlyOnGauges)
 }
 
-// isDoubtful reports whether a vote for a hang rests only on gauges that may be stale.
-func (e *ServerEvidence) isDoubtful(h vote) bool {
-	o := usableObservation(h.Name, e) // the kernel's vote has none
+// isBasedOnlyOnGauges reports whether a vote for a hang rests only on gauges that may be stale.
+func (e *ServerEvidence) isBasedOnlyOnGauges(h vote) bool {
+	o := usableObservation(h.Name, e) // nil for the kernel's vote, which comes from no observer
 	return o != nil && o.Progress.GaugesMayBeStale
 }
 

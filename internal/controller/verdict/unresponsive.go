@@ -1,13 +1,14 @@
 package verdict
 
-// The limits on failures protect a Service's capacity. An application's server that answers no client has none, so
-// by default it leaves as long as half of the servers answer.
+// The limits on failures protect a Service's capacity. An application's server that answers no client is
+// unresponsive, and adds no capacity. So by default it leaves its Service as long as half of the servers answer.
 
-// LiftLimitsAdvice tells users how to get that default. Releases up to 0.4.0 stored limits in every Presence.
+// LiftLimitsAdvice tells users how to get that default. A Presence can have limits that its user never set, because
+// releases up to 0.4.0 stored them in every Presence.
 const LiftLimitsAdvice = "To let hung pods leave while half of the pods answer, remove maxFailed, maxServers and minHealthy from servers.failover"
 
-// isUnresponsive returns Verdict.IsUnresponsive. It is false if only the way from Rollcall to the server may have
-// failed.
+// isUnresponsive reports whether a failed server answers no client. It returns false if the server may still serve its
+// clients, because only the network between Rollcall and the server may have failed.
 func (j *podJudge) isUnresponsive(v *Verdict, e *ServerEvidence, last Verdict) bool {
 	switch {
 	case !v.State.IsFailed() || e.IsNodeCutOff:
@@ -25,7 +26,9 @@ func (v Verdict) isOnlySlow() bool {
 	return v.State == Overloaded && v.StalledSince.IsZero() && !v.IsUnresponsive && v.Reason != ReasonAnswersErrors || v.Reason == ReasonAnswersLate
 }
 
-// applyToUnresponsive decides what a stop at a limit means for the unresponsive servers of a Presence.
+// applyToUnresponsive exempts the unresponsive servers from a stop for too many failed or too few healthy servers. Half
+// of the servers must answer for that. If the Presence sets its own limits, the stop still applies, and the message
+// says how to remove them.
 func (b *Brake) applyToUnresponsive(p ServerPolicy, doHalfAnswer bool) {
 	switch {
 	case !b.IsStoppedByLimit() || !doHalfAnswer:

@@ -4,7 +4,8 @@
 // replayed and explained.
 //
 // An observer is an agent that probes a server. A reporter is an agent that exchanges gossip with a
-// node. An incarnation is one start of a server's process.
+// node. An incarnation is one start of a server's process. A vote is an observer's report that counts
+// toward a verdict. A service is the server of an application, as opposed to a heartbeat server.
 //
 // heartbeat_servers.go and service_pods.go each have the steps for one kind of server. These are their rules:
 //
@@ -17,7 +18,7 @@
 //     domain, another kind of evidence must confirm it. If a service's kernel shows that it listens and
 //     reads, the refusals prove nothing (see blocked.go).
 //   - A server that observers can't reach is Dead only if its lease or its node is gone, too, and no
-//     observer gets any answer. An application's server is also Dead if they only reach its peers.
+//     observer gets any answer. An application's server is also Dead if the observers reach its peers.
 //   - A server is Overloaded only after its present incarnation has answered an observer. A
 //     controller that has just started assumes that it has.
 //   - If a service has never answered an observer, missing answers to this observer aren't evidence.
@@ -56,7 +57,8 @@
 //
 // If too many members fail at once, Brake stops failover. It counts a Suspect server as healthy while
 // most observers get answers. It ignores servers that start or terminate. The servers of a failed node
-// count as one, because the cause is known. unresponsive.go and lost_minority.go say which failures it lets pass.
+// count as one, because the cause is known. unresponsive.go and lost_minority.go say which failovers go on
+// despite the brake.
 package verdict
 
 import (
@@ -147,13 +149,13 @@ type Verdict struct {
 	StalledSince time.Time `json:"Stalled"`
 	// IsUnresponsive is true if an application's server answered no client when its failure was last proven.
 	IsUnresponsive bool `json:"IsUnresponsive,omitempty"`
-	// PauseEndedAt is policy.Pod.PauseEndedAt.
+	// PauseEndedAt is when the server last began to answer again after a failure that was only a pause, or zero.
 	PauseEndedAt time.Time `json:"PauseEndedAt,omitzero"`
 	// Deprecated: LongestPause is always zero.
 	LongestPause time.Duration `json:"LongestPause"`
 	// Deprecated: StallCausedByNode is always false.
 	StallCausedByNode bool `json:"StalledWithNode"`
-	// Outlier is set from the time that the server's requests stand out, until its failures are forgotten.
+	// Outlier is set from the time that the server's requests stand out, until policy.Outlier forgets its failures.
 	Outlier policy.Outlier `json:"Outlier,omitzero"`
 	// IgnoredErrors describes 5xx answers that would fail the server with ServerPolicy.ActsOnErrors.
 	IgnoredErrors string `json:"IgnoredErrors,omitempty"`
@@ -263,8 +265,8 @@ type ServerEvidence struct {
 	// controller moves the clients of such a pod if it hangs, but not if it only refuses connections or
 	// answers with errors.
 	HasLongTerminationGrace bool
-	// IsApplicationServer is true for the evidence of JudgeServicePods. It tells readers of a result which judge
-	// has made it. The judges don't read it.
+	// IsApplicationServer is true for the evidence of JudgeServicePods, and false for that of JudgeHeartbeatServers.
+	// These two functions don't read it. It tells other packages which of them has made a result.
 	IsApplicationServer bool
 	// ProbesOtherPort is true if observers may probe another port than the one that Kernel is about.
 	ProbesOtherPort bool
@@ -275,7 +277,8 @@ type ServerEvidence struct {
 	ProbeInterval time.Duration
 	// UsesReadinessProbe is true if observers send the pod's own readiness probe.
 	UsesReadinessProbe bool
-	// LacksProbe is true for a pod that observers probe as a heartbeat server, although it isn't one.
+	// LacksProbe is true for a pod that isn't a heartbeat server, although observers probe it as one. Its Presence
+	// needs servers.probe.
 	LacksProbe bool
 	// AssignedObservers are the observers that should probe the server.
 	AssignedObservers []Observer

@@ -50,7 +50,8 @@ func mostServersUnderPressure(now time.Time, ev []ServerEvidence) bool {
 	return underPressure > 1 && 2*underPressure > len(ev)
 }
 
-// countVotes begins the judgement of a server.
+// countVotes begins the judgement of a server: it replaces the voteTally. If the severer is still warming up, it also
+// asks for another judgement when the severer's report becomes usable.
 func (j *voteJudge) countVotes(e *ServerEvidence, excused excuses) {
 	j.tallyEvidence(j.controller.Now, e, excused)
 	if k := &e.Kernel; k.ObserverOnline && k.ObserverHealthy && isWarmingUp(j.controller.Now, k.ObserverStartedAt) {
@@ -80,8 +81,9 @@ func (v *Verdict) stateToRecoverFrom(e *ServerEvidence) State {
 	return v.State
 }
 
-// trackRecovery reports whether a server that was Overloaded or Dead has recovered: most observers have been
-// healthy for ServerPolicy.RecoveryPeriod, without a break. Otherwise it sets v to prevState.
+// trackRecovery reports whether a server that was Overloaded or Dead has recovered. For that, most observers must have
+// been among the healthy votes for ServerPolicy.RecoveryPeriod, without a break. Until then, it keeps v in prevState,
+// and sets the reason and the message.
 func (j *voteJudge) trackRecovery(v *Verdict, healthy []vote, prevState State, last Verdict) bool {
 	v.State = prevState
 	switch {
@@ -185,8 +187,8 @@ func (j *voteJudge) setNonFailedState(v *Verdict, e *ServerEvidence, refusalDoub
 // applyExemption changes the state of a failed server to Suspect if the server is exempt from failover. It
 // keeps the real state in StateWithoutExemption, so that the server must recover later.
 //
-// A starting pod refuses connections until it listens. That isn't a failure, so it only gets a StateWithoutExemption
-// if the previous pod with the same name had failed.
+// A starting pod refuses connections until it listens. That isn't a failure, so the pod gets a StateWithoutExemption
+// only if the previous pod with the same name had failed.
 //
 // A pod that is being deleted may refuse connections and answer with errors, so it is exempt, unless it hangs
 // and has a ServerEvidence.HasLongTerminationGrace.
@@ -212,7 +214,7 @@ func (v *Verdict) applyExemption(e *ServerEvidence, prevState, last State) {
 	v.Message = why + ", so Rollcall takes no action: " + v.Message
 }
 
-// setTimes sets DetectedAt, FailedAt and Since. It needs the flap penalty.
+// setTimes sets DetectedAt, FailedAt and Since. Call it after updateFlapPenalty, because it reads v.PenaltyUpdatedAt.
 func (j *voteJudge) setTimes(v *Verdict, e *ServerEvidence, last Verdict, isKnown bool) {
 	v.DetectedAt = j.detectionTime(v, last)
 	switch {
@@ -223,7 +225,8 @@ func (j *voteJudge) setTimes(v *Verdict, e *ServerEvidence, last Verdict, isKnow
 		// The server is stopping only because its pod is being deleted. Leave FailedAt unset, so that the
 		// replacement pod needs no recovery period.
 	case v.State.IsFailed():
-		v.FailedAt = v.PenaltyUpdatedAt // the penalty was updated when the failure began, possibly by the previous leader
+		// The penalty was updated when the failure began, possibly by the previous leader.
+		v.FailedAt = v.PenaltyUpdatedAt
 	default:
 		v.FailedAt = j.controller.Now
 	}
@@ -251,8 +254,8 @@ func (j *voteJudge) detectionTime(v *Verdict, last Verdict) time.Time {
 	return seen
 }
 
-// hasCome reports whether a time has come. Otherwise it asks for another judgement then.
-func (j *voteJudge) hasCome(at time.Time) bool {
+// isDueElseRecheck reports whether the time at has come. If it hasn't, it asks for another judgement at that time.
+func (j *voteJudge) isDueElseRecheck(at time.Time) bool {
 	if j.controller.Now.Before(at) {
 		j.recheckAt = timing.Earliest(j.recheckAt, at)
 		return false

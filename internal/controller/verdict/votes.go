@@ -61,7 +61,8 @@ type voteTally struct {
 type excuses struct {
 	// isBusy is true if the server answers clients, while probes wait for their turn.
 	isBusy bool
-	// mayBeWrongProbe excuses the server before observers that it has never answered.
+	// mayBeWrongProbe is true if the probe may not suit the server. An observer's wait then doesn't count unless the
+	// server has answered that observer before.
 	mayBeWrongProbe bool
 }
 
@@ -84,7 +85,8 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, excused excu
 			o = nil
 		}
 		if e.isLocalAgent(observer) && !v.localAgentIsOnlyObserver && (o == nil || e.NodeState == Dead) {
-			v.assignedObserverCount-- // leave out the agent on the server's own node: it fails with the node, and could then prevent a majority
+			// Leave out the agent on the server's own node. It fails with the node, and could then prevent a majority.
+			v.assignedObserverCount--
 			continue
 		}
 		if o == nil {
@@ -278,7 +280,8 @@ func describeVoters(g []vote, total int, noun, singularVerb, pluralVerb string) 
 	return b.String()
 }
 
-// answeringMessage is the message of a healthy server. It keeps the last text, because most servers get the same.
+// answeringMessage builds the message of a healthy server. It caches the last text, because most servers get the same
+// message.
 type answeringMessage struct {
 	answered, assigned int
 	text               string
