@@ -14,12 +14,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// settleTime is how long all replicas must have been ready, and the free node alive, before a pod moves. A drain
-// or a rollout may otherwise be about to take the next replica.
+// settleTime is how long all replicas must have been ready, and the target node Alive, before a pod is evicted.
+// Sooner than that, the drain of a node or a rollout may be about to remove the next replica.
 const settleTime = 30 * time.Second
 
-// choosePod returns the replica to move off a node, or nil if none may move now. It spares the pod self, so that
-// the leader stays.
+// choosePod returns the replica to evict from a node. It returns nil if some replica hasn't been ready for
+// settleTime, or if the replicas have different revisions. It never chooses a pod with a PersistentVolumeClaim, or
+// the pod self, which runs the leader.
 func choosePod(replicas []corev1.Pod, node, self string, now time.Time) (chosen *corev1.Pod) {
 	for i := range replicas {
 		p := &replicas[i]
@@ -56,16 +57,16 @@ func admits(node *corev1.Node, pod *corev1.Pod) bool {
 	return err == nil && matches && !isRepelled && !node.Spec.Unschedulable && node.DeletionTimestamp == nil
 }
 
-// hasRoom reports whether a pod's requests fit beside the residents of a node. If they didn't, the pod's spread
-// constraint would keep its replacement Pending.
-func hasRoom(node *corev1.Node, residents []corev1.Pod, pod *corev1.Pod) bool {
+// hasRoom reports whether a node has enough free resources for a pod's requests, next to the pods that already run
+// there. Without room, an eviction would do harm: the pod's spread constraint would keep its replacement Pending.
+func hasRoom(node *corev1.Node, podsOnNode []corev1.Pod, pod *corev1.Pod) bool {
 	needed, count := resource.PodRequests(pod, resource.PodResourcesOptions{}), int64(1)
-	for i := range residents {
-		if pods.IsFinished(&residents[i]) {
+	for i := range podsOnNode {
+		if pods.IsFinished(&podsOnNode[i]) {
 			continue
 		}
 		count++
-		for name, request := range resource.PodRequests(&residents[i], resource.PodResourcesOptions{}) {
+		for name, request := range resource.PodRequests(&podsOnNode[i], resource.PodResourcesOptions{}) {
 			if sum, isNeeded := needed[name]; isNeeded {
 				sum.Add(request)
 				needed[name] = sum

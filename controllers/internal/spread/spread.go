@@ -1,8 +1,10 @@
-// Package spread moves Rollcall's own pods apart. The scheduler spreads them only when it creates them, so a
-// drain in a small cluster leaves two on one node. The failure of that node would stop Rollcall.
+// Package spread moves Rollcall's own pods to different nodes. The scheduler spreads pods only when it places them.
+// So after a node of a small cluster was drained, two replicas can remain on one node, and the failure of that node
+// would stop Rollcall.
 //
-// The leader evicts one of these pods once another node can take it. Stricter rules for the scheduler are no
-// alternative: the pod would stay Pending during a drain, and its disruption budget would block the next one.
+// The leader evicts one of these pods once another node can take it. Stricter scheduling rules are no alternative.
+// The pod would then stay Pending while a node is drained, and its disruption budget would block the drain of the
+// next node.
 package spread
 
 import (
@@ -28,10 +30,11 @@ import (
 // +kubebuilder:rbac:groups="",resources=pods/eviction,verbs=create
 
 const (
-	// checkInterval is the time between two looks at the last judgement.
+	// checkInterval is how often the leader checks whether a node is crowded.
 	checkInterval = 10 * time.Second
-	// If a node is still crowded after an eviction, the next one waits from minBackoff to maxBackoff. The
-	// scheduler may know a reason for its choice that this package doesn't.
+	// If a node is still crowded after an eviction, the next eviction waits. The wait doubles each time, from
+	// minBackoff to maxBackoff. The scheduler may have chosen the same node again for a reason that this package
+	// doesn't know.
 	minBackoff, maxBackoff = 10 * time.Minute, 24 * time.Hour
 	// maxNodesTried limits how many nodes one attempt reads from the API server.
 	maxNodesTried = 20
@@ -61,7 +64,8 @@ func Run(ctx context.Context, cfg Config) {
 
 type spreader struct {
 	Config
-	// backoff is how long to wait after lastEvictionAt. It is zero once the pods have been spread for a while.
+	// backoff is how long to wait after lastEvictionAt. It is reset to zero once no node has been crowded for
+	// settleTime. spreadSince is when that period began, and is zero while a node is crowded.
 	backoff        time.Duration
 	lastEvictionAt time.Time
 	spreadSince    time.Time
@@ -82,7 +86,7 @@ func (s *spreader) step(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	s.spreadSince = time.Time{}
-	if now.Before(s.lastEvictionAt.Add(s.backoff)) || !isCalm(r, now) {
+	if now.Before(s.lastEvictionAt.Add(s.backoff)) || !canSparePod(r, now) {
 		return nil
 	}
 	var replicas corev1.PodList
@@ -90,9 +94,10 @@ func (s *spreader) step(ctx context.Context, now time.Time) error {
 	if err := s.Live.List(ctx, &replicas, client.InNamespace(s.Namespace), labels); err != nil {
 		return fmt.Errorf("listing Rollcall's pods: %w", err)
 	}
-	replicas.Items = slices.DeleteFunc(replicas.Items, func(p corev1.Pod) bool { return pods.IsFinished(&p) }) // the kubelet leaves evicted pods behind
+	// Ignore finished pods. If the kubelet evicts a pod, the pod's object remains.
+	replicas.Items = slices.DeleteFunc(replicas.Items, func(p corev1.Pod) bool { return pods.IsFinished(&p) })
 	pod := choosePod(replicas.Items, crowded.Node, s.Self, now)
-	if pod == nil || slices.ContainsFunc(replicas.Items, func(p corev1.Pod) bool { return isInDoubt(r, &p) }) {
+	if pod == nil || slices.ContainsFunc(replicas.Items, func(p corev1.Pod) bool { return mayBeFailing(r, &p) }) {
 		return nil
 	}
 	target, err := s.findTarget(ctx, r, pod, replicas.Items, now)
@@ -108,16 +113,18 @@ func (s *spreader) step(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// isCalm reports whether Rollcall can spare a pod: it isn't paused, and no failure has just begun.
-func isCalm(r *assess.Result, now time.Time) bool {
+// canSparePod reports whether Rollcall can do without one of its pods for a moment. The brake of the nodes must not
+// hold, the cluster must be large enough for the failover of nodes, and no Failover may have begun within
+// settleTime.
+func canSparePod(r *assess.Result, now time.Time) bool {
 	isNew := func(fo *v1alpha1.Failover) bool { return now.Sub(fo.CreationTimestamp.Time) < settleTime }
 	return !r.NodeJudgement.Brake.FailoverStopped && len(r.Inventory.Nodes) >= cluster.MinNodesForFailover &&
 		!slices.ContainsFunc(r.Failovers, isNew) && !slices.ContainsFunc(r.NodeFailovers, isNew)
 }
 
-// isInDoubt reports whether Rollcall has evidence against a replica or its node. Kubernetes may still call such a
-// pod ready, and etcd would lose its quorum without a second one.
-func isInDoubt(r *assess.Result, p *corev1.Pod) bool {
+// mayBeFailing reports whether Rollcall has evidence that a replica or its node is failing. Kubernetes may still show
+// such a pod as ready. If another replica were evicted then, two would be missing, and etcd would lose its quorum.
+func mayBeFailing(r *assess.Result, p *corev1.Pod) bool {
 	server := r.ServerState(pods.NamespacedName(p))
 	return r.NodeJudgement.Verdicts[p.Spec.NodeName].State != verdict.Alive || server != verdict.Alive && server != verdict.Unknown
 }
@@ -133,20 +140,21 @@ func (s *spreader) findTarget(ctx context.Context, r *assess.Result, pod *corev1
 		}
 		var node corev1.Node
 		if err := s.API.Get(ctx, client.ObjectKey{Name: c.Name}, &node); err != nil || !admits(&node, pod) {
-			continue // the cache has the labels and taints of all nodes that exist
+			// The cache has the labels and taints of all nodes, so an error means that the node is gone.
+			continue
 		}
 		tried++
 		if tried > maxNodesTried {
 			break
 		}
-		var residents corev1.PodList
+		var podsOnNode corev1.PodList
 		if err := s.Live.Get(ctx, client.ObjectKey{Name: c.Name}, &node); err != nil {
 			return "", fmt.Errorf("reading node %s: %w", c.Name, err)
 		}
-		if err := s.Live.List(ctx, &residents, client.MatchingFields{"spec.nodeName": c.Name}); err != nil {
+		if err := s.Live.List(ctx, &podsOnNode, client.MatchingFields{"spec.nodeName": c.Name}); err != nil {
 			return "", fmt.Errorf("listing the pods of node %s: %w", c.Name, err)
 		}
-		if admits(&node, pod) && hasRoom(&node, residents.Items, pod) {
+		if admits(&node, pod) && hasRoom(&node, podsOnNode.Items, pod) {
 			return c.Name, nil
 		}
 	}

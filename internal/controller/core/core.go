@@ -1,15 +1,16 @@
-// Package core decides everything that Rollcall's controller does. It is a state machine: Apply
-// takes an input, and Decide returns what to do. It has no clock, no locks and no I/O,
-// so the simulator runs it too, and the same inputs always lead to the same effects.
+// Package core decides everything that Rollcall's controller does. It is a state machine: Apply takes an input, and
+// Decide returns what to do. It has no clock, no locks and no I/O, so the simulator runs it too, and the same
+// inputs always lead to the same effects.
 //
 // The packages below it have one subject each:
 //
 //   - evidence and cluster hold the data from etcd and the Kubernetes API.
-//   - judge finds the state of nodes and servers, and plans which clients to move.
-//   - failover carries the moves out, serving takes servers out of service, outage moves the clients
-//     of failed nodes, nodes taints dead nodes, and orphans finds clients that are offline.
-//   - presence writes all of this into the statuses of Presences, hangs keeps their list of hangs,
-//     and checkpoint stores what the next leader must know.
+//   - assess finds the state of nodes and servers, and plans which clients to move.
+//   - failover carries the moves out, serving takes servers out of service, outage moves the clients of failed
+//     nodes, nodes taints dead nodes, and orphans finds clients that are offline.
+//   - presence writes all of this into the statuses of Presences, hangs keeps their list of hangs, and checkpoint
+//     stores what the next leader must know.
+//   - effect has the actions that a decision returns, and snapshot copies the state for recordings.
 package core
 
 import (
@@ -165,7 +166,8 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 	return Decision{JudgeResult: r, EffectsToStart: start, EffectKeysToStop: stop}
 }
 
-// inventoryBuilder returns the builder, through which all changes of objects must pass. Snapshots leave it out.
+// inventoryBuilder returns the builder of the inventory. All changes of objects must pass through it. It is created
+// on first use, because a Core that was restored from a snapshot has none.
 func (c *Core) inventoryBuilder() *cluster.InventoryBuilder {
 	if c.builder == nil {
 		admission := cluster.AdmissionFeatures{HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission, InjectsReadinessGate: c.cfg.InjectsReadinessGate}
@@ -222,7 +224,9 @@ func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, next ti
 	add(c.workloadSelectors.refreshEffects(now, r.Inventory), time.Time{})
 	add(c.presence.Decide(statuses))
 	for i, e := range wanted {
-		if w, ok := e.(effect.DeleteDirective); ok { // package serving only restores the pods that a Presence selects
+		// Package serving puts a pod back in service only if a Presence selects it. For any other pod, the effect
+		// that deletes the directive must do that.
+		if w, ok := e.(effect.DeleteDirective); ok {
 			_, selected := r.Pod(w.Server)
 			w.ReturnPodToService = !selected
 			wanted[i] = w

@@ -47,7 +47,9 @@ func (t effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 			start = append(start, e)
 		case !tracked.earliestRepeatAt.IsZero():
 			nextRepeatAt = timing.Earliest(nextRepeatAt, tracked.earliestRepeatAt)
-		case !tracked.stopRequested && !reflect.DeepEqual(tracked.effect, e) && !isStatusWrite(e): // stop the old effect; the new one begins when the old one has ended
+		case !tracked.stopRequested && !reflect.DeepEqual(tracked.effect, e) && !isStatusWrite(e):
+			// The wanted effect differs from the one in progress. Stop the old effect. The new one begins when the
+			// old one has ended.
 			tracked.stopRequested = true
 			stop = append(stop, k)
 		}
@@ -62,8 +64,8 @@ func (t effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 			delete(t, k)
 		}
 	}
-	slices.SortStableFunc(start, func(t, b effect.Effect) int {
-		return cmp.Or(cmp.Compare(effectPriority(t), effectPriority(b)), cmp.Compare(t.Key(), b.Key()))
+	slices.SortStableFunc(start, func(a, b effect.Effect) int {
+		return cmp.Or(cmp.Compare(effectPriority(a), effectPriority(b)), cmp.Compare(a.Key(), b.Key()))
 	})
 	slices.Sort(stop)
 	return start, stop, nextRepeatAt
@@ -71,15 +73,15 @@ func (t effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 
 // handleResult records that an effect has ended.
 func (t effectTracker) handleResult(now time.Time, r effect.Result) {
-	j := t[r.Request.Key()]
-	if j == nil {
+	tracked := t[r.Request.Key()]
+	if tracked == nil {
 		return
 	}
-	if j.stopRequested || !r.Failed() && needsNoWatchConfirmation(r.Request.Effect) {
+	if tracked.stopRequested || !r.Failed() && needsNoWatchConfirmation(r.Request.Effect) {
 		delete(t, r.Request.Key())
 		return
 	}
-	j.earliestRepeatAt = now.Add(effectRepeatDelay)
+	tracked.earliestRepeatAt = now.Add(effectRepeatDelay)
 }
 
 // isStatusWrite reports whether an effect writes the status of an object. A status write isn't cancelled when

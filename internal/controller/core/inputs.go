@@ -178,8 +178,9 @@ func (in ObjectUpdate) apply(c *Core, now time.Time) decisionUrgency {
 	return decideLater
 }
 
-// mayActOnFailedNodes is false while failover is stopped and no Failover of a node is open. The pods of a failed
-// zone change all the time, and a decision for each change would fill a core.
+// mayActOnFailedNodes reports whether a change of a failed node's pods can lead to an action. It can't while
+// failover is stopped and no Failover of a node is open. Such changes then wait for the next regular decision. The
+// pods of a failed zone change all the time, and a decision for each change would keep a CPU busy.
 func (c *Core) mayActOnFailedNodes() bool {
 	r := c.lastJudgeResult
 	return r == nil || !r.NodeFailoverBrake.FailoverStopped || slices.ContainsFunc(r.NodeFailovers, c.keepsPodsOut)

@@ -35,7 +35,9 @@ func (g *MemberGroup) rebalancePolicy() plan.ConnectionRebalancePolicy {
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
 			"Service %s keeps clients in their zone or on their node, so they would reconnect to the same pods.",
 			g.Presence.Namespace+"/"+g.Diversion.TopologyAwareService)}
-	case s.TemporaryBlocker.Reason == "": // check the severers only outside a rollout, because they take a moment to count the connections of a new pod
+	case s.TemporaryBlocker.Reason == "":
+		// Check the severers only outside a rollout, because a severer needs a moment to count the connections of a
+		// new pod.
 		s.PermanentBlocker = g.rebalanceBlockedBySeverer()
 	}
 	return s
@@ -84,8 +86,8 @@ func (g *MemberGroup) rebalanceBlockedBySeverer() plan.BalanceStatus {
 	return plan.BalanceStatus{}
 }
 
-// rebalanceProgress returns the combined progress of all Failovers that rebalance the connections of the
-// Presence.
+// rebalanceProgress returns the combined progress of all Failovers that rebalance the connections of the Presence.
+// creating are the planned moves whose Failover object doesn't exist yet.
 func (g *MemberGroup) rebalanceProgress(r *Result, creating []plan.ActiveFailover) failover.RebalanceProgress {
 	var failovers []*v1alpha1.Failover
 	for _, fo := range r.Failovers {

@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// causeWait is how long a Failover has no cause while the severer looks for one. It then gets the cause
-	// Unknown, which a known cause replaces until failover.LateCauseWindow has passed.
-	causeWait = 5 * time.Second
+	// unknownCauseDelay is how long the cause in a Failover's status stays empty while the severer looks for it. After
+	// that, the controller sets the cause Unknown. A known cause can still replace Unknown, as long as the Failover
+	// runs or is younger than failover.LateCauseWindow.
+	unknownCauseDelay = 5 * time.Second
 	// maxCauseReasonLength is the API's limit for the reason of a cause.
 	maxCauseReasonLength = 64
 )
@@ -24,17 +25,20 @@ const (
 type Hang struct {
 	// Cause is nil while the severer is still looking.
 	Cause *v1alpha1.HangCause
-	// DependencyAddress is the "ip:port" that the pod waits for, or may wait for. Dependency is what is behind it.
+	// DependencyAddress is the "ip:port" that the pod waits for, or may wait for. Dependency names the Service or
+	// the pod that has this address.
 	DependencyAddress string
 	Dependency        cluster.Dependency
 	// IsDependencyShared is true if the pod waits for the dependency, and the other pods use it too.
 	IsDependencyShared bool
-	// IsUndecided is true while clients stay for a moment, because the severers may yet report a shared dependency.
+	// IsUndecided is true while the failover is delayed for a moment, because the severers may still report that
+	// the pod waits for a shared dependency.
 	IsUndecided bool
 }
 
-// HangCause returns why a server ("namespace/pod"), or one of its processes, hangs now. It returns nil if that
-// isn't known yet, and once the signs of the cause have gone. So keep the last result that wasn't nil.
+// HangCause returns why a server ("namespace/pod"), or one of its processes, hangs now. It returns nil while the
+// cause isn't known. It returns nil again once the severer no longer sees the signs of the cause, so a caller must
+// keep the last result that wasn't nil.
 func (r *Result) HangCause(server string) *v1alpha1.HangCause {
 	if g := r.GroupOfServer(server); g != nil {
 		return g.Hangs[server].Cause
@@ -42,7 +46,8 @@ func (r *Result) HangCause(server string) *v1alpha1.HangCause {
 	return nil
 }
 
-// findHangs sets the Hangs of a group. It needs the verdicts, and must run before the moves are planned.
+// findHangs adds an entry to g.Hangs for each server that is Overloaded or has a hung process. Call it after the
+// verdicts are reached, and before the moves are planned.
 func (g *MemberGroup) findHangs(explain func(server string) Hang) {
 	for name, v := range g.Judgement.Verdicts {
 		isOverloaded := v.State == verdict.Overloaded || v.StateWithoutExemption == verdict.Overloaded
@@ -59,7 +64,7 @@ func (g *MemberGroup) findHangs(explain func(server string) Hang) {
 // explainHang returns what the severer has found out about a pod that hangs.
 func (j *podJudge) explainHang(name string) Hang {
 	g, kernel := j.group, j.group.Evidence[name].Kernel
-	if cause := unobservedCause(&kernel); cause != nil {
+	if cause := causeIfNoSevererLooks(&kernel); cause != nil {
 		return Hang{Cause: cause}
 	}
 	h := j.hangFromFindings(j.input, name, kernel.Hang)
@@ -67,8 +72,9 @@ func (j *podJudge) explainHang(name string) Hang {
 	return h
 }
 
-// unobservedCause returns the cause Unknown if no severer looks for the cause, and otherwise nil.
-func unobservedCause(k *verdict.KernelObservation) *v1alpha1.HangCause {
+// causeIfNoSevererLooks returns the cause Unknown if no severer can look for the cause of a pod's hang. The message
+// says why. It returns nil if a severer can look.
+func causeIfNoSevererLooks(k *verdict.KernelObservation) *v1alpha1.HangCause {
 	switch {
 	case !k.ObserverOnline || k.Result == "":
 		return unknownCause("no severer reports from the pod's node")
@@ -84,7 +90,8 @@ func unknownCause(why string) *v1alpha1.HangCause {
 	return &v1alpha1.HangCause{Reason: v1alpha1.CauseUnknown, Message: "The cause is unknown, because " + why + "."}
 }
 
-// hangFromFindings converts a severer's report. It keeps to the API's limits, whatever the report contains.
+// hangFromFindings converts a severer's report to a Hang. The cause always fits the API's limits: a message that is
+// too long is cut, and a cause whose reason is too long is dropped.
 func (j *Judge) hangFromFindings(in Input, server string, f wire.HangFindings) (h Hang) {
 	if address, err := netip.ParseAddrPort(f.AwaitedPeer); err == nil {
 		h.DependencyAddress, h.Dependency = f.AwaitedPeer, j.findDependency(in, server, address)
@@ -99,7 +106,8 @@ func (j *Judge) hangFromFindings(in Input, server string, f wire.HangFindings) (
 	return h
 }
 
-// findDependency looks up the dependency of a server, unless the previous call of Evaluate has done that.
+// findDependency returns the Service or the pod that a server waits for. The lookup searches all Services and pods,
+// so findDependency reuses the result of the previous call of Evaluate if the address is the same.
 func (j *Judge) findDependency(in Input, server string, address netip.AddrPort) cluster.Dependency {
 	if j.lastResult != nil {
 		if g := j.lastResult.GroupOfServer(server); g != nil && g.Hangs[server].DependencyAddress == address.String() {
@@ -121,12 +129,13 @@ func (j *Judge) NewCause(r *Result, fo *v1alpha1.Failover) (cause *v1alpha1.Hang
 		return nil, time.Time{}
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server
-	// The present hang may be a later one, of the same pod or of another pod with its name.
+	// Use the cause of the present hang only if this Failover was created for that hang. Since then, the pod may
+	// have recovered and begun to hang again, or a new pod may have taken its name.
 	hasRecovered := !fo.ClosesStuckConnections() && j.lastAliveAt[server].After(j.cfg.Failovers.FirstSeenAt(fo))
 	if !hasRecovered && r.Servers[server].Record.Incarnation == fo.Spec.Incarnation {
 		cause = r.HangCause(server)
 	}
-	giveUpAt := j.cfg.Failovers.FirstSeenAt(fo).Add(causeWait)
+	giveUpAt := j.cfg.Failovers.FirstSeenAt(fo).Add(unknownCauseDelay)
 	switch {
 	case cause != nil && (stored == nil || cause.Reason != v1alpha1.CauseUnknown):
 		return cause, time.Time{}

@@ -16,22 +16,24 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// shortcuts is what the Judge remembers only to skip work. Without it, the Judge judges everything, and gets the
-// same result.
+// shortcuts holds the state that the Judge keeps only to skip work. If this state is dropped, the Judge judges all
+// nodes and groups again, and gets the same result.
 type shortcuts struct {
 	sessionHolders map[string]sessionHolder
 	conditions     groupConditions
 	requiringLabel map[types.UID]bool
 
 	quietGroups map[types.NamespacedName]quietGroup
-	// restlessNodes are the nodes that aren't quiet, so that each call of Evaluate judges them.
+	// restlessNodes are the nodes that aren't quiet. The next call of Evaluate judges them even without new input.
 	restlessNodes map[string]bool
-	// impairedSeverers is sorted by node. Results share it, so it is replaced and never changed.
+	// impairedSeverers is sorted by node. Replace the slice instead of changing it, because earlier Results may
+	// refer to it.
 	impairedSeverers []failover.SevererReport
 	nodeSelections   map[types.NamespacedName]selectedVerdicts
 }
 
-// sessionHolder is everything about a heartbeat server that decides whether the agents' sessions on it count.
+// sessionHolder describes a heartbeat server that holds sessions of agents. Its fields decide whether these
+// sessions count as evidence. If any field changes, the Judge judges all nodes and groups again.
 type sessionHolder struct {
 	incarnation, node               string
 	hasLiveRecord                   bool
@@ -39,7 +41,8 @@ type sessionHolder struct {
 	state                           verdict.State
 }
 
-// groupConditions are the inputs that all groups of servers have in common.
+// groupConditions are the inputs that all groups of servers have in common. If one of them changes, the Judge
+// reuses no group.
 type groupConditions struct {
 	controller                        verdict.ControllerState // without the time
 	nodeBrake                         verdict.Brake
@@ -52,7 +55,8 @@ type groupConditions struct {
 type changes struct {
 	allNodes, allGroups bool
 	nodes, servers      map[string]bool
-	// hosts are the nodes with a change that concerns the pods on them.
+	// hosts are the nodes with a change that may affect the verdicts on their pods. The Judge reuses no group that
+	// has a pod on such a node.
 	hosts    map[string]bool
 	services map[types.NamespacedName]bool
 }
@@ -83,6 +87,7 @@ func (j *Judge) collectChanges(r *Result) *changes {
 		return ch
 	}
 	for _, name := range slices.Concat(reassigned, j.observers.subjectsOf(taken.Observers)) {
+		// A server is named "namespace/pod", and the name of a node has no slash.
 		if strings.Contains(name, "/") {
 			ch.servers[name] = true
 		} else {
@@ -106,7 +111,7 @@ func (j *Judge) sessionHolders(servers map[string]evidence.ServerInfo) map[strin
 	return all
 }
 
-// addChangedNodes adds the nodes that have come, gone, or moved to another zone.
+// addChangedNodes adds to ch.hosts the nodes that were added, removed, or moved to another zone.
 func (ch *changes) addChangedNodes(before, after *cluster.Inventory) {
 	if before.NodeGeneration == after.NodeGeneration || slices.Equal(before.ObserverCandidates, after.ObserverCandidates) {
 		return

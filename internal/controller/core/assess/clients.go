@@ -28,10 +28,12 @@ func advisedHeartbeatIntervals(r *Result, presence string) map[string]time.Durat
 	return all
 }
 
-// countClients adds up the clients of a Presence over all servers. Clients of a failed server count as
-// Orphaned until they reconnect to another server. A failed server can't update its record, and the other
-// servers don't report which Presence an arriving client belongs to. The clients that have left are therefore
-// subtracted proportionally from the failed server's counts for all Presences.
+// countClients adds up the clients of a Presence over all servers. Clients of a failed server count as Orphaned
+// until they reconnect to another server.
+//
+// That number is an estimate. A failed server can't update its record, and the other servers report only how many
+// of its clients they have taken over, not their Presences. So countClients assumes that each Presence has lost the
+// same share of its clients.
 func countClients(r *Result, presence string) ClientCounts {
 	var c ClientCounts
 	for name, s := range r.Servers {

@@ -28,7 +28,8 @@ type ObserverCoverage struct {
 	// LimitedByClusterSize is true if some servers are probed by fewer agents than wanted only because the
 	// cluster has too few nodes. Failover still works for these servers.
 	LimitedByClusterSize bool
-	// FallbacksReplaceAllMissing is true if heartbeat servers and the controller observe in place of missing agents.
+	// FallbacksReplaceAllMissing is true if each server has the wanted number of observers once the fallback
+	// observers are counted. These are heartbeat servers and the controller.
 	FallbacksReplaceAllMissing bool
 }
 
@@ -40,7 +41,8 @@ func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 	spec := g.Presence.Spec.Servers
 	coverage := ObserverCoverage{WantedObservers: int(spec.Overload.Observers), NodeCount: len(r.Inventory.Nodes), FallbacksReplaceAllMissing: true}
 	possible := coverage.NodeCount - 1
-	if !spec.Probe.Heartbeats() { // with fewer than two other agents, the agent on the server's own node observes it, too
+	// If fewer than two other nodes have an agent, the agent on the server's own node observes the server too.
+	if !spec.Probe.Heartbeats() {
 		possible = max(possible, min(coverage.NodeCount, minEvidenceSources))
 	}
 	agentCounts := map[string]int{}
@@ -55,7 +57,9 @@ func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 		agentCounts[server] = agents
 		coverage.FallbacksReplaceAllMissing = coverage.FallbacksReplaceAllMissing && len(e.AssignedObservers) >= coverage.WantedObservers
 		sources := len(e.AssignedObservers)
-		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) { // the server's record in etcd, or the severer on its node, counts as an additional source of evidence
+		// A heartbeat server's record in etcd is one more source of evidence. For any other pod, so is the severer
+		// on its node.
+		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) {
 			sources++
 		}
 		switch {

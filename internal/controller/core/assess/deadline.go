@@ -18,7 +18,11 @@ func (g *MemberGroup) SeverAfter() time.Duration {
 	return policy.DefaultDeadline
 }
 
-// keepsSessionsUntil returns plan.ServerState.KeepsSessionsUntil. Sessions end with their process or their node.
+// keepsSessionsUntil returns until when a failed pod stays in its Service with sessionAffinity. Once the pod
+// leaves, the Service binds its clients to other pods, which lack their sessions.
+//
+// It returns zero if there is nothing to wait for: the pod has no such Service, hasn't failed, or has already lost
+// the sessions together with its process or its node.
 func (g *MemberGroup) keepsSessionsUntil(v *verdict.Verdict, e *verdict.ServerEvidence) time.Time {
 	isGone := v.State == verdict.Dead && (v.Reason == verdict.ReasonRefused || e.NodeFailed)
 	if g.Diversion.AffinityService == "" || !v.State.IsFailed() || isGone {

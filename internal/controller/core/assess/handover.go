@@ -15,9 +15,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// planHandovers sets group.Handovers. failovers are all those of the Presence.
+// planHandovers chooses the pod that receives the unread requests of hung pods, and stores the choice in
+// group.Handovers. failovers are all Failovers of the Presence.
 func (j *Judge) planHandovers(r *Result, group *MemberGroup, failovers []*v1alpha1.Failover, isLeader bool) {
-	if !group.HandsOver() || !isLeader { // a follower's choice could differ from the leader's
+	// Only the leader chooses a receiver, because a standby could choose a different one.
+	if !group.HandsOver() || !isLeader {
 		return
 	}
 	var last policy.Handovers
@@ -37,7 +39,8 @@ func (g *MemberGroup) HandsOver() bool {
 	return spec != nil && spec.Failover.HandsOver() && !spec.Probe.Heartbeats()
 }
 
-// storedHandovers returns the state that an earlier leader has left in the Failovers.
+// storedHandovers rebuilds the state of the handovers from status.handover of the Failovers. A new leader thus
+// keeps the receiver that an earlier leader has chosen, and knows whether that receiver has failed.
 func (g *MemberGroup) storedHandovers(r *Result, failovers []*v1alpha1.Failover) (h policy.Handovers) {
 	for _, fo := range failovers {
 		stored := fo.Status.Handover
@@ -58,6 +61,8 @@ func (g *MemberGroup) storedHandovers(r *Result, failovers []*v1alpha1.Failover)
 	return h
 }
 
+// handoverPods describes each pod of the group for the choice of a receiver. A source is a pod whose requests need
+// a receiver, because it has a running Failover that may hand them over.
 func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []policy.HandoverPod {
 	isSource := map[string]bool{}
 	for _, fo := range failovers {
@@ -100,23 +105,32 @@ func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []
 	return all
 }
 
-// mayHandOver reports whether a Failover needs a receiver. A pod can also begin to hang during a drain.
+// mayHandOver reports whether a Failover may hand the unread requests of its pod to a receiver. That is the case
+// for the Failover of a hang. It can also be the case for another Failover, such as a drain, if the pod begins to
+// hang while that Failover runs.
 func (g *MemberGroup) mayHandOver(fo *v1alpha1.Failover) bool {
 	switch {
 	case !g.HandsOver(), fo.Trims():
 		return false
 	case fo.Spec.Reason != v1alpha1.FailoverDrain && g.Presence.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
 		return false
-	case g.Diversion.AffinityService != "": // only this kind of Failover has waited for the deadline
+	case g.Diversion.AffinityService != "":
+		// A handover separates a client from its session, so it must wait for the deadline. Only a Failover with
+		// the reason Overloaded has waited for it: see keepsSessionsUntil.
 		return fo.Spec.Reason == v1alpha1.FailoverOverloaded
-	case g.serviceWithAffinity() != "": // the pod doesn't leave this Service, so no Failover has waited
+	case g.serviceWithAffinity() != "":
+		// The pod has a Service with sessionAffinity that it wouldn't leave. No Failover waits for the deadline in
+		// that case, so none may hand requests over.
 		return false
 	}
 	return failover.IsForHang(fo) || g.Judgement.Verdicts[fo.Namespace+"/"+fo.Spec.Server].State == verdict.Overloaded
 }
 
-// mayDrain reports whether a Failover may send HTTP clients elsewhere. Those of a Service with sessionAffinity have
-// their sessions in the pod.
+// mayDrain reports whether a Failover may drain HTTP connections, which tells their clients to send the next
+// requests elsewhere. Each Failover that may hand requests over may also do this.
+//
+// So may a rebalance or a user's drain if the Presence asks for handovers, unless a Service has sessionAffinity.
+// The clients of such a Service have their sessions in the pod, and would lose them.
 func (g *MemberGroup) mayDrain(fo *v1alpha1.Failover) bool {
 	return g.mayHandOver(fo) || g.HandsOver() && g.serviceWithAffinity() == "" && (fo.Trims() || fo.Spec.Reason == v1alpha1.FailoverDrain)
 }

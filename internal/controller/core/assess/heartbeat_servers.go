@@ -45,14 +45,16 @@ func (j *heartbeatJudge) gatherAllEvidence(failovers []*v1alpha1.Failover) []ver
 	return all
 }
 
-// hasHeartbeatServer reports whether the probe mqtt fits some pods. One heartbeat server vouches for the others,
-// because the record of a hung server may have expired before this controller started.
+// hasHeartbeatServer reports whether at least one of the pods is a heartbeat server. The caller then treats all of
+// them as heartbeat servers. It can't check each pod, because the record of a hung server may have expired before
+// this controller started.
 func (j *Judge) hasHeartbeatServer(now time.Time, pods []cluster.Pod) bool {
 	return slices.ContainsFunc(pods, func(p cluster.Pod) bool { return j.isHeartbeatServer(now, p.Name) })
 }
 
-// isHeartbeatServer reports whether a pod with the probe mqtt is one of Rollcall's heartbeat servers. The
-// probe doesn't show that: it is the default, and any tenant can set it.
+// isHeartbeatServer reports whether a pod with the probe mqtt is one of Rollcall's heartbeat servers. The probe
+// alone doesn't prove that, because mqtt is the default and any user can set it. The pod must also be in Rollcall's
+// namespace, or have had a record in etcd.
 func (j *Judge) isHeartbeatServer(now time.Time, server string) bool {
 	return strings.HasPrefix(server, j.cfg.Installation.Namespace+"/") || j.cfg.Evidence.Server(now, server).RecordEverSeen
 }

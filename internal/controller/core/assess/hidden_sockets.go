@@ -13,8 +13,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// minContradictionTime is how long observers must connect to a port on which the kernel sees no socket, before
-// the controller concludes that the kernel can't see the pod's sockets. Either report can be late.
+// minContradictionTime is how long two reports must contradict each other before the controller concludes that a
+// pod's sockets are hidden. The observers report that they can connect, and the severer reports that the port is
+// closed. A shorter contradiction may only mean that one of the reports is late.
 const minContradictionTime = 5 * time.Second
 
 // markHiddenSockets corrects the kernel's report on a pod with sockets that the node's kernel doesn't see. A
@@ -30,13 +31,17 @@ func (j *Judge) markHiddenSockets(now time.Time, spec *v1alpha1.ServersSpec, p c
 		delete(j.podsWithHiddenSockets, p.UID)
 		return
 	}
-	// An answer on another port proves nothing, unless the pod is ready to serve and may run in a sandbox.
+	// A probe contradicts the severer if it connects to servers.port. If it connects to another port, servers.port
+	// may really be closed. Such a probe counts only if the pod is ready and has a RuntimeClass, which may be a
+	// sandbox.
 	probesMainPort := !spec.Probe.OnlyProgress() && spec.ProbePort() == spec.Port
 	hasConnected := slices.ContainsFunc(e.Observations, func(o verdict.Observation) bool {
 		isConnected := o.Result == string(wire.ProbeOK) || o.Result == string(wire.ProbeHung)
 		return isConnected && o.ObserverOnline && o.ObserverHealthy && now.Sub(o.FirstSeenAt) >= minContradictionTime
 	})
-	round := probeInterval(spec) * time.Duration(len(e.AssignedObservers)) // a rare answer may be older than the kernel's report
+	// With probe.interval, the last successful probe may date from before the port was closed. So also wait until
+	// each observer has had time to probe again.
+	round := probeInterval(spec) * time.Duration(len(e.AssignedObservers))
 	if hasConnected && !p.Terminating && now.Sub(k.FirstSeenAt) >= minContradictionTime+round && (probesMainPort || p.RuntimeClass != "" && p.Ready) {
 		if j.podsWithHiddenSockets == nil {
 			j.podsWithHiddenSockets = map[types.UID]bool{}

@@ -1,9 +1,13 @@
-// Package assess turns evidence into the states of nodes and servers, and plans which clients to move. The
-// rules are in packages verdict and plan. This package gathers their input, and remembers their last results.
+// Package assess turns evidence into the states of nodes and servers, and plans which clients to move. The rules
+// are in packages verdict and plan. This package gathers their input, and remembers their last results.
 //
-// Most nodes and groups of servers are quiet: healthy, settled, and without new input. The Judge reuses their
-// last results, and judges all others in full. A rule about a healthy server that depends on the time must
-// therefore set Judgement.RecheckAt, and a new kind of input must appear in collectChanges.
+// A group is a Presence together with its members. Most nodes and groups of servers are quiet: they are healthy,
+// nothing is planned for them, and they have no new input. The Judge reuses the last results of quiet nodes and
+// groups, and judges all others in full. This has two consequences for new code:
+//
+//   - A rule about a healthy server that depends on the time must set Judgement.RecheckAt. Otherwise the Judge
+//     doesn't run the rule again when the time has come.
+//   - A new kind of input must appear in collectChanges. Otherwise the Judge doesn't notice that it has changed.
 package assess
 
 import (
@@ -92,9 +96,11 @@ type Input struct {
 	// StoreUnavailableFor is how long etcd hasn't answered.
 	StoreUnavailableFor time.Duration
 	Inventory           *cluster.Inventory
-	// FindDependency returns what is behind an address. If it is nil, dependencies are named by their addresses.
+	// FindDependency returns the Service or the pod that has an address. If it is nil, dependencies are named by
+	// their addresses.
 	FindDependency func(netip.AddrPort) cluster.Dependency
-	// IsNodeRetiring returns verdict.NodeEvidence.IsRetiring. If it is nil, no node is retiring.
+	// IsNodeRetiring reports whether a node was drained or is marked for removal. If it is nil, no node is
+	// retiring.
 	IsNodeRetiring func(node string) bool
 	// ObjectsChanged is true if any pod, node, Service or Presence has changed since the last call.
 	ObjectsChanged bool
@@ -106,7 +112,7 @@ type Input struct {
 	AdmissionProblem problem.Problem
 	// WorkloadsRequiringLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
 	WorkloadsRequiringLabel map[types.UID]bool
-	// RecentRestarts has MemberGroup.RecentRestarts, by the UID of the Presence.
+	// RecentRestarts has the evictions that count toward failover.restart.maxPerHour, by the UID of the Presence.
 	RecentRestarts map[types.UID][]v1alpha1.Restart
 }
 
@@ -137,7 +143,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 	r.Failovers, r.NodeFailovers, r.RecentFailovers = owned.OfPods, owned.OfNodes, owned.Recent
 	failoversByPresence := owned.ByPresence
 	j.reuseQuietGroups(r, in, changed, failoversByPresence)
-	r.makeRoomForJudgedServers()
+	r.preallocateServerMaps()
 	var judgedGroups []*MemberGroup
 	for i := range in.Inventory.Presences {
 		selection := &in.Inventory.Presences[i]
@@ -192,9 +198,9 @@ func (j *Judge) Evaluate(in Input) *Result {
 	return r
 }
 
-// makeRoomForJudgedServers creates the maps for the servers of the groups that weren't reused. Growing them would
-// cost more than filling them.
-func (r *Result) makeRoomForJudgedServers() {
+// preallocateServerMaps allocates the maps of the result at their final size, because growing them would cost
+// more than filling them. It counts only the pods of the groups that weren't reused.
+func (r *Result) preallocateServerMaps() {
 	count := 0
 	for i := range r.Inventory.Presences {
 		if s := &r.Inventory.Presences[i]; r.Groups[s.Key()] == nil {
@@ -288,8 +294,9 @@ func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 	return j.startedPods[p.UID]
 }
 
-// isRestarting reports whether a container of a pod starts again. Without a startupProbe, its start lasts until the
-// container is ready, or the server has answered.
+// isRestarting reports whether a container of a pod is still starting after a restart. A container with a
+// startupProbe is starting until it passes that probe. Any restarted container is also starting until it is ready,
+// or until the server has been Alive again.
 func (j *Judge) isRestarting(p cluster.Pod) bool {
 	restarts, wasAlive := j.restartCountWhenLastAlive[p.Name]
 	return p.AwaitsStartupProbe || p.IsUnreadyAfterRestart && wasAlive && p.Restarts != restarts

@@ -12,6 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
+// reportersPerNode is how many agents on other nodes report on the health of each node.
 const reportersPerNode = 3
 
 // judgeNodes computes the state of all nodes, and returns the evidence on those that it had to judge. It includes
@@ -145,7 +146,8 @@ func (r *Result) appendTimeUntilTaint(group *MemberGroup) {
 		if n.HasDeadNodeTaint || n.HasPausedAnnotation {
 			continue
 		}
-		if !isCopy { // other results share the verdicts
+		// Copy the map before the first change, because other groups and other results refer to the same map.
+		if !isCopy {
 			group.Judgement.Verdicts, isCopy = maps.Clone(group.Judgement.Verdicts), true
 		}
 		remaining := policy.TaintAfter() - r.NodeDeadFor(name)

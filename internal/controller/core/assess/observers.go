@@ -12,7 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// minEntriesToPrune is how many entries about servers that are gone a cache may always keep.
+// minEntriesToPrune keeps small clusters from pruning all the time. A cache is pruned only if it exceeds twice the
+// needed size by more than this number of entries.
 const minEntriesToPrune = 16
 
 // observerAssigner chooses which agents probe each server and each node. It caches its choices, because
@@ -78,8 +79,8 @@ func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evid
 	return reassigned
 }
 
-// pruneUnselected forgets the servers and nodes that are gone. It waits until they are a large share, so that
-// the cost for each is constant.
+// pruneUnselected removes the cache entries of servers and nodes that are gone. Pruning scans a whole cache, so it
+// waits until more than half of the entries are stale. The cost for each removed entry is then constant.
 func (o *observerAssigner) pruneUnselected() {
 	inv := o.inventory
 	if len(o.answeredObserversByServer) > 2*len(inv.SelectedPods)+minEntriesToPrune {
@@ -194,9 +195,9 @@ func (j *Judge) withFallbackObservers(server string, agents []verdict.Observer, 
 	return all
 }
 
-// markUnreliableFallbacks marks the reports of unreliable fallback observers as offline or unhealthy, so that
-// they are ignored. Controllers that aren't the leader are unreliable, and so are servers that have failed
-// themselves.
+// markUnreliableFallbacks marks the reports of unreliable fallback observers as offline or unhealthy, so that they
+// are ignored. A heartbeat server is unreliable if it has failed itself. A controller is unreliable unless it
+// leads. So the leader trusts only its own reports, and a standby trusts only those of another controller.
 func (j *Judge) markUnreliableFallbacks(all []verdict.Observation, leading bool) []verdict.Observation {
 	for i := range all {
 		o := &all[i]

@@ -54,7 +54,8 @@ func (j *Judge) judgeOutages(r *Result, judged []verdict.NodeEvidence) {
 	}
 }
 
-// hasLostMinority returns Result.HasLostMinority.
+// hasLostMinority reports whether the brake of the nodes holds only because a minority of the nodes is really off,
+// such as one zone of three. Rollcall then still moves the clients of Services. See verdict.NodeLoss.
 func (j *Judge) hasLostMinority(r *Result) bool {
 	if !r.NodeJudgement.Brake.FailoverStopped {
 		return false
@@ -67,7 +68,8 @@ func (j *Judge) hasLostMinority(r *Result) bool {
 	return loss.IsMinority(r.NodeJudgement.Brake, j.lastResult != nil && j.lastResult.HasLostMinority)
 }
 
-// nodeBrakeForClients returns the brake of the nodes, as it applies to the clients of Services.
+// nodeBrakeForClients returns the brake of the nodes, as it applies to the clients of Services. It doesn't stop
+// their failover if the cluster has only lost a minority of its nodes.
 func (r *Result) nodeBrakeForClients() verdict.Brake {
 	if r.HasLostMinority {
 		return verdict.Brake{ChangedAt: r.NodeJudgement.Brake.ChangedAt}
@@ -113,9 +115,9 @@ func (j *Judge) hasNodeFailed(r *Result, node string) bool {
 	return r.NodeJudgement.Verdicts[node].StateForClients() == verdict.Dead || j.lastResult != nil && j.lastResult.OutagesByNode[node].Cause != ""
 }
 
-// SevererReports returns the reports of the severers on all working nodes about closing connections to
-// subjectNode, sorted by the severer's node. It expects no report from a node outside nodesWithSeverer, unless
-// that is empty.
+// SevererReports returns the reports of the severers on all working nodes about closing connections to subjectNode,
+// sorted by the severer's node. It leaves out the nodes that aren't in nodesWithSeverer, because no report can come
+// from them. If nodesWithSeverer is empty, it leaves out none of the working nodes.
 func (j *Judge) SevererReports(r *Result, subjectNode string, nodesWithSeverer map[string]bool) []failover.SevererReport {
 	all := make([]failover.SevererReport, 0, len(r.Inventory.ObserverCandidates))
 	for _, c := range r.Inventory.ObserverCandidates {
@@ -150,9 +152,11 @@ func (j *Judge) HasSeverers(r *Result) bool {
 	})
 }
 
-// severerHealth returns a severer's report about its own node. isImpaired is true if the severer couldn't close
-// all connections if another node died. That is false on a node that isn't Alive, because there the node is the
-// problem, and while the severer may still be starting.
+// severerHealth returns a severer's report about its own node. isImpaired is true if the severer is silent or
+// reports a problem, so that it couldn't close all connections if another node died.
+//
+// isImpaired is false in two cases. If the node isn't Alive, the node is the problem and not its severer. If the
+// node has only just become Alive, a silent severer may still be starting, and isStarting is true.
 func (j *Judge) severerHealth(r *Result, node string) (s failover.SevererReport, isImpaired, isStarting bool) {
 	v := r.NodeJudgement.Verdicts[node]
 	if _, failed := r.OutagesByNode[node]; failed || v.State != verdict.Alive {

@@ -9,11 +9,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// markProbeLimits notes in the evidence what the probe of a Presence can't show about its pods.
+// markProbeLimits records in each pod's evidence which kind of probe the Presence uses. Package verdict needs this
+// to know what the probe can and can't show.
 func (j *podJudge) markProbeLimits(all []verdict.ServerEvidence) {
 	spec := j.spec
-	// The user's own gauges may count the jobs of a queue. With a health check and no restart, the pod more
-	// likely serves requests, and would only be out of service for nothing.
+	// Gauges that the user has named in probe.progress.waiting may count the jobs of a queue. The pod may then have
+	// work to do without any client connection. MayWorkWithoutClients assumes so only if the Presence has no health
+	// check, or enables restarts. Otherwise the pod more likely serves requests, and taking it out of service would
+	// help no client.
 	hasOwnGauges := spec.Probe.Progress != nil && len(spec.Probe.Progress.Waiting) > 0
 	from := j.group.Presence.Status.FromService
 	usesReadinessProbe := spec.Service != "" && from != nil && reflect.DeepEqual(spec.Probe, from.Probe)
@@ -41,7 +44,8 @@ func (g *MemberGroup) LacksProbe() bool {
 	return slices.ContainsFunc(g.Members, func(name string) bool { return g.Evidence[name].LacksProbe })
 }
 
-// BlockedServers returns the running servers that the network keeps the agents from probing, sorted by name.
+// BlockedServers returns the running servers that the agents can't probe because the network blocks them, sorted by
+// name.
 func (g *MemberGroup) BlockedServers() []string {
 	return slices.DeleteFunc(slices.Clone(g.Members), func(name string) bool {
 		return !g.Judgement.Verdicts[name].IsProbeBlocked(g.ControllerState.Now)

@@ -20,9 +20,11 @@ import (
 
 // quietGroup is a group that Evaluate can reuse until one of its inputs changes.
 type quietGroup struct {
-	group      *MemberGroup
-	failovers  []*v1alpha1.Failover
-	validUntil time.Time // zero: time alone changes nothing
+	group     *MemberGroup
+	failovers []*v1alpha1.Failover
+	// validUntil is when the group must be judged again even without new input. It is zero if there is no such
+	// time.
+	validUntil time.Time
 }
 
 // IsQuiet reports whether all servers of the group are healthy and in service, and nothing is planned for them.
@@ -70,14 +72,16 @@ func (j *Judge) reuseQuietGroups(r *Result, in Input, ch *changes, failovers map
 	for key, group := range j.lastResult.Groups {
 		if group.isQuiet && r.Groups[key] == nil {
 			delete(s.quietGroups, key)
-			for _, name := range group.Members { // the calls that reused the group didn't record this
+			// The servers were Alive in each call that reused the group, but those calls didn't update lastAliveAt.
+			for _, name := range group.Members {
 				j.lastAliveAt[name] = j.lastResult.Controller.Now
 			}
 		}
 	}
 }
 
-// addIndirectChanges adds the inputs of a group that come from outages and from Failovers.
+// addIndirectChanges marks as changed the nodes with an outage, and the servers whose Failover is being created.
+// Their groups must be judged again, even if their evidence is the same.
 func (j *Judge) addIndirectChanges(ch *changes) {
 	for node := range j.lastResult.OutagesByNode {
 		ch.hosts[node] = true
@@ -99,8 +103,8 @@ func (ch *changes) concerns(s *cluster.PresenceSelection) bool {
 	})
 }
 
-// rememberIfQuiet marks a group that has just been judged as quiet, if it is. failovers are those of its
-// Presence.
+// rememberIfQuiet checks whether a group that has just been judged is quiet. If so, it stores the group for reuse.
+// failovers are the Failovers of the group's Presence.
 func (j *Judge) rememberIfQuiet(r *Result, group *MemberGroup, failovers []*v1alpha1.Failover) {
 	if len(group.RecentRestarts) > 0 || group.RejectReason == "" && !j.isGroupQuiet(r, group, failovers) {
 		return
@@ -111,8 +115,10 @@ func (j *Judge) rememberIfQuiet(r *Result, group *MemberGroup, failovers []*v1al
 	j.shortcuts.quietGroups[group.Key()] = quietGroup{group, failovers, until}
 }
 
-// isGroupQuiet reports whether judging a group again would only repeat this judgement. It accepts what it knows
-// to be harmless, so a new field of a verdict or a plan makes a group restless while it is set.
+// isGroupQuiet reports whether judging a group again would only repeat this judgement.
+//
+// The checks clear the fields of verdicts and plans that are known to be harmless, and require all other fields to
+// be zero. A newly added field is therefore safe: while it is set, the group isn't quiet.
 //
 // Heartbeat servers and groups that rebalance are never quiet, because their plans depend on the time.
 func (j *Judge) isGroupQuiet(r *Result, group *MemberGroup, failovers []*v1alpha1.Failover) bool {
@@ -141,6 +147,7 @@ func (j *Judge) isGroupQuiet(r *Result, group *MemberGroup, failovers []*v1alpha
 	return true
 }
 
+// isPlanIdle reports whether a plan contains no action and no obstacle.
 func isPlanIdle(d plan.Decision) bool {
 	if d.History.Rounds.Count > 0 {
 		return false
@@ -149,7 +156,8 @@ func isPlanIdle(d plan.Decision) bool {
 	return reflect.ValueOf(&d).Elem().IsZero()
 }
 
-// isPlainlyAlive reports whether a verdict is Alive, and tracks nothing but past failures. It overwrites v.
+// isPlainlyAlive reports whether a verdict is Alive, and has no sign of a problem apart from the penalty for past
+// failures. It clears fields of v, so pass a copy.
 func isPlainlyAlive(v *verdict.Verdict) bool {
 	if v.State != verdict.Alive {
 		return false

@@ -27,8 +27,9 @@ func (j *Judge) nodesToJudge(ch *changes) []string {
 	return names
 }
 
-// mergeNodeVerdicts returns the last verdicts on all nodes, with those of the given names replaced by fresh
-// ones. It copies the map only if a verdict differs.
+// mergeNodeVerdicts returns the verdicts on all nodes. The nodes in names get their verdicts from fresh, and all
+// others keep their last ones. Earlier results share the last map, so it is copied before the first change. A node
+// whose state for clients has changed is added to ch.hosts, so that its pods are judged again.
 func (j *Judge) mergeNodeVerdicts(names []string, fresh map[string]verdict.Verdict, ch *changes) map[string]verdict.Verdict {
 	if ch.allNodes {
 		j.nodeGeneration++
@@ -55,8 +56,8 @@ func (j *Judge) mergeNodeVerdicts(names []string, fresh map[string]verdict.Verdi
 	return all
 }
 
-// rememberRestlessNodes finds which of the nodes that have just been judged must be judged in the next call too.
-// It also updates the list of impaired severers.
+// rememberRestlessNodes records which of the nodes that have just been judged aren't quiet, so that the next call
+// of Evaluate judges them again. It also updates the list of impaired severers.
 func (j *Judge) rememberRestlessNodes(r *Result, judged []verdict.NodeEvidence, ch *changes) {
 	s := j.shortcuts
 	s.restlessNodes = map[string]bool{}
@@ -94,14 +95,16 @@ func (j *Judge) isNodeQuiet(r *Result, e *verdict.NodeEvidence) bool {
 		!slices.ContainsFunc(e.Reporters, func(o verdict.Observer) bool { return !cache.AreSessionsSteady(now, o.Name) })
 }
 
-// selectedVerdicts are the verdicts on the nodes of one version of a Presence.
+// selectedVerdicts caches the verdicts on the nodes that one Presence selects. It is valid as long as the selection
+// and nodeGeneration stay the same.
 type selectedVerdicts struct {
 	selection      *cluster.PresenceSelection
 	nodeGeneration int
 	verdicts       map[string]verdict.Verdict
 }
 
-// selectNodeVerdicts returns the judgement of the nodes that a group selects. Results share its verdicts.
+// selectNodeVerdicts returns the judgement of the nodes that a group selects. Several results share the map of
+// verdicts, so copy it before you change it.
 func (j *Judge) selectNodeVerdicts(r *Result, group *MemberGroup) verdict.Judgement {
 	selected := r.NodeJudgement
 	if len(group.Nodes) == len(selected.Verdicts) {
@@ -125,8 +128,8 @@ func (g *MemberGroup) noteJudgedNodes(judged []verdict.NodeEvidence) {
 	g.quietNodeCount = len(g.Nodes) - len(g.judgedNodes)
 }
 
-// MembersInDoubt returns the members that may have any state, in the order of Members. All others are Alive, and
-// aliveCount is their number.
+// MembersInDoubt lets a caller skip the quiet nodes, which are all Alive. names are the remaining members, in the
+// order of Members, and their verdicts may have any state. aliveCount is the number of skipped nodes.
 func (g *MemberGroup) MembersInDoubt() (names []string, aliveCount int) {
 	if g.quietNodeCount == 0 {
 		return g.Members, 0

@@ -26,8 +26,8 @@ func restartTimes(all []v1alpha1.Restart) (times []time.Time) {
 	return times
 }
 
-// whyNotReplaced explains why an eviction wouldn't lead to a new pod. It returns "" if it would. Owners of
-// other kinds are operators, which keep their pods running.
+// whyNotReplaced explains why an eviction wouldn't lead to a new pod. It returns "" if it would. It assumes that an
+// owner of an unknown kind is an operator, which replaces its pods.
 func whyNotReplaced(p cluster.Pod) string {
 	switch p.Owner.Kind {
 	case "", "Pod":
@@ -45,7 +45,9 @@ func whyNotReplaced(p cluster.Pod) string {
 func (r *Result) lastEndpoints(d *cluster.Diversion) map[string]bool {
 	last := map[string]bool{}
 	for service, pods := range d.PodsByService {
-		// A readiness gate applies to all Services of a pod, and EndpointSlices change one by one.
+		// In the mode EndpointSlice, a pod leaves each Service separately, so only the Services for servers.port
+		// matter. A readiness gate removes the pod from all its Services at once, so each of them needs another
+		// pod.
 		if d.DivertMode == v1alpha1.DivertEndpointSlice && !slices.Contains(d.DivertableServices, service) {
 			continue
 		}

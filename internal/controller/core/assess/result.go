@@ -27,18 +27,21 @@ type Result struct {
 	// NodeJudgement holds the states of all nodes, whether or not a Presence selects them.
 	NodeJudgement verdict.Judgement
 	Groups        map[types.NamespacedName]*MemberGroup // by Presence
-	// Servers has the heartbeat servers, and the pods of the groups that weren't reused. Server finds all.
+	// Servers has the heartbeat servers, and the pods of the groups that this call has judged. It lacks the pods of
+	// reused groups. Use the method Server to find any server.
 	Servers map[string]evidence.ServerInfo
 	// OutagesByNode describes the failure of each node that is dead, frozen or cut off. NodeFailoverBrake
 	// determines whether failover is currently stopped for the clients of these nodes.
 	OutagesByNode     map[string]verdict.Outage
 	NodeFailoverBrake verdict.Brake
-	// HasLostMinority is true if clients move although the brake in NodeJudgement holds. See verdict.NodeLoss.
+	// HasLostMinority is true if the brake in NodeJudgement holds only because a minority of the nodes is really
+	// off. Rollcall then still moves the clients of Services. See verdict.NodeLoss.
 	HasLostMinority bool
 	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
 	Failovers     []*v1alpha1.Failover
 	NodeFailovers []*v1alpha1.Failover
-	// RecentFailovers is failover.Owned.Recent. A result from a snapshot lacks it.
+	// RecentFailovers has at least those Failovers of pods that are unfinished, or can still get a cause. It is nil
+	// in a result that was restored from a snapshot.
 	RecentFailovers []*v1alpha1.Failover `snapshot:"-"`
 	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
 	FallbackAssignments map[string]record.FallbackProbeAssignment
@@ -48,13 +51,15 @@ type Result struct {
 	Directives map[string]record.Directive
 	// DuplicateClients are the client IDs that several devices use.
 	DuplicateClients []record.DuplicateClientID
-	// AssignmentGeneration is the same in two results of one Judge if they have the same nodes, Presences and
-	// pods, and the same agents observe these. NodeGeneration is the same if they have the same nodes,
-	// and the same verdicts on them. Neither is zero, unless the result comes from a snapshot.
+	// These counters let a caller skip work if two results of one Judge are alike. AssignmentGeneration stays the
+	// same while the nodes, the Presences, the pods and their observers stay the same. NodeGeneration stays the
+	// same while the nodes and the verdicts on them stay the same. Both are zero only in a result that was restored
+	// from a snapshot.
 	AssignmentGeneration int `snapshot:"-"`
 	NodeGeneration       int `snapshot:"-"`
 
-	// pods and verdicts lack the servers of reused groups. Pod and ServerVerdict find all.
+	// pods and verdicts lack the servers of reused groups. Use the methods Pod and ServerVerdict to find any
+	// server.
 	pods     map[string]cluster.Pod
 	verdicts map[string]verdict.Verdict
 }
@@ -92,7 +97,7 @@ type MemberGroup struct {
 
 	// Hangs has the servers that are Overloaded or have a hung process.
 	Hangs map[string]Hang
-	// Handovers says which pod gets their unread requests. Only the leader sets it.
+	// Handovers says which pod receives the unread requests of the hung servers. Only the leader sets it.
 	Handovers policy.Handovers
 
 	// ImpairedSeverers are the severers that would be unable to close the connections to a failed node. It is
@@ -105,11 +110,13 @@ type MemberGroup struct {
 	// the clients' connections open, as reported by the clients.
 	AdvisedHeartbeatIntervals map[string]time.Duration
 
-	// hasReadinessGates and hasPenalties are only set if isQuiet is true.
+	// hasReadinessGates and hasPenalties cache two facts about the pods, so that a reused group needn't scan its
+	// pods again. They are only set if isQuiet is true.
 	isQuiet           bool
 	hasReadinessGates bool
 	hasPenalties      bool
-	// judgedNodes are the members that aren't quiet nodes, and quietNodeCount is the number of the others.
+	// In a Presence of nodes, judgedNodes are the members that this call of Evaluate has judged. quietNodeCount is
+	// the number of members that it has skipped because they are quiet.
 	judgedNodes    []string `snapshot:"-"`
 	quietNodeCount int      `snapshot:"-"`
 }

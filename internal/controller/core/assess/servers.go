@@ -87,10 +87,12 @@ func (s *groupSteps) gatherEvidence(p *cluster.Pod, observers []verdict.Observer
 	}
 }
 
-// verdictFunc is one of the judges of package verdict.
+// verdictFunc is verdict.JudgeHeartbeatServers or verdict.JudgeServicePods.
 type verdictFunc func(verdict.ControllerState, verdict.ServerPolicy, []verdict.ServerEvidence, verdict.Judgement) verdict.Judgement
 
-// reachVerdicts sets the group's Judgement, and keeps what it rests on.
+// reachVerdicts sets the group's Judgement. It also stores the inputs of the judgement in the group: the
+// controller's state, the policy and the evidence. Finally, it updates the Judge's records about the servers that
+// are Alive.
 func (s *groupSteps) reachVerdicts(judgeAll verdictFunc, all []verdict.ServerEvidence) {
 	group, spec := s.group, s.spec
 	group.ControllerState = s.result.Controller

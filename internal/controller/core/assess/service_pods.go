@@ -12,8 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// podJudge judges the pods of an application. Their clients know nothing of Rollcall, so it moves them through
-// Services and the severers.
+// podJudge judges the pods of an application. Their clients know nothing of Rollcall and can't be redirected. To
+// move them, Rollcall takes the pod out of its Services, and the severer closes the connections.
 type podJudge struct{ groupSteps }
 
 func (j *podJudge) judge(allFailovers []*v1alpha1.Failover) {
@@ -23,7 +23,7 @@ func (j *podJudge) judge(allFailovers []*v1alpha1.Failover) {
 	j.reachVerdicts(verdict.JudgeServicePods, all)
 	j.group.findHangs(j.explainHang)
 
-	j.waitForOtherNodes(all)
+	j.inheritNodeFailoverDelay(all)
 	j.group.PlanServerStates = j.describeAllForPlan(all, failovers)
 	j.planMoves(failovers)
 	j.group.readmitServersWithSharedDependency()
@@ -31,7 +31,8 @@ func (j *podJudge) judge(allFailovers []*v1alpha1.Failover) {
 	j.planHandovers(j.result, j.group, allFailovers, j.input.IsLeader)
 }
 
-// gatherAllEvidence also adds the pods to the result's Servers.
+// gatherAllEvidence returns the evidence on each pod of the group, in the order of Pods. It also adds each pod to
+// Result.Servers.
 func (j *podJudge) gatherAllEvidence(failovers []*v1alpha1.Failover) []verdict.ServerEvidence {
 	r, presence := j.result, j.group.Key().String()
 	all := make([]verdict.ServerEvidence, len(j.group.Pods))
@@ -58,9 +59,9 @@ func (j *podJudge) gatherAllEvidence(failovers []*v1alpha1.Failover) []verdict.S
 	return all
 }
 
-// serverInfoFromConnections builds a ServerInfo for a pod behind a Service, which has no record in etcd. It
-// uses the pod's UID as the server's incarnation, and counts each TCP connection as a client. Sessions has only
-// those of the main port, because Rollcall rebalances no others.
+// serverInfoFromConnections builds a ServerInfo for a pod behind a Service, which has no record in etcd. It uses
+// the pod's UID as the server's incarnation, and counts each TCP connection as a client. Record.Sessions counts
+// only the connections to servers.port, because Rollcall doesn't rebalance those to other ports.
 func serverInfoFromConnections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.ServerInfo {
 	s := evidence.ServerInfo{
 		IsServiceBackend: true, RecordEverSeen: true, HasLiveRecord: true,
@@ -76,10 +77,13 @@ func serverInfoFromConnections(presence string, p cluster.Pod, k verdict.KernelO
 	return s
 }
 
-// waitForOtherNodes delays the failover of a pod on a failed node while so many other nodes seem to be gone that
-// failover may stop. The Failover of the node waits as long. A small group can't see the common cause by itself,
-// because the reports on its few other pods may be late.
-func (j *podJudge) waitForOtherNodes(all []verdict.ServerEvidence) {
+// inheritNodeFailoverDelay delays the failovers of a group that has a failed pod on a failed node. The delay
+// applies while so many other nodes are Suspect that the brake of the nodes may soon stop all failover. The
+// Failover of the node waits equally long.
+//
+// The group's own brake isn't enough for this. A small group has few other pods, and the reports on them may arrive
+// late, so it can't see that the failures have a common cause.
+func (j *podJudge) inheritNodeFailoverDelay(all []verdict.ServerEvidence) {
 	judgement, nodes := &j.group.Judgement, j.result.NodeJudgement.Brake
 	for i := range all {
 		if all[i].NodeFailed && judgement.Verdicts[all[i].Name].State.IsFailed() {
@@ -89,7 +93,8 @@ func (j *podJudge) waitForOtherNodes(all []verdict.ServerEvidence) {
 	}
 }
 
-// describeAllForPlan adds what the pods' Services and kernels show.
+// describeAllForPlan returns what package plan needs to know about each pod. To the result of describeForPlan, it
+// adds the state of the pod's Services and the severer's measurements.
 func (j *podJudge) describeAllForPlan(all []verdict.ServerEvidence, failovers []*v1alpha1.Failover) (servers []plan.ServerState) {
 	group, diversion := j.group, &j.group.Diversion
 	isLastEndpoint, isOutOfService := j.result.lastEndpoints(diversion), diversion.OutOfServiceFunc(j.cfg.Endpoints)
@@ -99,7 +104,9 @@ func (j *podJudge) describeAllForPlan(all []verdict.ServerEvidence, failovers []
 		server := j.describeForPlan(p, e, failovers)
 		server.KeepsSessionsUntil = group.keepsSessionsUntil(&server.Verdict, e)
 		if group.Hangs[p.Name].holdsClients() {
-			server.Verdict.FailureProven = false // package plan acts only on proven failures
+			// Package plan acts only on proven failures, so this keeps it from moving the clients or restarting the
+			// pod.
+			server.Verdict.FailureProven = false
 		}
 
 		server.ServiceLacksAcceptingLabel = !diversion.CanDivertFrom(*p)
@@ -115,7 +122,8 @@ func (j *podJudge) describeAllForPlan(all []verdict.ServerEvidence, failovers []
 			server.Load, server.HasBacklog = k.CPULoadPercent, k.ShowsBacklog()
 			server.WaitingClients, server.AreWaitsMeasured = k.WaitingConnections, k.MeasuresWaits()
 		}
-		if _, isPending := j.cfg.Evidence.PendingFailbacks()[p.Name]; isPending { // a Service can't send clients to one pod
+		// End a pending failback at once, because a Service can't send clients back to one particular pod.
+		if _, isPending := j.cfg.Evidence.PendingFailbacks()[p.Name]; isPending {
 			group.ServersDoneWithFailback = append(group.ServersDoneWithFailback, p.Name)
 		}
 		servers = append(servers, server)

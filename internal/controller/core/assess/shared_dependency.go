@@ -12,7 +12,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// checkForSharedDependency sets IsDependencyShared and IsUndecided of a server's hang. It returns when to check again.
+// checkForSharedDependency decides whether the clients of a hung server must stay, because the server waits for a
+// dependency that its peers use too. It sets h.IsDependencyShared and h.IsUndecided. recheckAt is when the decision
+// may change without new input, or zero.
 func (g *MemberGroup) checkForSharedDependency(now time.Time, server string, h *Hang) (recheckAt time.Time) {
 	if len(g.Pods) < 2 {
 		return time.Time{}
@@ -44,23 +46,24 @@ func (g *MemberGroup) hangsAlone(server string) bool {
 	return true
 }
 
-// countDependencyUsers counts the other pods that use the dependency of a hang, those that a severer has looked at, and
-// those that one could look at.
-func (g *MemberGroup) countDependencyUsers(server string, h *Hang) (users, looked, watched int) {
+// countDependencyUsers counts the peers of a hung server. inspectable are the running peers that a severer can look
+// at. inspected are those of them whose connections a severer has listed. users are those of the inspected peers
+// that use the dependency of the hang.
+func (g *MemberGroup) countDependencyUsers(server string, h *Hang) (users, inspected, inspectable int) {
 	for name, e := range g.Evidence {
-		if name == server || e.Starting || e.Terminating || unobservedCause(&e.Kernel) != nil {
+		if name == server || e.Starting || e.Terminating || causeIfNoSevererLooks(&e.Kernel) != nil {
 			continue
 		}
-		watched++
+		inspectable++
 		if !e.Kernel.Hang.HasLooked {
 			continue
 		}
-		looked++
+		inspected++
 		if e.Kernel.Hang.UsesPeer(h.DependencyAddress) && (!h.Dependency.IsPerNode || e.Node == g.Evidence[server].Node) {
 			users++
 		}
 	}
-	return users, looked, watched
+	return users, inspected, inspectable
 }
 
 // holdsClients reports whether the clients of a hung server must stay, and the server must not be restarted.
@@ -83,8 +86,9 @@ func (g *MemberGroup) SharedDependencyProblem() problem.Problem {
 	return problem.Problem{}
 }
 
-// readmitServersWithSharedDependency puts the servers back in service that a finished Failover has taken out before
-// their dependency was known to be shared. A running Failover is cancelled instead.
+// readmitServersWithSharedDependency plans to put servers back in service if they wait for a shared dependency. A
+// Failover may have taken such a server out before the dependency was known to be shared. This function handles
+// only servers whose Failover has finished, because StepInput cancels a running one.
 func (g *MemberGroup) readmitServersWithSharedDependency() {
 	if len(g.Hangs) == 0 || g.ControllerState.FailoverPaused {
 		return

@@ -66,7 +66,9 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 			SeveringReason: failover.SeveringReason(fo), HasHungProcess: group.Evidence[server].Kernel.Stuck.CanClose, NodeFailed: r.OutagesByNode[pod.Node].Cause != "",
 			SevererMessage: failover.SevererMessage(fo),
 		}
-		if !fo.Trims() { // peers may use the other ports, and they don't reconnect to other pods
+		// A rebalance leaves the other ports alone. Peers may use these ports, and a peer would reconnect to the
+		// same pod.
+		if !fo.Trims() {
 			in.Sever.OtherPorts = group.Diversion.OtherPorts
 		}
 		in.Sever.Handover, in.Sever.DrainsConnections = group.handoverStatus(fo), group.mayDrain(fo)
@@ -163,8 +165,8 @@ func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts
 		switch {
 		case name == server && e.Kernel.ObserverOnline:
 			s.OnSourceServer = e.Kernel.AllConnections()
-			// Prometheus keeps a connection to each pod, also to one that is out of service. It doesn't keep a
-			// drain from ending.
+			// Prometheus keeps a connection to each pod, even to one that is out of service. That connection must
+			// not keep a drain from ending. So if the pod hasn't failed, ignore a few connections to other ports.
 			if !g.Judgement.Verdicts[name].State.IsFailed() && e.Kernel.OtherPortConnections <= policy.MaxMonitoringConnections {
 				s.OnSourceServer = e.Kernel.Connections
 			}

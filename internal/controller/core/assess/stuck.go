@@ -11,8 +11,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// After a Failover with the reason Stuck has ended, the next one for the same pod waits for stuckRetryDelay.
-// It waits longer if the last one could close nothing, or only advised.
+// After a Failover with the reason Stuck has ended, the next one for the same pod waits for stuckRetryDelay. It
+// waits for failedStuckRetryDelay if the last one could close no connection, and for advisedStuckRetryDelay if the
+// last one only advised.
 const stuckRetryDelay, failedStuckRetryDelay, advisedStuckRetryDelay = 2 * time.Second, 5 * time.Minute, 10 * time.Minute
 
 // StuckServer is a working server in which one process hangs.
@@ -67,8 +68,9 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 	}
 }
 
-// maxStuckServers returns how many servers may have a hung process at once. Like a hung pod, such a process has no
-// capacity for a limit to protect.
+// maxStuckServers returns how many servers may have a hung process at once before Rollcall stops closing their
+// connections. The limit is servers.failover.maxFailed, or half of the pods if that isn't set. The default can be
+// this high because a hung process, like a hung pod, does no work: Rollcall takes no capacity away.
 func (g *MemberGroup) maxStuckServers() int {
 	if g.Policy.MaxFailed == nil {
 		return max(1, len(g.Pods)/2)

@@ -10,26 +10,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// MinNodesForFailover is the size of the smallest cluster in which Rollcall can handle the failure of a node,
-// because two others must agree.
+// MinNodesForFailover is the size of the smallest cluster in which Rollcall can handle the failure of a node. The
+// agents on two other nodes must agree that a node has failed.
 const MinNodesForFailover = 3
 
 // CrowdedNode is a node that runs so many of Rollcall's own pods that its failure would stop Rollcall. The zero
 // value means that there is none.
 type CrowdedNode struct {
 	Node string
-	// Component is the value of pods.ComponentLabel on these pods. The node has PodCount of TotalPods.
+	// Component is the value of pods.ComponentLabel on these pods. The component has TotalPods pods, and PodCount
+	// of them run on the node.
 	Component string
 	PodCount  int
 	TotalPods int
 }
 
-// spreadComponents are the components whose replicas must be on different nodes. In the small profile, the
-// pods of the heartbeat servers run all three.
+// spreadComponents are the components whose replicas must be on different nodes. In the small profile, etcd and the
+// controller have no pods of their own: they run in the pods of the heartbeat servers.
 var spreadComponents = []string{pods.ServerComponent, pods.EtcdComponent, pods.ControllerComponent}
 
-// spreadComponentOf returns the component of a pod in the installation's namespace, or "" if its node doesn't
-// matter.
+// spreadComponentOf returns the component of a pod in the installation's namespace, if it is one of
+// spreadComponents. Otherwise it returns "". p can be nil.
 func spreadComponentOf(p *corev1.Pod) string {
 	if p == nil || p.Labels[pods.NameLabel] != pods.RollcallName || !slices.Contains(spreadComponents, p.Labels[pods.ComponentLabel]) {
 		return ""

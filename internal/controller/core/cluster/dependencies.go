@@ -17,11 +17,13 @@ import (
 type Dependency struct {
 	// Name is for users: "postgres.shop:5432", "pod postgres-0.shop:5432", or the address.
 	Name string
-	// IsPerNode is true if the address leads to another server on each node.
+	// IsPerNode is true if the same address leads to a different server on each node. That is the case for a
+	// link-local address, and for a Service with internalTrafficPolicy Local.
 	IsPerNode bool
 }
 
-// FindDependency returns what is behind an address. It searches all Services and pods, so call it once for each hang.
+// FindDependency returns the Service or the pod that has an address. It searches all Services and pods, so call it
+// only once for each hang.
 func (o *ObjectCache) FindDependency(address netip.AddrPort) Dependency {
 	ip := address.Addr().WithZone("")
 	hasIP := func(text string) bool { a, err := netip.ParseAddr(text); return err == nil && a.Unmap() == ip }
@@ -35,7 +37,8 @@ func (o *ObjectCache) FindDependency(address netip.AddrPort) Dependency {
 	}
 	var found *corev1.Pod
 	for p := range o.Pods {
-		// A pod that is being deleted may have passed its address on already.
+		// If two pods have the address, prefer the newer one. A pod that is being deleted still lists its address
+		// after a new pod has received it.
 		if !p.Spec.HostNetwork && !pods.IsFinished(p) && slices.Contains(pods.AddressesOf(p), ip) && (found == nil || isNewer(p, found)) {
 			found = p
 		}

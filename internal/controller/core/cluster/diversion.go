@@ -48,7 +48,8 @@ type Diversion struct {
 	// SessionAffinityServices are the Services with sessionAffinity ClientIP, which send a reconnecting
 	// client to the same pod.
 	SessionAffinityServices []string
-	// AffinityService is the first Service with sessionAffinity that a failed pod would leave, on any port, or empty.
+	// AffinityService is the first Service with sessionAffinity that a failed pod would leave, or empty. Unlike
+	// SessionAffinityServices, it may be a Service for another port than servers.port.
 	AffinityService string
 	// TopologyAwareService is the first Service that keeps clients in their zone, or empty. PrefersSameNode is
 	// true if a Service keeps them on their node, too.

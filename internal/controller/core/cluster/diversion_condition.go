@@ -123,7 +123,8 @@ func (d Diversion) readinessObstacle() problem.Problem {
 	return problem.Problem{}
 }
 
-// coverage says whose clients Rollcall can move if there is no obstacle, and whose it can't.
+// coverage returns what the condition Diverted reports if there is no obstacle. It names the Services whose clients
+// Rollcall can move, and any clients that would still reconnect to a failed pod.
 func (d Diversion) coverage() problem.Problem {
 	switch {
 	case len(d.UndivertableOtherServices) > 0:

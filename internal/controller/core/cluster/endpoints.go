@@ -24,7 +24,7 @@ type EndpointSlices struct {
 	// withOutOfServicePods are the slices that have an out-of-service annotation from any Rollcall
 	// installation.
 	withOutOfServicePods map[types.NamespacedName]*discoveryv1.EndpointSlice
-	// changedServices is what TakeChangedServices returns next. It is nil before the first call.
+	// changedServices collects the result of the next call of TakeChangedServices. It is nil before the first call.
 	changedServices map[types.NamespacedName]bool `snapshot:"-"`
 }
 

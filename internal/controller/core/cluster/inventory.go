@@ -36,7 +36,8 @@ type Inventory struct {
 	// NodeGeneration differs from that of the previous inventory if a node has changed.
 	NodeGeneration int `snapshot:"-"`
 
-	// original is the last inventory in which more than statuses had changed.
+	// original is the last inventory in which more than the statuses of Presences had changed. Inventories with the
+	// same original differ only in these statuses.
 	original *Inventory `snapshot:"-"`
 }
 
@@ -58,12 +59,13 @@ type PresenceSelection struct {
 	Nodes        []string // for a Presence of nodes, sorted by name
 	Diversion    Diversion
 
-	// original is the selection from which this one was copied. It identifies one version of the selection.
+	// original points to the selection that the builder has published. All copies of that selection have the same
+	// pointer, so it identifies one version.
 	original *PresenceSelection `snapshot:"-"`
 }
 
-// IsSameVersion reports whether two selections are copies of the same one, so that nothing has changed in
-// between.
+// IsSameVersion reports whether two selections are copies of the same published selection. If so, the Presence and
+// its members are the same in both.
 func (s *PresenceSelection) IsSameVersion(other *PresenceSelection) bool {
 	return s.original != nil && s.original == other.original
 }
@@ -81,7 +83,8 @@ func MemberKindOf(p *v1alpha1.Presence) string {
 	}
 }
 
-// beyondLimit rejects a Presence because the installation has too many.
+// beyondLimit returns the selection of a Presence that is rejected because the installation has more than
+// v1alpha1.MaxServerPresences.
 func beyondLimit(p *v1alpha1.Presence) PresenceSelection {
 	return PresenceSelection{
 		Presence: p, MemberKind: v1alpha1.SubjectServers, RejectReason: v1alpha1.ReasonTooManyPresences,
@@ -138,7 +141,8 @@ func (b *InventoryBuilder) selectServers(e *presenceEntry) PresenceSelection {
 	return s
 }
 
-// conflictCause explains that an older Presence has claimed one of the pods. It returns "" if none has.
+// conflictCause returns the message for a Presence that selects a pod that an older Presence has already claimed.
+// It returns "" if none of the selected pods is claimed.
 func (inv *Inventory) conflictCause(selected []Pod) string {
 	for i := range selected {
 		if owner := inv.PresenceByPod[selected[i].Name]; owner != "" {

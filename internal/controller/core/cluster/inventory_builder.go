@@ -42,8 +42,8 @@ type presenceEntry struct {
 	podNames []string
 
 	isBeyondLimit bool
-	// uncontested is what the Presence would select if there were no others. isOutdated is true if it must be
-	// recomputed.
+	// uncontested is what the Presence would select if no other Presence claimed any of its pods. isOutdated is
+	// true if uncontested must be recomputed.
 	uncontested PresenceSelection
 	isOutdated  bool
 	workloads   []Workload // those of uncontested
@@ -117,7 +117,7 @@ func (b *InventoryBuilder) sortPresences() {
 	}
 }
 
-// updateNodes applies the changes of nodes, and marks the Presences of nodes.
+// updateNodes applies the changes of nodes to the inventory, and marks all Presences of nodes as outdated.
 func (b *InventoryBuilder) updateNodes(inv *Inventory) {
 	inv.Nodes = maps.Clone(inv.Nodes)
 	inv.NodeGeneration++
@@ -141,8 +141,9 @@ func (b *InventoryBuilder) updateNodes(inv *Inventory) {
 	}
 }
 
-// updateSelections recomputes the outdated entries. If Presences of a namespace select the same pods, all of them
-// claim their pods again, because a change of one can begin or end a conflict of others.
+// updateSelections recomputes the outdated entries. If any Presence in a changed namespace has a conflict, all
+// Presences in the changed namespaces release their pods and claim them again, the oldest first. A change of one
+// Presence can begin or end the conflict of another.
 func (b *InventoryBuilder) updateSelections(inv *Inventory) {
 	inv.SelectedPods, inv.PresenceByPod = maps.Clone(inv.SelectedPods), maps.Clone(inv.PresenceByPod)
 	affected := slices.DeleteFunc(slices.Clone(b.ordered), func(e *presenceEntry) bool { return !b.changedNamespaces[e.presence.Namespace] })
@@ -175,7 +176,8 @@ func (b *InventoryBuilder) updateSelections(inv *Inventory) {
 	}
 }
 
-// claimPods gives each entry its pods, or rejects it if one of them is taken.
+// claimPods assigns the selected pods to each entry, in the given order. It rejects an entry if another Presence
+// has already claimed one of its pods.
 func (b *InventoryBuilder) claimPods(inv *Inventory, entries []*presenceEntry) {
 	for _, e := range entries {
 		s := e.uncontested
@@ -239,7 +241,7 @@ func (e *presenceEntry) publish(s PresenceSelection) {
 	e.selection = &s
 }
 
-// releasePods removes the pods of a selection, which can be nil.
+// releasePods undoes claimPods for one selection, so that another Presence can claim its pods. s can be nil.
 func (inv *Inventory) releasePods(s *PresenceSelection) {
 	for i := 0; s != nil && i < len(s.Pods); i++ {
 		delete(inv.PresenceByPod, s.Pods[i].Name)

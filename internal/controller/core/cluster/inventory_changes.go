@@ -76,7 +76,8 @@ func (b *InventoryBuilder) notePresence(namespace, name string, differs bool) {
 	b.ordered, b.changedNamespaces[namespace] = nil, true
 }
 
-// notePod marks the Presences that select a pod, or did so. It reports whether the pod is part of the inventory.
+// notePod marks as outdated the Presences that select a changed pod, or selected it before the change. It reports
+// whether the pod is part of the inventory.
 func (b *InventoryBuilder) notePod(namespace, name string, old *corev1.Pod) (isWatched bool) {
 	pod := b.objects.Pod(namespace, name)
 	if namespace == b.installation.Namespace && (isOwnPod(old) || isOwnPod(pod)) {
@@ -105,8 +106,8 @@ func (b *InventoryBuilder) notePod(namespace, name string, old *corev1.Pod) (isW
 // selects it. p can be nil.
 func isOwnPod(p *corev1.Pod) bool { return p != nil && pods.IsAgent(p) || spreadComponentOf(p) != "" }
 
-// noteService marks the Presences with a pod that one of the versions of a Service selects. It reports whether
-// there are any. A version can be nil.
+// noteService marks as outdated the Presences with a pod that a changed Service selects. versions are the Service
+// before and after the change, and either can be nil. It reports whether it has marked any Presence.
 func (b *InventoryBuilder) noteService(namespace string, versions ...*corev1.Service) (isWatched bool) {
 	b.index.forgetServices(namespace)
 	for _, e := range b.entries[namespace] {

@@ -37,9 +37,9 @@ type NodeMarkers struct {
 	HasPausedAnnotation bool
 }
 
-// IsTaintedBy reports whether an installation has added the taint. The annotation alone doesn't prove it: a
-// user may have removed the taint by hand, left the annotation, and added another taint later. Rollcall
-// always sets the time of a taint. Other tools don't.
+// IsTaintedBy reports whether an installation has added the taint. The annotation alone doesn't prove that: a user
+// may have removed the taint by hand, left the annotation, and added another taint later. So the taint must also
+// have timeAdded, which Rollcall always sets and other tools don't.
 func (m NodeMarkers) IsTaintedBy(installation string) bool {
 	return m.HasDeadNodeTaint && !m.TaintedAt.IsZero() && m.TaintedBy == installation
 }

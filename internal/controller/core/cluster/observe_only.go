@@ -9,8 +9,9 @@ import (
 // observedOnlyAnnotation marks the results of ObserveOnly. It exists only in the controller's memory.
 const observedOnlyAnnotation = "rollcall.dev/observed-only"
 
-// ObserveOnly returns a Presence as an installation that only observes applies it: a mode that would act only
-// advises. Rollcall's own heartbeat servers keep their mode, because its agents depend on them.
+// ObserveOnly returns a copy of a Presence for an installation that only observes. In the copy, each mode that
+// would act is Advise. It returns the Presence of Rollcall's own heartbeat servers unchanged, because the agents
+// depend on these servers.
 func ObserveOnly(p *v1alpha1.Presence, installation string) *v1alpha1.Presence {
 	if s := p.Spec.Servers; s != nil && p.Namespace == installation && s.Service == "" && s.Probe.Heartbeats() {
 		return p
@@ -37,7 +38,7 @@ func ObserveOnly(p *v1alpha1.Presence, installation string) *v1alpha1.Presence {
 	return p
 }
 
-// IsObservedOnly reports whether a Presence is a result of ObserveOnly that can't act.
+// IsObservedOnly reports whether a Presence is a copy that ObserveOnly has made, so that none of its modes acts.
 func IsObservedOnly(p *v1alpha1.Presence) bool {
 	return metav1.HasAnnotation(p.ObjectMeta, observedOnlyAnnotation)
 }

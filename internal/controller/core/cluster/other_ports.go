@@ -11,8 +11,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// addOtherPorts records the ports besides the main one that a Service routes to on a pod. It ignores headless
-// Services that keep routing to a failed pod, because peers use those, and not clients.
+// addOtherPorts records the ports besides the main one that a Service routes to on a pod. It ignores a headless
+// Service that keeps routing to a failed pod, because such a Service connects peers with each other, and serves no
+// clients.
 func (d *Diversion) addOtherPorts(s *corev1.Service, pod *corev1.Pod, mainPort intstr.IntOrString, canDivert bool) {
 	if !canDivert && s.Spec.ClusterIP == corev1.ClusterIPNone {
 		return

@@ -30,8 +30,8 @@ type Pod struct {
 	// AcceptingLabelValue is the value of AcceptingLabel, and HasAcceptingLabel reports whether the pod has the label.
 	AcceptingLabelValue string
 	HasAcceptingLabel   bool
-	// ReadinessGateStatus is the status of the condition AcceptingGate, and empty if the condition isn't set. HasReadinessGate
-	// is true if the pod has the readiness gate.
+	// ReadinessGateStatus is the status of the condition AcceptingGate, and empty if the condition isn't set.
+	// HasReadinessGate is true if the pod has the readiness gate.
 	ReadinessGateStatus corev1.ConditionStatus
 	HasReadinessGate    bool
 	Ready               bool
@@ -101,7 +101,8 @@ func PodOf(p *corev1.Pod) Pod {
 			s.IsUnreadyAfterRestart = s.IsUnreadyAfterRestart || c.RestartCount > 0 && !c.Ready
 		}
 	}
-	if !s.Ready { // a sidecar is an init container, and can restart at any time
+	// Check the init containers too, because a sidecar is an init container and can restart at any time.
+	if !s.Ready {
 		s.AwaitsStartupProbe = slices.ContainsFunc(p.Status.ContainerStatuses, awaitsStartupProbe) ||
 			slices.ContainsFunc(p.Status.InitContainerStatuses, awaitsStartupProbe)
 	}

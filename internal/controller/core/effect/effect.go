@@ -1,5 +1,5 @@
-// Package effect describes, as data, everything that the controller does. Package core
-// decides on effects, and package controllers carries them out.
+// Package effect describes, as data, everything that the controller does. Package core decides on effects, and
+// package controllers/execute carries them out.
 package effect
 
 import (
@@ -139,8 +139,8 @@ type ExpireOrphans struct {
 	FailoverActive  bool          `json:"Moving"`
 	FailoverEndedAt time.Time     `json:"Moved,omitzero"`
 	FailoverBrake   verdict.Brake `json:"Brake"`
-	// ClientGraceStart replaces ReconnectGraceStart for clients other than agents, unless it is zero.
-	// ClientsIgnoreFailover is true if those clients don't wait for the Failover either.
+	// The next two fields apply to clients, but not to agents. If ClientGraceStart isn't zero, it replaces
+	// ReconnectGraceStart. If ClientsIgnoreFailover is true, the grace period doesn't wait for the Failover to end.
 	ClientGraceStart      time.Time `json:"ClientsFrom,omitzero"`
 	ClientsIgnoreFailover bool      `json:"Gone,omitempty"`
 	// PoliciesByPresence holds the ClientPolicy of each Presence of clients, by "namespace/name".

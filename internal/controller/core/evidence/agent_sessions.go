@@ -115,15 +115,17 @@ func (c *Cache) AgentSessions(now time.Time, node string, stateOf func(server st
 		lostAt := c.serverLostAt(s)
 		gone := !lostAt.IsZero() && now.Sub(lostAt) >= agentReconnectGrace
 		serverFailing := session.ServerState == verdict.Suspect || session.ServerState.IsFailed()
+		// etcd can't show that a session has ended if its server can no longer write. Presume the end if the server
+		// was lost and the grace period is over, or if a failing server runs on the agent's own node.
 		session.PresumedEnded = gone && (s.online || session.ServerState != verdict.Alive) || serverFailing && c.serverRunsOn(s.server, node)
 		all = append(all, session)
 	}
 	return all
 }
 
-// serverRunsOn reports whether a server runs on the given node. This matters because if an agent and its
-// server fail together with their node, etcd shows the agent's session as online until the server's record
-// expires.
+// serverRunsOn reports whether a server runs on the given node. If a node dies with both an agent and the server
+// that holds the agent's session, nothing ends that session. etcd shows it as online until the server's record
+// expires, so the session says nothing about the node.
 func (c *Cache) serverRunsOn(server, node string) bool {
 	holder := c.servers[server]
 	return holder != nil && holder.record.Node == node

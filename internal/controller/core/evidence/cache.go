@@ -55,7 +55,7 @@ type Cache struct {
 
 	// changes is what TakeChanges returns next. It is nil before the first call.
 	changes *Changes `snapshot:"-"`
-	// areObserversPruned is true if Prune would find no process to remove.
+	// areObserversPruned is true if observerProcesses has no stale entry, so that Prune needn't scan it.
 	areObserversPruned bool `snapshot:"-"`
 }
 

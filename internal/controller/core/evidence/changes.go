@@ -6,14 +6,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// Changes says which evidence has changed. It leaves out the records of servers, the Leases of kubelets and
-// the pause, because callers read those each time.
+// Changes says which evidence has changed. It leaves out the records of servers, the Leases of kubelets and the
+// failover pause, because callers read those again for each decision.
 type Changes struct {
 	// All is true if any evidence may have changed.
 	All bool
-	// Servers have new reports or records of the leader, and Nodes have new reports.
+	// Servers are the servers with a changed report, directive, fallback assignment, pending failback or penalty.
+	// Nodes are the nodes with a changed report.
 	Servers, Nodes map[string]bool
-	// Observers have restarted, or their sessions have changed.
+	// Observers are the observers that have restarted or are gone, or whose sessions have changed.
 	Observers map[string]bool
 }
 
@@ -27,7 +28,7 @@ func (c *Cache) TakeChanges() Changes {
 	return *taken
 }
 
-// note adds the subjects of an update. If it doesn't know the kind of record, anything may have changed.
+// note records which servers, nodes or observers an update concerns. For an unknown kind of record, it sets All.
 func (ch *Changes) note(update any) {
 	if ch == nil {
 		return
@@ -73,9 +74,12 @@ func (ch *Changes) noteObserver(name string) {
 	}
 }
 
-// AreSessionsSteady reports whether the sessions of an agent or a severer keep their meaning until they change,
-// or a heartbeat server comes, goes or changes its state. They don't while the agent may still reconnect, or
-// while it matters who reports the failure of a server: see isAgentOnline.
+// AreSessionsSteady reports whether the online state of an agent or a severer can only change with a visible event:
+// a change of its sessions, or of a heartbeat server's registration or state. Only then may a caller reuse a
+// verdict that depends on this observer. It returns false in two cases (see isAgentOnline):
+//   - The server of a session was just lost, or is unknown. The state then changes when agentReconnectGrace ends.
+//   - One session is online and another has timed out. The state then depends on which observers report that the
+//     server of the online session is failing.
 func (c *Cache) AreSessionsSteady(now time.Time, agent string) bool {
 	online, timedOut := false, false
 	for _, s := range c.sessionsByNode[agent] {

@@ -154,7 +154,9 @@ func (c *Cache) storeServer(name string, latest record.Server, now time.Time, is
 	s.record, s.recordWrittenAt = latest, now
 	s.recordWriteCount++
 	taken := c.Takeovers(latest.Incarnation)
-	if isNewIncarnation || !latest.CatchingUpWithEtcd { // keep the old count while the server recovers from a pause, because its record still lists clients that have left
+	// Keep the old count while the server catches up after a pause, because its record still lists clients that
+	// have left.
+	if isNewIncarnation || !latest.CatchingUpWithEtcd {
 		s.takeoversAtRecordWrite = taken.Total()
 	}
 	if !isNewIncarnation {

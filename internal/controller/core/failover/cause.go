@@ -13,8 +13,8 @@ func IsForHang(fo *v1alpha1.Failover) bool {
 
 func isKnown(c *v1alpha1.HangCause) bool { return c != nil && c.Reason != v1alpha1.CauseUnknown }
 
-// setCause stores the cause of the hang. The first known cause stays, because moving the clients changes what the
-// pod does.
+// setCause stores the cause of the hang in the status. It never replaces a known cause. A later finding says less
+// about the hang, because the pod behaves differently once its clients have been moved.
 func (s *Step) setCause(c *v1alpha1.HangCause) {
 	if c != nil && (s.Status.Cause == nil || !isKnown(s.Status.Cause) && isKnown(c)) {
 		s.Status.Cause = c.DeepCopy()

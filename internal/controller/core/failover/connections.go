@@ -60,7 +60,9 @@ func (in StepInput) severedConnections() int {
 	return int(in.SevererReport.Connections)
 }
 
-// remainingConnections returns how many connections the server has, or a negative number if that isn't known.
+// remainingConnections returns how many connections the server has, or a negative number if that isn't known. While
+// the severer has an order, it prefers the count in the Failover's status.severed, which is more recent than the
+// severer's regular report.
 func (s Step) remainingConnections(in StepInput) int {
 	switch d := in.SevererReport; {
 	case !in.Server.RecordEverSeen || in.Server.Record.Incarnation != s.Progress.Incarnation:
@@ -73,9 +75,12 @@ func (s Step) remainingConnections(in StepInput) int {
 	return in.Connections.OnSourceServer
 }
 
-// trackConnections updates a Failover's status from the connection counts, and ends the Failover when its
-// server has no connections left. The connections that the severer has closed count as moved clients. So do
-// those that the other servers gain, up to the number that this server has lost.
+// trackConnections updates a Failover's status from the connection counts, and ends the Failover when its server
+// has no connections left.
+//
+// The number of moved clients is an estimate, and never decreases. It is the larger of two numbers. One is how many
+// connections the severer has closed. The other is how many connections the other servers have gained, but at most
+// as many as this server has lost.
 func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	c, left := &s.Progress.Connections, s.remainingConnections(in)
 	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.NodeFailoverName == "" {

@@ -41,9 +41,9 @@ type pendingCreation struct {
 	cause        *v1alpha1.HangCause
 }
 
-// QueueCreation queues the creation of a Failover that moves clients off a server. base holds the server's
-// client counts at the start of the move. QueueCreation does nothing if another Failover for the server is
-// already queued.
+// QueueCreation queues the creation of a Failover that moves clients off a server. base holds the server's client
+// counts at the start of the move. QueueCreation does nothing if another Failover for the server is already queued,
+// or if the last attempt to create one failed less than createRetryDelay ago.
 func (t *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.ClientBaseline) {
 	if c := t.pendingCreations[m.Server]; c != nil && now.Before(c.expiresAt) {
 		return

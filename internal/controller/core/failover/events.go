@@ -44,7 +44,8 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 	return e
 }
 
-// StoppedProblem says why failover is stopped, in the words of a Failover that must wait.
+// StoppedProblem explains why failover is stopped. A Failover that must wait for the brake shows this text in its
+// status.
 func StoppedProblem(b verdict.Brake) problem.Problem {
 	return problem.Newf(b.Reason, "Failover is stopped (%s): %s", b.Reason, b.Message)
 }

@@ -65,7 +65,8 @@ func IsNodeBackInService(fo *v1alpha1.Failover) bool {
 	return fo.Status.Node != nil && fo.Status.Node.ReturnedAt != nil
 }
 
-// QueueNodeCreation records the decision to move the clients of a failed node. The UID of presence may be empty.
+// QueueNodeCreation queues the creation of a Failover that moves the clients of a failed node. If no Presence
+// selects the node, presence is a placeholder without a UID.
 func (t *Tracker) QueueNodeCreation(now time.Time, presence *v1alpha1.Presence, node string, outage verdict.Outage, adviseOnly bool) {
 	key := presence.Namespace + "/" + node
 	if c := t.pendingCreations[key]; c != nil && now.Before(c.expiresAt) {

@@ -16,17 +16,21 @@ import (
 // LateCauseWindow is how long after its creation a finished Failover can still get a cause.
 const LateCauseWindow = time.Minute
 
-// Owned holds the Failovers of this installation, each list sorted by CompareByName. It never changes. Decisions
-// share it until a Failover changes, so that thousands of finished Failovers cost nothing at rest.
+// Owned holds the Failovers of this installation. Each list is sorted by CompareByName. An Owned is immutable, and
+// all decisions share the same one until a Failover changes. Thousands of finished Failovers therefore cost no time
+// while nothing changes.
 type Owned struct {
 	OfPods, OfNodes []*v1alpha1.Failover
-	// Recent has all of OfPods that are unfinished or within LateCauseWindow, and may have others.
+	// Recent has each Failover of OfPods that is unfinished, or younger than LateCauseWindow. It may also have
+	// older ones, because the list is only rebuilt when a Failover changes.
 	Recent []*v1alpha1.Failover
 	// ByPresence groups OfPods by the Presence of their servers.
 	ByPresence map[types.NamespacedName][]*v1alpha1.Failover
 
-	aboveLimit []*v1alpha1.Failover // the oldest finished ones, above FinishedFailoverLimit
-	// awaitsInformer is true if a Failover is missing from the informer cache, and may therefore expire.
+	// aboveLimit are the oldest finished Failovers of each Presence that has more than FinishedFailoverLimit.
+	aboveLimit []*v1alpha1.Failover
+	// awaitsInformer is true if this controller has created a Failover that the informer hasn't delivered yet. Such
+	// a Failover is dropped after cacheSyncTimeout, so this Owned can't be reused.
 	awaitsInformer bool
 }
 
@@ -75,7 +79,7 @@ func presenceOf(fo *v1alpha1.Failover) types.NamespacedName {
 	return types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}
 }
 
-// oldestFinished returns the finished Failovers that each Presence has above FinishedFailoverLimit.
+// oldestFinished returns the finished Failovers of each Presence, except for the newest FinishedFailoverLimit.
 func oldestFinished(all []*v1alpha1.Failover) (oldest []*v1alpha1.Failover) {
 	finished := map[types.NamespacedName][]*v1alpha1.Failover{}
 	for _, fo := range all {

@@ -16,7 +16,8 @@ func (s Step) adjustMoveRate(fo *v1alpha1.Failover, in StepInput) Step {
 		return s
 	}
 	last := s.Progress.Pace
-	if last.AdjustedAt.IsZero() { // this leader doesn't know the current rate, because a previous leader wrote the directive
+	// A previous leader wrote the directive, so this leader must read the current rate from there.
+	if last.AdjustedAt.IsZero() {
 		last = paceOf(in.Directive, in.Now)
 	}
 	move := plan.ActiveFailover{
@@ -24,7 +25,8 @@ func (s Step) adjustMoveRate(fo *v1alpha1.Failover, in StepInput) Step {
 		PendingClients: int(s.Status.Pending), Targets: last.Targets, Pace: last,
 	}
 	adjusted := plan.AdjustPace(in.Now, in.Plan.Policy, in.Plan.Brake, move, in.Plan.Servers, in.Plan.ActiveFailovers)
-	if last.PauseReason != "" && in.serverFollowsDirective(fo) { // time spent paused extends the Failover's timeout, but only if the server obeys the directive
+	// Time spent paused extends the Failover's timeout, but only if the server obeys the directive.
+	if last.PauseReason != "" && in.serverFollowsDirective(fo) {
 		s.Progress.TotalPausedTime += adjusted.AdjustedAt.Sub(last.AdjustedAt)
 	}
 	s.Progress.Pace = adjusted

@@ -115,10 +115,11 @@ func deleteDirectiveOf(fo *v1alpha1.Failover) effect.Effect {
 	return effect.DeleteDirective{Server: serverOf(fo), FailoverName: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
 }
 
-// DeleteLateDirective returns the effect that deletes a Failover's directive, if that should have ended with the
-// Failover. Otherwise it returns nil. A Failover can end before the watch shows its directive, and then leaves it.
+// DeleteLateDirective returns the effect that deletes a directive that a finished Failover has left behind. That
+// happens if the Failover ends before the etcd watch has delivered its directive. It returns nil if the Failover
+// still runs, or if its directive must stay to keep the server out of service.
 func DeleteLateDirective(fo *v1alpha1.Failover) effect.Effect {
-	if IsFinished(fo) && endsDirective(fo, ProcessingReason(fo)) {
+	if IsFinished(fo) && mustDeleteDirective(fo, ProcessingReason(fo)) {
 		return deleteDirectiveOf(fo)
 	}
 	return nil
@@ -204,8 +205,10 @@ func (run *failoverRunState) statusWriteEffect(fo *v1alpha1.Failover, now time.T
 	return &effect.WriteFailoverStatus{Failover: object, IsUrgentChange: run.inflightStatusIsUrgent, FailoverAlreadyEnded: meta.IsStatusConditionFalse(run.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
 }
 
-// FinalStatusWrites returns the writes that have ended a Failover, and whose result is still to come. The watch can
-// show the end first. If the write were cancelled then, the Event and the metric for the end would be lost.
+// FinalStatusWrites returns the status writes that end a Failover and are still waiting for their result. The
+// caller must keep requesting them. The informer can deliver the finished Failover before the result arrives, and
+// the controller would then cancel the write as no longer needed. The Event and the metric for the end of the
+// Failover would be lost.
 func (t *Tracker) FinalStatusWrites(term int64, now time.Time) (writes []effect.Effect) {
 	for _, e := range t.entries {
 		run := &e.runState

@@ -55,7 +55,8 @@ type SeverInput struct {
 	StalledSince time.Time
 	// MetricsShowStall is true if the server's own metrics show that it finishes no work.
 	MetricsShowStall bool
-	// HasHungProcess is true if connections wait for one process of the pod, while others work.
+	// HasHungProcess is true if one process of the pod hangs while others work, and the severer reports that it can
+	// close the connections that wait for this process.
 	HasHungProcess bool
 	// SeveringReason is the reason of the severer's condition, or empty.
 	SeveringReason string
@@ -66,9 +67,11 @@ type SeverInput struct {
 	NodeFailed bool
 	// PodRestartEnabled is true if a server that stays Overloaded is evicted after its Failover has ended.
 	PodRestartEnabled bool
-	// Handover says which pod gets the unread requests. That fails none, so it doesn't wait for SeverAfter.
+	// Handover says which pod receives the unread requests. A handover fails no request, so it doesn't wait for
+	// SeverAfter.
 	Handover v1alpha1.HandoverStatus
-	// DrainsConnections is true if the severer may send HTTP clients elsewhere. That fails no request either.
+	// DrainsConnections is true if the severer may tell HTTP clients to send their next requests elsewhere. Like a
+	// handover, this fails no request.
 	DrainsConnections bool
 }
 
@@ -105,20 +108,23 @@ func (s SeverInput) handoverOrder(rate int32) v1alpha1.HandoverOrder {
 	return v1alpha1.HandoverOrder{ReceiverUID: s.Handover.ReceiverUID, RequestsPerSecond: rate}
 }
 
-// recordHandover updates status.handover. It keeps the last value if the pod is gone.
+// recordHandover updates status.handover. If h is empty, for example because the pod is gone, the status keeps its
+// last value.
 func (s *Step) recordHandover(h v1alpha1.HandoverStatus) {
 	if h != (v1alpha1.HandoverStatus{}) {
 		s.Status.Handover = h
 	}
 }
 
-// changesHandover reports whether handovers begin or end. Each delay sends more requests to a stalled receiver.
+// changesHandover reports whether status.handover has changed. Such a change must be written at once. If the
+// receiver has stalled, the severer keeps sending it requests until it sees the new status.
 func changesHandover(old, updated v1alpha1.FailoverStatus) bool {
 	return old.Handover != updated.Handover
 }
 
-// keepsConnectionsOpen reports whether Rollcall leaves connections open on purpose, so that the Failover must
-// not time out. If a server that answers is to be restarted, the usual timeout applies.
+// keepsConnectionsOpen reports whether Rollcall leaves the server's connections open on purpose. The Failover must
+// not time out meanwhile. The exception is a server that still answers, if restarts are enabled. Its Failover times
+// out as usual, because the pod is only evicted after the Failover has ended.
 func (s Step) keepsConnectionsOpen(in StepInput) bool {
 	switch reason := in.Sever.SeveringReason; {
 	case s.Status.Sever == nil, s.Status.Sever.Drain.ToAnyPod:
@@ -130,14 +136,16 @@ func (s Step) keepsConnectionsOpen(in StepInput) bool {
 	}
 }
 
-// updateSeverOrder gives the severer an order while all of this is true:
-//   - The Presence allows it.
+// updateSeverOrder orders the severer to close the server's connections while all of this is true, and withdraws
+// the order otherwise:
+//   - The Presence allows Rollcall to close connections.
 //   - Current evidence proves that the server has failed, or a user drains a pod that has failover.handover.
-//   - Its directive is in etcd, and the Failover isn't paused.
-//   - No Service routes to it any more, and its node works.
-//   - It has ignored its directive for a while.
+//   - The Failover's directive is in etcd, and the Failover isn't paused.
+//   - No Service routes to the server any more, and its node works.
+//   - A heartbeat server has ignored its directive for a while. For any other pod, proxyPropagationDelay has
+//     passed.
 //
-// For a service, the order may only be to watch: see limitSeverOrder.
+// For a pod behind a Service, the order may at first only be to watch the connections: see limitSeverOrder.
 func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 	if d := in.Server.Record.Drain; d != nil && d.Failover == fo.Namespace+"/"+fo.Name && d.RedirectedClients > s.Progress.DisconnectedClients {
 		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = d.RedirectedClients, in.Now

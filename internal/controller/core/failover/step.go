@@ -17,10 +17,12 @@ import (
 )
 
 const (
-	// MinMoveTimeout is the minimum time that a Failover gives clients to reach another server. With many
-	// clients, the timeout is moveTimeoutFactor times the time that they need at the slowest rate so far. A
-	// Failover times out at the earlier of two deadlines: the timeout for all clients, counted from its
-	// start, and the timeout for the remaining clients, counted from the last client's move.
+	// MinMoveTimeout is the minimum time that a Failover gives clients to reach another server. With many clients,
+	// the timeout is longer: moveTimeoutFactor times the time that they need at the slowest rate so far.
+	//
+	// A Failover has two deadlines, and times out at the earlier one. The first is the timeout for all clients,
+	// counted from the start of the Failover. The second is the timeout for the remaining clients, counted from the
+	// last client's move.
 	MinMoveTimeout    = 60 * time.Second
 	moveTimeoutFactor = 3
 	// clientCountSettleTime is how long the client counts must be unchanged before the controller believes a
@@ -161,8 +163,10 @@ type Step struct {
 // DrainsServer reports whether a Failover moves all clients, and so takes its server out of service.
 func DrainsServer(fo *v1alpha1.Failover) bool { return fo.Spec.Count == nil }
 
-// endsDirective reports whether a Failover that ends with a reason leaves its server in service.
-func endsDirective(fo *v1alpha1.Failover, reason string) bool {
+// mustDeleteDirective reports whether the directive must be deleted when a Failover ends with the given reason. The
+// directive stays only after a Failover that moves all clients and wasn't cancelled. It then keeps the server out
+// of service.
+func mustDeleteDirective(fo *v1alpha1.Failover, reason string) bool {
 	return !DrainsServer(fo) || reason == v1alpha1.ReasonCancelled
 }
 
@@ -327,7 +331,8 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.trackConnections(fo, in)
 	}
 	takeovers := in.TakeoversFromIncarnation(s.Progress.Incarnation).IncreaseSince(s.Progress.InitialTakeovers)
-	moved := max(takeovers.Total(), int(s.Status.Moved)) // never decrease the count, because a target server whose record was lost may report fewer clients
+	// Never decrease the count. A target server whose record was lost may report fewer clients than before.
+	moved := max(takeovers.Total(), int(s.Status.Moved))
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
 			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
@@ -380,9 +385,12 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.adjustMoveRate(fo, in).updateSeverOrder(fo, in)
 }
 
-// movedClientsByCause splits the moved clients by what made them move. Clients without the SDK report no
-// cause: either the severer closed their connection, or they noticed the failure themselves. Connections that
-// the severer was about to close count as closed, because clients reconnect before the severer's next report.
+// movedClientsByCause splits the moved clients by what made them move.
+//
+// Clients without the SDK report no cause, and t.Severed counts all of them. Either the severer closed their
+// connection, or they noticed the failure themselves. The severer's report limits how many count as severed. That
+// limit includes the connections that were still open at the time of the report, because their clients can be
+// severed and reconnect before the next report.
 func movedClientsByCause(t record.TakeoverCounts, report *v1alpha1.Severed) v1alpha1.MovedBy {
 	severed := 0
 	if report != nil {
@@ -430,7 +438,7 @@ func (s Step) finish(fo *v1alpha1.Failover, in StepInput, reason, message string
 	s.setState(fo, in, reason, message)
 	s.Status.CompletedAt = new(cluster.APIMicroTime(in.Now))
 	s.Status.Sever = nil
-	s.DeleteDirective = in.hasDirectiveOf(fo) && endsDirective(fo, reason)
+	s.DeleteDirective = in.hasDirectiveOf(fo) && mustDeleteDirective(fo, reason)
 	s.RequeueAfter = 0
 	return s
 }

@@ -13,17 +13,18 @@ import (
 // StuckConnections is what the controller knows about the connections that wait for one hung process of a
 // server.
 type StuckConnections struct {
-	// Count is the number that the severer on the server's node reports. It is negative if the severer doesn't
-	// report.
+	// Count is the number of these connections, according to the severer on the server's node. It is negative if
+	// the severer doesn't report.
 	Count int
-	// BlockedReason says why they must not be closed now. It is empty if they may be.
+	// BlockedReason says why the connections must not be closed now. It is empty if they may be closed.
 	BlockedReason string
 }
 
-// trackStuckConnections reconciles a Failover with the reason Stuck. The server stays in service, so there is
-// no directive, and no other server has to be free.
+// trackStuckConnections reconciles a Failover with the reason Stuck, which closes only the connections of one hung
+// process. The server stays in service. So the Failover writes no directive, and needs no other server with free
+// capacity.
 func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
-	if reason, message := s.stuckFailoverRefusal(fo, in); reason != "" {
+	if reason, message := s.whyStuckFailoverMustEnd(fo, in); reason != "" {
 		return s.finish(fo, in, reason, message)
 	}
 	closed, left := in.severedConnections(), in.Stuck.Count
@@ -32,6 +33,8 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		left = max(left, int(in.SevererReport.Remaining))
 	}
 	c := &s.Progress.Connections
+	// Restart the timeout if the severer has closed more connections. Also restart it while Rollcall waits on
+	// purpose: closing is blocked, or the severer lets running requests finish.
 	if !c.Initialized || closed > int(s.Status.Moved) || in.Stuck.BlockedReason != "" || in.Stuck.Count >= 0 && left > 0 && in.Sever.SeveringReason == v1alpha1.ReasonRequestsRunning {
 		c.Initialized, c.LastProgressAt = true, in.Now
 	}
@@ -72,9 +75,9 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.setSeverOrder(in, order)
 }
 
-// stuckFailoverRefusal returns the reason and the message with which a Failover with the reason Stuck must
+// whyStuckFailoverMustEnd returns the reason and the message with which a Failover with the reason Stuck must
 // end. Both are empty if it may go on.
-func (s Step) stuckFailoverRefusal(fo *v1alpha1.Failover, in StepInput) (reason, message string) {
+func (s Step) whyStuckFailoverMustEnd(fo *v1alpha1.Failover, in StepInput) (reason, message string) {
 	switch {
 	case in.CancelReason != "":
 		return v1alpha1.ReasonCancelled, in.CancelReason

@@ -14,13 +14,14 @@ import (
 )
 
 const (
-	// minTimeWithoutSurplus is how long no server may have had more than its share of connections before a
+	// minTimeWithoutSurplus is how long all servers must have stayed within their share of the connections before a
 	// rebalancing Failover ends. Disconnected clients take a moment to reconnect, and may return to the same
 	// server.
 	minTimeWithoutSurplus = 5 * time.Second
-	// minTimeWithoutFewSurplus is the same for a server with few connections. The severers count often only
-	// while a Failover runs, and need two counts to see that a new connection is busy.
-	minTimeWithoutFewSurplus = 8 * time.Second
+	// minTimeWithoutSurplusFewConns replaces minTimeWithoutSurplus if the server has at most wire.MaxFewConnections. It
+	// is longer, because a severer needs two counts to see that a new connection is busy. These counts must happen
+	// before the Failover ends, because the severers count often only while a Failover runs.
+	minTimeWithoutSurplusFewConns = 8 * time.Second
 	// These constants detect clients that keep reconnecting to the same server during a rebalance. The check
 	// runs after affinityCheckDelay, so that clients have time to reconnect and be counted. It compares the
 	// connections that the other servers have gained with the number that random load balancing would give
@@ -77,8 +78,9 @@ func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool,
 	return s
 }
 
-// gainedConnections returns how many connections the target servers of a rebalancing Failover have gained
-// since it started. The initial count of a target is spec.keep minus the target's weight.
+// gainedConnections returns how many connections the target servers of a rebalancing Failover have gained since it
+// started. A target's weight is how many connections it lacked to reach spec.keep, so its initial count is
+// spec.keep minus its weight.
 func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int) {
 	for _, t := range fo.Spec.Targets {
 		n += connections[t.Server] - int(*fo.Spec.Keep-t.Weight)
@@ -104,12 +106,13 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() {
 		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = in.SurplusConnections.ClosedConnections, in.Now
 	}
+	// In a rebalance, LastClientMovedAt is the last time at which some server may still have had a surplus.
 	if in.SurplusConnections.HasSurplusConnections || !in.SurplusConnections.AllSeverersReady {
 		s.Progress.LastClientMovedAt = in.Now
 	}
 	quietTime := minTimeWithoutSurplus
 	if fo.Spec.Clients <= wire.MaxFewConnections {
-		quietTime = minTimeWithoutFewSurplus
+		quietTime = minTimeWithoutSurplusFewConns
 	}
 	deadline := s.Progress.LastDisconnectAt.Add(MinMoveTimeout)
 	switch pauseReason := s.Progress.Pace.PauseReason; {

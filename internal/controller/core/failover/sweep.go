@@ -70,35 +70,38 @@ func (sp *sweepProgress) setPods(pods []NodePod) {
 	sp.SweptPods = swept
 }
 
-// runSweep orders the severers on all other nodes to close the connections to the given pods, and renews that
-// order until the round is complete. It returns false if there is nothing more to close.
+// runSweep orders the severers on all other nodes to close the connections to the given pods, and renews that order
+// until the round is complete. It returns false if there is nothing more to close.
+//
+// A new round begins if there is more to close than in the last one: a pod address was added, or a cluster IP is no
+// longer exempt. A new round also begins if the last one was suspended before it was complete.
 func (s *nodeStep) runSweep(pods []NodePod) bool {
-	m, status := s.sweep, s.failover.Status.Node
+	sweep, status := s.sweep, s.failover.Status.Node
 	addresses, after := addressesOf(pods)
 	except := s.ExemptClusterIPs[:min(len(s.ExemptClusterIPs), maxSweepAddresses)]
-	scopeGrew := !containsAll(m.PodAddresses, addresses) || !containsAll(except, m.ExemptClusterIPs)
+	scopeGrew := !containsAll(sweep.PodAddresses, addresses) || !containsAll(except, sweep.ExemptClusterIPs)
 	switch {
 	case len(addresses) == 0:
 		return false
-	case scopeGrew || !m.RoundDone && status.Sweep == nil:
-		m.Round = s.lastSweepRound() + 1
-		m.PodAddresses, m.ExemptClusterIPs, m.StartedAt, m.LastFlowFoundAt, m.RoundDone = addresses, except, s.Now, s.Now, false
+	case scopeGrew || !sweep.RoundDone && status.Sweep == nil:
+		sweep.Round = s.lastSweepRound() + 1
+		sweep.PodAddresses, sweep.ExemptClusterIPs, sweep.StartedAt, sweep.LastFlowFoundAt, sweep.RoundDone = addresses, except, s.Now, s.Now, false
 		status.Sweep = nil
-	case !m.RoundDone:
+	case !sweep.RoundDone:
 		gaps, final := s.describeMissedConnections()
-		m.RoundDone = final && s.Now.Sub(m.LastFlowFoundAt) >= sweepQuietPeriod || s.Now.Sub(m.StartedAt) >= maxSweepDuration
-		m.MissedConnectionsMessage = gaps
+		sweep.RoundDone = final && s.Now.Sub(sweep.LastFlowFoundAt) >= sweepQuietPeriod || s.Now.Sub(sweep.StartedAt) >= maxSweepDuration
+		sweep.MissedConnectionsMessage = gaps
 	}
-	if m.RoundDone {
+	if sweep.RoundDone {
 		for _, p := range pods {
-			m.SweptPods[p.UID] = !p.SomeClientsCannotMove
+			sweep.SweptPods[p.UID] = !p.SomeClientsCannotMove
 		}
 		return false
 	}
 	if last := status.Sweep; last == nil || s.Now.Sub(last.RenewedAt.Time) >= sweepInterval || !slices.Equal(last.Addresses, addresses) {
 		silence := min(s.Now.Sub(s.Outage.Since), max(after, policy.DeadNodeDeadline))
 		status.Sweep = &v1alpha1.SweepOrder{
-			Round: m.Round, Addresses: addresses, Except: except, Services: s.ReroutedClusterIPs[:min(len(s.ReroutedClusterIPs), maxSweepAddresses)],
+			Round: sweep.Round, Addresses: addresses, Except: except, Services: s.ReroutedClusterIPs[:min(len(s.ReroutedClusterIPs), maxSweepAddresses)],
 			Frozen:    s.Outage.Cause == verdict.OutageFrozen,
 			SilentFor: metav1.Duration{Duration: silence.Truncate(time.Millisecond)}, RenewedAt: cluster.APIMicroTime(s.Now),
 		}
@@ -171,26 +174,26 @@ func (s *nodeStep) describeMissedConnections() (text string, final bool) {
 // updateSeveredCounts copies the number of connections that each severer has closed into the Failover's
 // status. It keeps the highest reported number, because a restarted severer counts from 0 again.
 func (s *nodeStep) updateSeveredCounts() {
-	m, status := s.sweep, &s.failover.Status
-	if m.SeveredByNode == nil {
-		m.SeveredByNode = map[string]v1alpha1.NodeSevered{}
+	sweep, status := s.sweep, &s.failover.Status
+	if sweep.SeveredByNode == nil {
+		sweep.SeveredByNode = map[string]v1alpha1.NodeSevered{}
 		for _, n := range status.Node.Severed {
-			m.SeveredByNode[n.Node] = n
+			sweep.SeveredByNode[n.Node] = n
 		}
 	}
 	for _, r := range s.SevererReports {
-		previous := m.SeveredByNode[r.Node]
+		previous := sweep.SeveredByNode[r.Node]
 		if r.FailoverUID != string(s.failover.UID) || r.ClosedConnections <= previous.Connections && r.DeletedConntrackEntries <= previous.Flows {
 			continue
 		}
 		if r.DeletedConntrackEntries > previous.Flows {
-			m.LastFlowFoundAt = s.Now
+			sweep.LastFlowFoundAt = s.Now
 		}
-		m.SeveredByNode[r.Node] = v1alpha1.NodeSevered{Node: r.Node, Connections: max(previous.Connections, r.ClosedConnections), Flows: max(previous.Flows, r.DeletedConntrackEntries)}
+		sweep.SeveredByNode[r.Node] = v1alpha1.NodeSevered{Node: r.Node, Connections: max(previous.Connections, r.ClosedConnections), Flows: max(previous.Flows, r.DeletedConntrackEntries)}
 	}
 	var all []v1alpha1.NodeSevered
 	var connections int32
-	for _, n := range m.SeveredByNode {
+	for _, n := range sweep.SeveredByNode {
 		all, connections = append(all, n), connections+n.Connections
 	}
 	slices.SortFunc(all, func(a, b v1alpha1.NodeSevered) int {
@@ -219,9 +222,9 @@ type NodeSweepStatus struct {
 // given pod.
 func (t *Tracker) NodeSweepFor(nodeFailovers []*v1alpha1.Failover, pod types.UID) (s NodeSweepStatus) {
 	for _, fo := range nodeFailovers {
-		m := &t.entries[cluster.KeyOf(fo)].runState.sweep
-		if done, covered := m.SweptPods[pod]; covered && !IsNodeBackInService(fo) && !s.Done {
-			s = NodeSweepStatus{NodeFailoverName: cluster.KeyOf(fo).String(), Done: done, MissedConnectionsMessage: m.MissedConnectionsMessage}
+		sweep := &t.entries[cluster.KeyOf(fo)].runState.sweep
+		if done, covered := sweep.SweptPods[pod]; covered && !IsNodeBackInService(fo) && !s.Done {
+			s = NodeSweepStatus{NodeFailoverName: cluster.KeyOf(fo).String(), Done: done, MissedConnectionsMessage: sweep.MissedConnectionsMessage}
 		}
 	}
 	return s

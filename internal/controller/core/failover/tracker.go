@@ -36,7 +36,8 @@ type Tracker struct {
 	entries      map[types.NamespacedName]*trackedFailover
 	// pendingCreations are the Failovers that are queued for creation in the API server, by server.
 	pendingCreations map[string]*pendingCreation
-	// owned is the last result of Owned. Each change of an entry's object must reset it.
+	// owned caches the last result of Owned. Set it to nil whenever an entry is added or removed, or its object
+	// changes.
 	owned *Owned `snapshot:"-"`
 }
 
@@ -74,7 +75,7 @@ func (t *Tracker) Put(now time.Time, fo *v1alpha1.Failover) {
 	}
 }
 
-// Delete removes an object.
+// Delete removes a Failover that was deleted in the API server.
 func (t *Tracker) Delete(fo *v1alpha1.Failover) {
 	delete(t.entries, cluster.KeyOf(fo))
 	t.owned = nil

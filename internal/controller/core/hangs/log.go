@@ -21,23 +21,25 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// maxBreak is the longest time for which a server can answer within one hang. Otherwise a server that answers
-// now and then would push all other hangs out of the list.
-const maxBreak = verdict.DefaultRecoveryPeriod
+// maxGapWithinHang is how soon a server must hang again for the new hang to continue its last entry. If each hang
+// got its own entry, a server that answers now and then would push all other hangs out of the list.
+const maxGapWithinHang = verdict.DefaultRecoveryPeriod
 
-// Log is the list of hangs of one Presence. It is ahead of the status, because not every change is written at
-// once. The zero value is ready to use.
+// Log is the list of hangs of one Presence. It can be newer than status.hangs, because not every change is written
+// at once. The zero value is ready to use.
 type Log struct {
-	// hangs is sorted by start. Statuses share its memory, so only a copy may be changed.
+	// hangs is sorted by start time. Statuses refer to the same slice, so clone it before you change it.
 	hangs []v1alpha1.Hang
-	// presenceUID and leaderTerm say for which object, and in which term, the Log has read the status.
+	// presenceUID and leaderTerm identify the Presence and the leadership term for which the Log has loaded
+	// status.hangs. If either changes, the Log loads the list again.
 	presenceUID types.UID
 	leaderTerm  int64
-	// runs says, by pod name, which run of the pod its last hang belongs to, if that hang can still go on.
+	// runs has, by pod name, the run in which the pod's last hang happened. A hang can only continue within the
+	// same run. If the pod restarts, dies or is deleted during the hang, its run is removed.
 	runs map[string]podRun
 }
 
-// podRun is the time between two restarts of a pod's containers.
+// podRun identifies a pod between two restarts of its containers.
 type podRun struct {
 	uid      types.UID
 	restarts int32
@@ -81,14 +83,14 @@ func (l *Log) Update(in Input) []v1alpha1.Hang {
 		}
 	}
 	slices.SortStableFunc(l.hangs, func(a, b v1alpha1.Hang) int { return a.StartedAt.Compare(b.StartedAt.Time) })
-	maps.DeleteFunc(l.runs, func(pod string, _ podRun) bool { return l.lastOf(pod) == nil })
+	maps.DeleteFunc(l.runs, func(pod string, _ podRun) bool { return l.lastHangOf(pod) == nil })
 	return l.hangs
 }
 
 func isOpen(h v1alpha1.Hang) bool { return h.EndedAt == nil }
 
-// lastOf returns the last hang of a pod, or nil.
-func (l *Log) lastOf(pod string) *v1alpha1.Hang {
+// lastHangOf returns the last hang of a pod, or nil.
+func (l *Log) lastHangOf(pod string) *v1alpha1.Hang {
 	for i := len(l.hangs) - 1; i >= 0; i-- {
 		if l.hangs[i].Server == pod {
 			return &l.hangs[i]
@@ -102,18 +104,22 @@ func (l *Log) endIfOver(in Input, h *v1alpha1.Hang) {
 	now := in.Result.Controller.Now
 	s, exists := findServer(in, h.Server)
 	run, isKnown := l.runs[h.Server]
-	if exists && !isKnown && s.pod.CreatedUnix <= h.StartedAt.Unix() { // an earlier leader began the entry
+	// If the run isn't known, an earlier leader began the entry. Assume that the hang belongs to the present run,
+	// unless the pod is younger than the hang.
+	if exists && !isKnown && s.pod.CreatedUnix <= h.StartedAt.Unix() {
 		run = s.run()
 		l.runs[h.Server] = run
 	}
 	switch {
-	case !exists || !s.isRunning() || run.uid != s.pod.UID || s.realState() == verdict.Dead,
-		run != s.run() && !s.isProvenOverloaded(): // if the pod still doesn't answer, another container has restarted
+	case !exists || !s.isRunning() || run.uid != s.pod.UID || s.stateWithoutExemption() == verdict.Dead,
+		run != s.run() && !s.isProvenOverloaded():
+		// The pod is gone, dead or restarted. A restart doesn't end the hang if the pod still doesn't answer,
+		// because the container that has restarted is then not the hung one.
 		delete(l.runs, h.Server)
 		end(in, h, now)
 	case !s.verdict.RecoveringSince.IsZero():
 		end(in, h, s.verdict.RecoveringSince)
-	case s.realState() != verdict.Overloaded && s.stuck == nil && s.verdict.Reason != verdict.ReasonNoUsableReports:
+	case s.stateWithoutExemption() != verdict.Overloaded && s.stuck == nil && s.verdict.Reason != verdict.ReasonNoUsableReports:
 		end(in, h, now)
 	}
 }
@@ -123,20 +129,22 @@ func end(in Input, h *v1alpha1.Hang, at time.Time) {
 	h.Outcome = finalOutcome(in, h)
 }
 
-// entryFor returns the open entry of a server that hangs, and adds one if necessary. It returns nil if the list
-// is full of other open entries, or if the server needs none.
+// entryFor returns the open entry of a server that hangs. It reopens the server's last entry if that ended less
+// than maxGapWithinHang ago, and otherwise adds one. It returns nil if the list is full of other open entries, or if no
+// client waits for a hung process.
 func (l *Log) entryFor(s server) *v1alpha1.Hang {
-	last, start := l.lastOf(s.podName()), s.hangsSince()
+	last, start := l.lastHangOf(s.podName()), s.hangsSince()
 	switch {
 	case last != nil && isOpen(*last):
 		return last
 	case s.stuck != nil && s.stuck.Count == 0:
 		return nil // no client waits for the process
-	case last != nil && l.runs[last.Server] == s.run() && s.now().Sub(last.EndedAt.Time) < maxBreak:
+	case last != nil && l.runs[last.Server] == s.run() && s.now().Sub(last.EndedAt.Time) < maxGapWithinHang:
 		last.EndedAt = nil
 		return last
 	case last != nil && !start.After(last.EndedAt.Time):
-		start = s.now() // the verdict dates from the last hang
+		// The verdict still has the start time of the previous hang, which has its own entry.
+		start = s.now()
 	}
 	if len(l.hangs) >= v1alpha1.MaxHangs {
 		oldest := slices.IndexFunc(l.hangs, func(h v1alpha1.Hang) bool { return !isOpen(h) })

@@ -10,7 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 )
 
-// These outcomes of a hang aren't the reason of any condition. All others are.
+// Most outcomes of a hang are reasons of conditions, and are defined in package v1alpha1. The following ones exist
+// only as outcomes.
 const (
 	// OutcomeRestarted means that Rollcall has evicted a pod that it couldn't take out of service.
 	OutcomeRestarted = "Restarted"
@@ -27,8 +28,11 @@ func isAction(outcome string) bool {
 	return outcome == v1alpha1.ReasonMoved || outcome == v1alpha1.ReasonAdvised || outcome == OutcomeRestarted
 }
 
-// nextOutcome returns the outcome of an open hang. A later obstacle doesn't undo an action, and a known obstacle
-// says more than Pending. A shared dependency does undo advice, because moving the clients wouldn't have helped.
+// nextOutcome returns the outcome of an open hang, given its last outcome and the one that applies now. Usually the
+// current one wins, with these exceptions:
+//   - An action (Moved, Advised or Restarted) stays, even if an obstacle appears later. Moved replaces any outcome.
+//   - A shared dependency replaces Advised, because moving the clients wouldn't have helped.
+//   - Pending doesn't replace a known obstacle, because the obstacle tells the user more.
 func nextOutcome(last, current string) string {
 	switch {
 	case current == v1alpha1.ReasonMoved, current == v1alpha1.ReasonSharedPeer && last == v1alpha1.ReasonAdvised:
@@ -55,8 +59,9 @@ func finalOutcome(in Input, h *v1alpha1.Hang) string {
 	return v1alpha1.ReasonRecovered
 }
 
-// wereStuckConnectionsClosed reports whether a severer has closed the connections of a hung process during a
-// hang. The severer's report on the pod can arrive before its count is in the Failover's status.moved.
+// wereStuckConnectionsClosed reports whether a severer has closed the connections of a hung process during a hang.
+// It checks status.severed as well as status.moved. The severer can report that the hang is over before the
+// controller has copied the count to status.moved.
 func wereStuckConnectionsClosed(in Input, h *v1alpha1.Hang) bool {
 	return slices.ContainsFunc(in.Result.Failovers, func(fo *v1alpha1.Failover) bool {
 		s := &fo.Status
@@ -80,8 +85,9 @@ func (s server) outcome(h *v1alpha1.Hang) string {
 	return s.overloadOutcome()
 }
 
-// overloadOutcome names a lasting obstacle before a brake. The only pod of a Service always sets off the brake,
-// but the user needs a second pod.
+// overloadOutcome returns the outcome for a server that hangs as a whole. If both a lasting obstacle and the brake
+// apply, it returns the obstacle. For example, a hang of a Service's only pod always sets off the brake, but the
+// user needs to know that a second pod is missing.
 func (s server) overloadOutcome() string {
 	g := s.Group
 	isPlanned := slices.ContainsFunc(g.PlanDecision.Moves, func(m plan.ClientMove) bool { return m.Server == s.pod.Name })
@@ -110,14 +116,17 @@ func (s server) overloadOutcome() string {
 	return v1alpha1.ReasonPending
 }
 
-// stuckOutcome doesn't rely on the plan, because that advises only once in ten minutes for each pod.
+// stuckOutcome returns the outcome for a server in which one process hangs. It derives the outcome from the
+// settings and not from the planned moves. In the mode Advise, a move is planned only once in ten minutes for each
+// pod, so most hangs have none.
 func (s server) stuckOutcome(h *v1alpha1.Hang) string {
 	g := s.Group
 	switch brake := g.FailoverBrake(s.Result); {
 	case wereStuckConnectionsClosed(s.Input, h):
 		return v1alpha1.ReasonMoved
 	case s.stuck.Count == 0:
-		return v1alpha1.ReasonPending // nothing is left to close, so the outcome stays as it is
+		// No connection is left to close. Pending makes nextOutcome keep the last outcome.
+		return v1alpha1.ReasonPending
 	case !s.stuck.CanClose:
 		return OutcomeMayStillAnswer
 	case g.Evidence[s.pod.Name].Kernel.CannotCloseConnections:

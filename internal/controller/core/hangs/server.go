@@ -15,11 +15,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// maxTimeToProof is the longest time from the first evidence of a hang to its proof. Older evidence has another
-// cause, such as one observer that can never reach the pod.
+// maxTimeToProof is the longest expected time from the first evidence of a hang to its proof. Older evidence
+// doesn't mark the start of the hang. It has another cause, such as one observer that can never reach the pod.
 const maxTimeToProof = 10 * time.Second
 
-// server is what the judge has found out about one server.
+// server is what package assess has found out about one server.
 type server struct {
 	Input
 	pod     *cluster.Pod
@@ -54,7 +54,7 @@ func findServer(in Input, podName string) (server, bool) {
 // are none.
 func hungServers(in Input) (hung []server) {
 	for i := range in.Group.PlanServerStates {
-		if s := serverAt(in, i); s.isRunning() && (s.isProvenOverloaded() || s.stuck != nil && s.realState() != verdict.Dead && s.verdict.RecoveringSince.IsZero()) {
+		if s := serverAt(in, i); s.isRunning() && (s.isProvenOverloaded() || s.stuck != nil && s.stateWithoutExemption() != verdict.Dead && s.verdict.RecoveringSince.IsZero()) {
 			hung = append(hung, s)
 		}
 	}
@@ -75,18 +75,22 @@ func (s server) isRunning() bool { return isRunning(s.state) }
 
 func isRunning(s *plan.ServerState) bool { return !s.BeingReplaced && !s.Terminating }
 
-// realState returns the state that the server would have if its pod weren't paused.
-func (s server) realState() verdict.State {
+// stateWithoutExemption returns the state that the server would have if it weren't exempt from failover. A paused
+// pod, for example, is exempt.
+func (s server) stateWithoutExemption() verdict.State {
 	return cmp.Or(s.verdict.StateWithoutExemption, s.verdict.State)
 }
 
 // isProvenOverloaded reports whether the present evidence shows that the whole server hangs. The verdict on a
-// paused pod never counts as proven, but it names sources only if it would.
+// paused pod never has FailureProven. It lists EvidenceSources only if the failure would otherwise be proven, so
+// these stand in for the proof.
 func (s server) isProvenOverloaded() bool {
-	if s.realState() != verdict.Overloaded {
+	if s.stateWithoutExemption() != verdict.Overloaded {
 		return false
 	}
-	v := s.Group.Judgement.Verdicts[s.pod.Name] // the plan's copy lacks the proof while clients must stay
+	// Don't use s.verdict here. It is the copy for package plan, in which FailureProven is cleared while the
+	// clients must stay because of a shared dependency.
+	v := s.Group.Judgement.Verdicts[s.pod.Name]
 	return v.FailureProven || v.Reason == verdict.ReasonExempt && len(v.EvidenceSources) > 0
 }
 
@@ -117,8 +121,9 @@ func (s server) addEvidence(h *v1alpha1.Hang) {
 	h.Outcome = nextOutcome(h.Outcome, s.outcome(h))
 }
 
-// waitingClients returns how many connections wait for the server. Severers don't look at heartbeat servers.
-// All clients of such a server wait for it, because they keep sending heartbeats.
+// waitingClients returns how many clients wait for the server. isCounted is false if no severer can count them.
+// Severers don't look at heartbeat servers, but all clients of a hung heartbeat server wait, because they keep
+// sending heartbeats.
 func (s server) waitingClients() (n int32, isCounted bool) {
 	e := s.Group.Evidence[s.pod.Name]
 	var waiting int

@@ -28,7 +28,8 @@ func (a *affectedNodes) of(r *assess.Result) map[string]cluster.Node {
 	return a.nodes
 }
 
-// hasMode reports whether a group is an accepted Presence of nodes, and acceptMode accepts its onDead.mode.
+// hasMode reports whether a group is a Presence of nodes that isn't rejected, and acceptMode returns true for its
+// onDead.mode.
 func hasMode(group *assess.MemberGroup, acceptMode func(v1alpha1.OnDeadMode) bool) bool {
 	return group.MemberKind == v1alpha1.SubjectNodes && group.RejectReason == "" && acceptMode(group.Presence.Spec.Nodes.OnDead.Mode)
 }

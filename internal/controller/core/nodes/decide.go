@@ -53,8 +53,8 @@ type TaintDecision struct {
 // same limit above which failed nodes stop all failover.
 func MaxTaintedNodes(nodes int) int { return max(1, verdict.MaxFailedPercent*nodes/100) }
 
-// decideTaints decides which nodes get or lose the taint. The cluster has total nodes, and the others are neither
-// dead nor marked.
+// decideTaints decides which nodes get or lose the taint. nodes needs to list only the nodes that are dead, or have
+// a taint, a condition or an annotation for dead nodes. total is the number of all nodes in the cluster.
 func decideTaints(now time.Time, nodes []TaintInput, total int, brake verdict.Brake) TaintDecision {
 	var d TaintDecision
 	if brake.FailoverStopped || now.Before(brake.DelayFailoverUntil) {

@@ -100,7 +100,9 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 	d := decideTaints(r.Controller.Now, nodes, len(r.Inventory.Nodes), r.NodeJudgement.Brake)
 	for _, n := range nodes {
 		if r.HasLostMinority && n.TaintEnabled && !n.Tainted && n.Verdict.State == verdict.Dead {
-			d.NodesOverTaintLimit = append(d.NodesOverTaintLimit, n.Name) // clients move, so no other status explains this
+			// The brake prevents the taint, but clients still move. No condition shows the brake then, so list the
+			// node here to explain why it isn't tainted.
+			d.NodesOverTaintLimit = append(d.NodesOverTaintLimit, n.Name)
 		}
 	}
 	slices.Sort(d.NodesOverTaintLimit)
@@ -140,10 +142,11 @@ func (rec *Reconciler) NeedsConditionUpdates(r *assess.Result) bool {
 	return len(rec.syncDeadConditions(r)) > 0
 }
 
-// syncDeadConditions returns the effects that set the NodeDead condition on nodes. Other tools read the
-// condition to power a node off. It follows the same rules as the taint, but is set without a delay, because
-// those tools have their own. The condition is added when a node first dies, and becomes False when the node
-// recovers.
+// syncDeadConditions returns the effects that set the NodeDead condition on nodes. Other tools read the condition
+// to power a node off. The condition is added when a node first dies, and becomes False when the node recovers.
+//
+// The condition follows the same rules as the taint, so this function calls decideTaints with the condition in
+// place of the taint. It passes no delay, because the other tools have their own.
 func (rec *Reconciler) syncDeadConditions(r *assess.Result) (effects []effect.Effect) {
 	affected := rec.affected.of(r)
 	watched := presenceByNode(r, affected, isEnabledMode)
@@ -219,7 +222,9 @@ func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.P
 			continue
 		}
 		e.completionEventSent = true
-		if !first { // skip the Event if all pods were already replaced when this leader first looked, because a previous leader has sent it
+		// Skip the Event if all pods were already replaced at this leader's first count, because a previous leader
+		// has sent it.
+		if !first {
 			events = append(events, podsReplacedEvent(e.presence, e.Node, e.EvictedCount(), took))
 		}
 	}

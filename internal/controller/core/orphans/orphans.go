@@ -1,12 +1,13 @@
-// Package orphans decides which clients of lost servers are offline. Normally the server of a
-// client reports this, but a lost server can't. A client counts as offline if it hasn't reached
-// another server in time. That time doesn't run while the client may be unable to move:
+// Package orphans decides which clients of lost servers are offline. Normally the server of a client reports this,
+// but a lost server can't. A client counts as offline if it hasn't reached another server in time. That time
+// doesn't run while the client may be unable to move:
 //
-//   - while failover is stopped;
-//   - while a Failover moves the clients of a server that may still hold their connections. If the process is
-//     gone, its clients don't wait for the Failover, because the Failover waits for those that have died;
-//   - while other clients of its server keep arriving elsewhere, or no server has room. This ends
-//     maxReconnectDelay after the Failover.
+//   - While failover is stopped.
+//   - While a Failover moves the clients of a server that may still hold their connections. If the server's process
+//     is gone, the time runs during the Failover. The Failover waits for each client to reconnect or go offline, so
+//     a client that has died would otherwise hold it up.
+//   - While other clients of the same server keep arriving elsewhere, or no server has room. This delay ends at
+//     most maxReconnectDelay after the Failover.
 package orphans
 
 import (
@@ -37,8 +38,9 @@ const (
 	// defaultReconnectGrace is how long a client has to reconnect after its server was lost, if its Presence
 	// sets no grace period or was deleted.
 	defaultReconnectGrace = 5 * time.Second
-	// maxReconnectDelay limits how long other clients and full servers keep an orphan online once no Failover
-	// runs. Without a limit, clients with long intervals would delay the others for as long as they arrive.
+	// maxReconnectDelay limits how long the grace period is postponed after a Failover, because other clients keep
+	// arriving or all servers are full. Clients with long heartbeat intervals arrive one by one for a long time.
+	// Without a limit, no client could go offline until the last of them had arrived.
 	maxReconnectDelay = 2 * time.Minute
 )
 
@@ -80,7 +82,8 @@ type instanceState struct {
 	nextCheckAt time.Time // when to check next whether the instance's clients are offline; zero if no check is needed
 	// failoverWasStopped is true if failover was stopped when the controller last checked the instance's clients.
 	failoverWasStopped bool
-	// goneAt is since when the instance is lost and can't hold connections any more. It is zero otherwise.
+	// goneAt is when the lost instance became unable to hold connections: see isInstanceGone. It is zero if the
+	// instance isn't lost, or may still hold connections.
 	goneAt time.Time
 }
 
@@ -103,13 +106,13 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 			rec.trackInstance(record.ServerInstance{Server: name, Incarnation: server.Record.Incarnation}, now)
 		}
 	}
-	for l, f := range rec.serverInstances {
-		server, pod, v := in.Result.Server(l.Server), in.LookupPod(l.Server), in.Result.ServerVerdict(l.Server)
-		since, unregistered := instanceLostAt(l, f.firstSeenAt, server, pod, v)
+	for instance, state := range rec.serverInstances {
+		server, pod, v := in.Result.Server(instance.Server), in.LookupPod(instance.Server), in.Result.ServerVerdict(instance.Server)
+		since, unregistered := instanceLostAt(instance, state.firstSeenAt, server, pod, v)
 		if unregistered {
 			rec.unregisteredServerSeenAt = now
 		}
-		f.update(now, since, isInstanceGone(l, server, pod, v))
+		state.update(now, since, isInstanceGone(instance, server, pod, v))
 	}
 	if areServersFull(in.Result) {
 		rec.serversFullAt = now
@@ -119,45 +122,47 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 	// reconnected during that time.
 	graceStart := timing.Latest(timing.Latest(in.Result.Controller.StoreRecoveredAt, rec.storeDataLostAt), rec.unregisteredServerSeenAt)
 	var policies map[string]effect.ClientPolicy
-	for l, f := range rec.serverInstances {
-		if f.nextCheckAt.IsZero() {
+	for instance, state := range rec.serverInstances {
+		if state.nextCheckAt.IsZero() {
 			continue
 		}
-		brake := failoverBrakeOf(in.Result, l.Server)
-		if resumed := f.failoverWasStopped && !brake.FailoverStopped; now.Before(f.nextCheckAt) && !resumed {
+		brake := failoverBrakeOf(in.Result, instance.Server)
+		if resumed := state.failoverWasStopped && !brake.FailoverStopped; now.Before(state.nextCheckAt) && !resumed {
 			continue
 		}
 		if policies == nil {
 			policies = clientPolicies(in.Result)
 		}
-		moving, failoverEndedAt := failoverActivity(in.Result.Failovers, l.Server)
+		moving, failoverEndedAt := failoverActivity(in.Result.Failovers, instance.Server)
 		request := effect.ExpireOrphans{
-			Server: l.Server, Incarnation: l.Incarnation, ServerLostAt: f.lostAt, ReconnectGraceStart: timing.Latest(f.lostAt, graceStart),
+			Server: instance.Server, Incarnation: instance.Incarnation, ServerLostAt: state.lostAt, ReconnectGraceStart: timing.Latest(state.lostAt, graceStart),
 			FailoverActive: moving, FailoverEndedAt: failoverEndedAt, FailoverBrake: brake, PoliciesByPresence: policies,
 		}
-		setClientGrace(&request, f.goneAt, timing.Latest(in.LastTakeoverAt(l.Incarnation), rec.serversFullAt))
+		setClientGrace(&request, state.goneAt, timing.Latest(in.LastTakeoverAt(instance.Incarnation), rec.serversFullAt))
 		rec.effects = append(rec.effects, request)
 	}
 	return rec.effects, now.Add(LostServerCheckInterval)
 }
 
 // update records whether the instance is lost, and whether it is gone. lostAt is zero if it isn't lost.
-func (f *instanceState) update(now, lostAt time.Time, gone bool) {
+func (state *instanceState) update(now, lostAt time.Time, gone bool) {
 	goneAt := now // if the instance was lost earlier, it may have held connections until now
-	if lostAt.IsZero() != f.lostAt.IsZero() {
-		f.lostAt, f.nextCheckAt, goneAt = lostAt, lostAt, lostAt
+	if lostAt.IsZero() != state.lostAt.IsZero() {
+		state.lostAt, state.nextCheckAt, goneAt = lostAt, lostAt, lostAt
 	}
 	switch {
 	case !gone || lostAt.IsZero():
-		f.goneAt = time.Time{}
-	case f.goneAt.IsZero():
-		f.goneAt = goneAt
+		state.goneAt = time.Time{}
+	case state.goneAt.IsZero():
+		state.goneAt = goneAt
 	}
 }
 
-// setClientGrace sets the fields of a request in which clients differ from agents. delayedAt is the last time
-// at which clients may have been waiting for another server to accept them. Agents get no more time for that,
-// because their sessions are evidence about their nodes.
+// setClientGrace sets the fields of a request that apply to clients, but not to agents. It postpones the start of
+// the clients' grace period to delayedAt, the last time at which they may have been waiting for another server to
+// accept them. Agents don't get this extra time, because their sessions are evidence about their nodes.
+//
+// goneAt is instanceState.goneAt. If the server is gone, its clients don't wait for the Failover.
 func setClientGrace(request *effect.ExpireOrphans, goneAt, delayedAt time.Time) {
 	start := request.ReconnectGraceStart
 	if !goneAt.IsZero() && (request.FailoverActive || request.FailoverEndedAt.After(timing.Latest(start, goneAt))) {
@@ -189,9 +194,9 @@ func areServersFull(r *assess.Result) (full bool) {
 	return full
 }
 
-func (rec *Reconciler) trackInstance(l record.ServerInstance, now time.Time) {
-	if rec.serverInstances[l] == nil {
-		rec.serverInstances[l] = &instanceState{firstSeenAt: now}
+func (rec *Reconciler) trackInstance(instance record.ServerInstance, now time.Time) {
+	if rec.serverInstances[instance] == nil {
+		rec.serverInstances[instance] = &instanceState{firstSeenAt: now}
 	}
 }
 
@@ -202,12 +207,12 @@ func (rec *Reconciler) HandleListResult(now time.Time, r effect.Result, servers 
 	}
 	rec.instancesListedAt, rec.lastCheckAt = now, time.Time{}
 	found := map[record.ServerInstance]bool{}
-	for _, l := range r.ServerInstances {
-		found[l] = true
-		rec.trackInstance(l, now)
+	for _, instance := range r.ServerInstances {
+		found[instance] = true
+		rec.trackInstance(instance, now)
 	}
-	maps.DeleteFunc(rec.serverInstances, func(l record.ServerInstance, _ *instanceState) bool {
-		return !found[l] && servers(l.Server).Record.Incarnation != l.Incarnation
+	maps.DeleteFunc(rec.serverInstances, func(instance record.ServerInstance, _ *instanceState) bool {
+		return !found[instance] && servers(instance.Server).Record.Incarnation != instance.Incarnation
 	})
 }
 
@@ -216,22 +221,22 @@ func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOr
 	// Remove the finished effect, or the next decision would repeat it at once. Clone the slice first,
 	// because Decide has already returned it to the caller.
 	rec.effects = slices.DeleteFunc(slices.Clone(rec.effects), func(e effect.Effect) bool { return e.Key() == request.Key() })
-	f := rec.serverInstances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
-	if f == nil {
+	state := rec.serverInstances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
+	if state == nil {
 		return false
 	}
-	f.nextCheckAt, f.failoverWasStopped = r.NextOrphanCheckAt, request.FailoverBrake.FailoverStopped
+	state.nextCheckAt, state.failoverWasStopped = r.NextOrphanCheckAt, request.FailoverBrake.FailoverStopped
 	if r.Failed() {
-		f.nextCheckAt = now.Add(LostServerCheckInterval)
+		state.nextCheckAt = now.Add(LostServerCheckInterval)
 	}
-	return f.nextCheckAt.IsZero()
+	return state.nextCheckAt.IsZero()
 }
 
 // instanceLostAt returns when a server instance was lost, or zero if it may still serve clients. An expired
 // etcd record doesn't prove that the server is lost, because the server may still answer. unregistered is
 // true if the server appears to serve clients without having a record.
-func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) (since time.Time, unregistered bool) {
-	latest := s.Record.Incarnation == l.Incarnation
+func instanceLostAt(instance record.ServerInstance, firstSeenAt time.Time, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) (since time.Time, unregistered bool) {
+	latest := s.Record.Incarnation == instance.Incarnation
 	since = s.LivenessChangedAt
 	if !latest {
 		since = timing.Latest(firstSeenAt, s.RegisteredAt)
@@ -239,7 +244,7 @@ func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.S
 	switch {
 	case latest && s.HasLiveRecord:
 		return time.Time{}, false // not lost: the instance still has its clients, or a Failover moves them
-	case s.RecordEverSeen && !latest, pod == nil, pod.IsOtherPodsIncarnation(l.Incarnation):
+	case s.RecordEverSeen && !latest, pod == nil, pod.IsOtherPodsIncarnation(instance.Incarnation):
 		return since, false
 	case !pod.Ready && !s.RecordEverSeen && v.State != verdict.Alive, !pod.Ready && pod.Terminating && v.State == verdict.Unknown:
 		return since, false // lost: neither etcd, the kubelet nor an observer reports that the server runs
@@ -253,8 +258,8 @@ func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.S
 
 // isInstanceGone reports whether the process of a lost server instance has ended or can't be reached. A server
 // that only hangs or is late isn't gone: its clients may stay connected until a Failover moves them.
-func isInstanceGone(l record.ServerInstance, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) bool {
-	return s.RecordEverSeen && s.Record.Incarnation != l.Incarnation || pod == nil || pod.IsOtherPodsIncarnation(l.Incarnation) ||
+func isInstanceGone(instance record.ServerInstance, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) bool {
+	return s.RecordEverSeen && s.Record.Incarnation != instance.Incarnation || pod == nil || pod.IsOtherPodsIncarnation(instance.Incarnation) ||
 		v.State == verdict.Dead || v.StateWithoutExemption == verdict.Dead
 }
 

@@ -15,8 +15,9 @@ import (
 // failedNodePods holds all pods that have been on a failed node since its outage began. It keeps deleted pods
 // too, because their clients may still be waiting on dead connections.
 type failedNodePods struct {
-	// inventory is the cluster.Inventory from which the other fields were computed. They are recomputed when
-	// the inventory changes. It is nil after a change of a pod that concerns the node.
+	// inventory is the cluster.Inventory from which the other fields were computed. They are recomputed when the
+	// inventory changes. NoteChange sets it to nil to force that, because the inventory doesn't reflect changes of
+	// pods that no Presence selects.
 	inventory *cluster.Inventory
 	// presence is the last Presence that selected the node. It is kept so that the failover settings are
 	// still known after the Node is deleted.
@@ -78,7 +79,8 @@ func (all *failedNodePods) refresh(in Input, node string) {
 	}
 }
 
-// NoteChange takes note of a changed or deleted object. It reports whether the object may concern a failed node.
+// NoteChange reports whether a changed or deleted object may concern a failed node. If the object is a pod, it also
+// marks the pod lists of those nodes as outdated.
 func (rec *Reconciler) NoteChange(object metav1.Object) (concernsOutage bool) {
 	pod, isPod := object.(*corev1.Pod)
 	if !isPod {
@@ -92,7 +94,9 @@ func (rec *Reconciler) NoteChange(object metav1.Object) (concernsOutage bool) {
 	return concernsOutage
 }
 
-// mayDependOn reports whether a pod elsewhere replaces one of the node's pods, has its address, or may have had it.
+// mayDependOn reports whether a change of a pod on another node may affect the pods of the failed node. That is
+// true if the pod has the name or an address of one of them. It is also true for any pod while some address is
+// reused, because that pod may just have given the address up.
 func (all *failedNodePods) mayDependOn(pod *corev1.Pod) bool {
 	for _, entry := range all.pods {
 		if entry.pod.Name == pod.Name && entry.pod.Namespace == pod.Namespace ||

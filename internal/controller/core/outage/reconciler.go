@@ -2,7 +2,8 @@
 // the node, chooses the pods, and decides which endpoints must be out of service. Package failover has the steps of
 // that Failover, and package serving changes the EndpointSlices.
 //
-// It never changes a pod: database operators start their own failovers when a pod isn't Ready.
+// This package never changes a pod itself. If it made a pod unready, a database operator could start a failover of
+// its own.
 package outage
 
 import (
@@ -71,8 +72,9 @@ func (rec *Reconciler) Decide(in Input) Decision {
 	services, optOuts := serviceIndex{}, optOutIndex{}
 	for node, failovers := range open {
 		canCreate := d.canCreateFailover(in, node)
-		if len(failovers) == 0 && !canCreate && !optOuts.concerns(in, rec.podsByNode[node]) {
-			continue // nothing would use the survey, and a failed zone has thousands of such nodes
+		if len(failovers) == 0 && !canCreate && !optOuts.needsSurvey(in, rec.podsByNode[node]) {
+			// Skip the survey, because nothing would use it. A failed zone can have thousands of such nodes.
+			continue
 		}
 		survey := rec.surveyNode(in, node, services)
 		for _, fo := range failovers {

@@ -28,7 +28,8 @@ type failedNodeSurvey struct {
 	presence *v1alpha1.Presence
 	// podsBySlice are the pods to take out of service in each EndpointSlice.
 	podsBySlice map[*discoveryv1.EndpointSlice][]types.UID
-	// hasWorkload is false if the node has only pods that a drain leaves, and no Service has them as endpoints.
+	// hasWorkload is false if the node has only static pods and pods of DaemonSets, and none of them is an endpoint
+	// of a Service. Such pods remain after a node was drained.
 	hasWorkload bool
 }
 
@@ -66,6 +67,7 @@ func (rec *Reconciler) surveyNode(in Input, node string, services serviceIndex) 
 			for _, service := range services.of(in, entry.pod) {
 				affected[service] = true
 			}
+			// A deleted pod keeps its last known value. For any other pod, addService computes the value again.
 			entry.serviceOptedOut = entry.serviceOptedOut && entry.deleted
 		case v1alpha1.ModeAdvise:
 			survey.AdviseModePodCount++
@@ -111,12 +113,14 @@ func (idx serviceIndex) of(in Input, pod *corev1.Pod) []*corev1.Service {
 	return byPod[pod.UID]
 }
 
-// optOutIndex says for each namespace whether one of its Services has the opt-out label. It lasts for one decision.
+// optOutIndex caches, for each namespace, whether one of its Services has the opt-out label. Each decision uses a
+// new one.
 type optOutIndex map[string]bool
 
-// concerns reports whether a survey may change failedPod.serviceOptedOut for the pods of a node. The survey must
-// then run even without a Failover, because the pods may be deleted before one begins.
-func (idx optOutIndex) concerns(in Input, all *failedNodePods) bool {
+// needsSurvey reports whether a survey may change failedPod.serviceOptedOut for the pods of a node. The survey must
+// then run even if the node has no Failover yet. The pods may be deleted before a Failover begins, and the
+// EndpointSlices then no longer show which Services they belonged to.
+func (idx optOutIndex) needsSurvey(in Input, all *failedNodePods) bool {
 	if all == nil {
 		return false
 	}
@@ -147,8 +151,9 @@ func (p *failedPod) hasAutomaticFailover() bool {
 	return p.presence != nil && p.presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic
 }
 
-// isRoutedByPodReadiness reports whether a mesh routes to the pod whatever its endpoints say. That ends when
-// Kubernetes notices the failure of the node.
+// isRoutedByPodReadiness reports whether Istio's ambient mode still routes to the pod. That mode follows the pod's
+// readiness and ignores EndpointSlices. It routes to the pod until Kubernetes notices the failure of the node and
+// marks the pod as not ready.
 func (p *failedPod) isRoutedByPodReadiness() bool {
 	return cluster.UsesIstioAmbient(p.pod) && !p.deleted && cluster.PodOf(p.pod).Ready
 }
@@ -174,13 +179,13 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 	return presence.Spec.Nodes.FailoverMode()
 }
 
-// addService records which of the chosen pods are endpoints of a Service, and whether the Service can route
-// their clients elsewhere. It can't if it still routes to one of the chosen pods, or has no other pod.
-// Connections through such a Service stay open, because reconnecting wouldn't help, and they work again if
-// the node returns.
+// addService records which of the chosen pods are endpoints of a Service, and whether the Service can route their
+// clients elsewhere. It can't if it still routes to one of the chosen pods, or has no other pod. Connections
+// through such a Service stay open, because reconnecting wouldn't help, and they work again if the node returns.
 //
-// Admission never removes the last ready endpoints of a slice. The survey doesn't wait for that, because most
-// clients that reconnect reach the pods of other slices.
+// Admission never removes the last ready endpoints of an EndpointSlice, so a chosen pod stays ready if its slice
+// has no other ready pod. Such a pod doesn't count as still routed to, because most clients that reconnect reach
+// the pods of other slices.
 func (n *failedNodeSurvey) addService(in Input, service *corev1.Service, chosen map[types.UID]*failedPod, routed map[types.UID]podRouting) {
 	var members []types.UID
 	stillRoutes, hasOthers, headless := false, false, service.Spec.ClusterIP == corev1.ClusterIPNone
@@ -197,10 +202,14 @@ func (n *failedNodeSurvey) addService(in Input, service *corev1.Service, chosen 
 			case entry == nil:
 			case v1alpha1.OptsOut(service.Labels) && !entry.hasAutomaticFailover():
 				entry.serviceOptedOut = true
-			case service.Spec.PublishNotReadyAddresses && headless: // skip the Service, because peers use it to find each other by DNS
-			case service.Spec.PublishNotReadyAddresses: // leave the endpoint in service, because Kubernetes doesn't remove unready endpoints of this Service either
+			case service.Spec.PublishNotReadyAddresses && headless:
+				// Skip the Service, because peers use it to find each other by DNS.
+			case service.Spec.PublishNotReadyAddresses:
+				// Leave the endpoint in service, because Kubernetes doesn't remove unready endpoints of this
+				// Service either.
 				members = append(members, uid)
-			case pods.ServiceGivesDNSName(service, entry.pod): // leave the endpoint in service, because the pod would lose its name
+			case pods.ServiceGivesDNSName(service, entry.pod):
+				// Leave the endpoint in service, because the pod would otherwise lose its DNS name.
 				members = append(members, uid)
 			default:
 				members, stillRoutes = append(members, uid), stillRoutes || ready && sliceHasOthers || entry.isRoutedByPodReadiness()
@@ -208,18 +217,18 @@ func (n *failedNodeSurvey) addService(in Input, service *corev1.Service, chosen 
 			}
 		}
 	}
-	stuck := stillRoutes || len(members) > 0 && !hasOthers
+	cannotReroute := stillRoutes || len(members) > 0 && !hasOthers
 	for _, uid := range members {
-		routed[uid] = podRouting{someServiceCanReroute: routed[uid].someServiceCanReroute || !stuck, someServiceCannotReroute: routed[uid].someServiceCannotReroute || stuck}
+		routed[uid] = podRouting{someServiceCanReroute: routed[uid].someServiceCanReroute || !cannotReroute, someServiceCannotReroute: routed[uid].someServiceCannotReroute || cannotReroute}
 	}
 	switch {
 	case headless:
-	case stuck:
+	case cannotReroute:
 		n.ExemptClusterIPs = append(n.ExemptClusterIPs, service.Spec.ClusterIPs...)
 	case len(members) > 0:
 		n.ReroutedClusterIPs = append(n.ReroutedClusterIPs, service.Spec.ClusterIPs...)
 	}
-	if stuck {
+	if cannotReroute {
 		n.ServicesUnableToReroute = append(n.ServicesUnableToReroute, "Service "+service.Namespace+"/"+service.Name)
 	}
 }
@@ -239,7 +248,8 @@ func (n *failedNodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlic
 func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
 	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
 	if pod := cluster.PodOf(entry.pod); !in.HasEndpointSliceAdmission && !entry.deleted && pod.Ready && pod.AcceptingLabelValue != "false" {
-		p.NoClientCanMove = true // the controller doesn't watch EndpointSlices, so assume that Services still route to a ready pod
+		// The controller doesn't watch EndpointSlices, so assume that Services still route to a ready pod.
+		p.NoClientCanMove = true
 		n.ServicesUnableToReroute = append(n.ServicesUnableToReroute, "pod "+pod.Name)
 	}
 	if !entry.serviceOptedOut && (entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs()) {

@@ -11,9 +11,9 @@ import (
 // status is updated. The delay hides the shorter moment in which a moving client is counted by two servers.
 const clientCountDebounce = 500 * time.Millisecond
 
-// subtractDoubleCounted corrects the client counts while clients move between servers, because the new server
-// counts a client a moment before the old server stops counting it. It subtracts the clients in excess of
-// before, the total before the move, but at most moved clients.
+// subtractDoubleCounted corrects the client counts while clients move between servers. The new server counts a
+// client a moment before the old server stops counting it. before is the total before the move, and moved is the
+// number of clients that have just moved. Any increase over before counts as double-counted, up to moved.
 func subtractDoubleCounted(c v1alpha1.PresenceCounts, before int32, moved int) v1alpha1.PresenceCounts {
 	doubleCounted := max(0, min(c.Members-before, clampInt32(moved), c.Alive))
 	c.Members, c.Alive = c.Members-doubleCounted, c.Alive-doubleCounted

@@ -29,7 +29,8 @@ func editStatus(s *v1alpha1.PresenceStatus, p *v1alpha1.Presence, now time.Time)
 	return statusEditor{PresenceStatus: s, generation: p.Generation, now: cluster.APITime(now)}
 }
 
-// set sets a condition. If its reason has a usual fix, that follows the cause.
+// set sets a condition. Its message is the cause, followed by the usual fix for the reason if package problem has
+// one.
 func (s statusEditor) set(kind string, status metav1.ConditionStatus, reason, cause string) {
 	s.report(kind, status, problem.New(reason, cause))
 }
@@ -42,7 +43,8 @@ func (s statusEditor) report(kind string, status metav1.ConditionStatus, p probl
 	})
 }
 
-// explain replaces only the message of a condition. The problem may have another reason than the condition.
+// explain replaces the message of a condition and its entry in status.problems. The condition keeps its status and
+// its reason, even if p has a different reason.
 func (s statusEditor) explain(c *metav1.Condition, p problem.Problem) {
 	c.Message = s.listProblem(c.Type, p)
 }

@@ -23,7 +23,8 @@ func kernelOnlyProblem(p *v1alpha1.Presence) problem.Problem {
 	return problem.New(v1alpha1.ReasonKernelOnly, cause)
 }
 
-// missingKernelReason returns why servers that get no probes have no evidence at all, or "".
+// missingKernelReason returns the reason of the condition KernelAsked if the servers get no probes, and the severer
+// can't observe them either. Rollcall then has no evidence about them. Otherwise it returns "".
 func missingKernelReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	c := meta.FindStatusCondition(conditions, v1alpha1.ConditionKernelAsked)
 	if c != nil && (c.Reason == v1alpha1.ReasonNoSeverer || c.Reason == v1alpha1.ReasonKernelBlind || c.Reason == v1alpha1.ReasonPortClosed) &&

@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// addOutlook makes the status of an application's servers say what Rollcall would do about a hang. It sets
-// the reason, and the message of the condition Frozen.
+// addOutlook adds to the status what Rollcall would do if one of an application's pods hung, or why it could do
+// nothing. It changes the message of the condition Frozen and, if there is an obstacle, status.reason.
 func (s statusEditor) addOutlook(in Input, group *assess.MemberGroup) {
 	frozen := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen)
 	if frozen == nil || !arePodsOfServices(group) || !isModeEnabled(group.Presence) {
@@ -25,7 +25,8 @@ func (s statusEditor) addOutlook(in Input, group *assess.MemberGroup) {
 		o.Obstacle = obstacle
 	}
 	if frozen.Status == metav1.ConditionTrue && stopsRestarts(frozen.Reason, in.Result, group) {
-		return // the stop matters more
+		// Keep the message that explains why failover is stopped, because that matters more than the outlook.
+		return
 	}
 	restart, policy := group.PlanDecision.InServiceRestart, group.Presence.Spec.Servers.Failover
 	switch {

@@ -38,8 +38,8 @@ func probeProblemsOf(group *assess.MemberGroup) probeProblems {
 	}
 }
 
-// setProbeCondition sets the ProbeAccepted condition. Other Presences than those of Services' pods have it only if
-// they have the probe for heartbeat servers, but select other pods.
+// setProbeCondition sets the ProbeAccepted condition. A Presence of an application's pods has this condition. A
+// Presence with the probe mqtt has it only to report that its pods aren't heartbeat servers.
 func (s statusEditor) setProbeCondition(group *assess.MemberGroup) {
 	const kind = v1alpha1.ConditionProbeAccepted
 	switch {

@@ -18,8 +18,8 @@ func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	return summaryReason(p, conditions, plan.Outlook{})
 }
 
-// summaryReason is SummaryReason, and also ranks the obstacle of an outlook, which no condition has as its
-// reason.
+// summaryReason implements SummaryReason. It also considers the obstacle of an outlook, which is passed separately
+// because it isn't the reason of any condition. The checks are in order of importance.
 func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook plan.Outlook) string {
 	find := func(kind string) *metav1.Condition { return meta.FindStatusCondition(conditions, kind) }
 	for _, kind := range []string{v1alpha1.ConditionAccepted, v1alpha1.ConditionReady} {

@@ -55,7 +55,8 @@ type statusWriter struct {
 	overwrittenByManager string
 	hangLog              hangs.Log
 
-	// idleWith are the inputs with which decideWrite last found nothing to write before idleUntil. Zero: ever.
+	// idleWith are the inputs with which decideWrite last found nothing to write. With the same inputs, there is
+	// nothing to write before idleUntil. If idleUntil is zero, that lasts until the inputs change.
 	idleWith  statusInputs `snapshot:"-"`
 	idleUntil time.Time    `snapshot:"-"`
 }
@@ -82,7 +83,8 @@ type lastStatusWrite struct {
 	// clientsWereMoving is true if clients were moving between servers at the time of the write, so the
 	// written counts may be inexact.
 	clientsWereMoving bool
-	// reportsOutage is true while a controller that hasn't led has yet to write that etcd is down.
+	// reportsOutage is true while a standby still has to write into this status that etcd is down. It is only set
+	// if the standby has no earlier write of this status on record.
 	reportsOutage bool
 }
 
@@ -96,30 +98,30 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 			delete(rec.writers, key)
 		}
 	}
-	mustReportOutage := rec.takeOutageReport(in.Result.Controller.StoreUnavailableFor)
+	mustReportOutage := rec.claimStoreOutageReport(in.Result.Controller.StoreUnavailableFor)
 	for key, group := range in.Result.Groups {
 		object := in.Objects.Presence(key)
 		if object == nil {
 			continue
 		}
-		g := rec.writers[key]
+		writer := rec.writers[key]
 		if in.LeaderTerm == 0 {
-			if g == nil && mustReportOutage {
-				g = &statusWriter{lastStatusWrite: lastStatusWrite{reportsOutage: true}}
-				rec.writers[key] = g
+			if writer == nil && mustReportOutage {
+				writer = &statusWriter{lastStatusWrite: lastStatusWrite{reportsOutage: true}}
+				rec.writers[key] = writer
 			}
-			if g != nil && (g.leaderTerm != 0 || g.reportsOutage) {
-				effects = append(effects, g.writeStoreUnavailable(key, object, in.Result.Controller, group)...)
+			if writer != nil && (writer.leaderTerm != 0 || writer.reportsOutage) {
+				effects = append(effects, writer.writeStoreUnavailable(key, object, in.Result.Controller, group)...)
 			}
 			continue
 		}
-		if g == nil {
-			g = &statusWriter{}
-			rec.writers[key] = g
+		if writer == nil {
+			writer = &statusWriter{}
+			rec.writers[key] = writer
 		}
-		write, writeAt := g.decideWriteIfChanged(in, key, object, group)
+		write, writeAt := writer.decideWriteIfChanged(in, key, object, group)
 		if write {
-			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus, OverwrittenByManager: g.overwrittenByManager})
+			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *writer.inflightStatus, OverwrittenByManager: writer.overwrittenByManager})
 		}
 		next = timing.Earliest(next, writeAt)
 		if rec.lastResultForEvents != nil && rec.lastResultForEvents.Groups[key] != group && in.Result.Controller.WarmedUp {
@@ -133,7 +135,8 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 	return effects, next
 }
 
-// decideWriteIfChanged is decideWrite, but doesn't compute the status again from the same inputs.
+// decideWriteIfChanged calls decideWrite, unless the group is quiet and the last call found nothing to write for
+// the same inputs.
 func (sw *statusWriter) decideWriteIfChanged(in Input, key types.NamespacedName, object *v1alpha1.Presence, group *assess.MemberGroup) (write bool, next time.Time) {
 	inputs := statusInputs{group, object, in.LeaderTerm, in.Evictions.Refusal(object.UID), in.EvictionPermissionDenied}
 	if sw.idleWith == inputs && (sw.idleUntil.IsZero() || in.Result.Controller.Now.Before(sw.idleUntil)) {
@@ -172,7 +175,8 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 	}
 	if known {
 		if sw.clientsWereMoving && group.ClientCounts.RecentlyMoved == 0 {
-			after = min(after, fastStatusWriteInterval) // update the status soon, because clients have stopped moving and the counts are exact again
+			// Update the status soon, because clients have stopped moving and the counts are exact again.
+			after = min(after, fastStatusWriteInterval)
 		}
 		wait := after - now.Sub(sw.writtenAt)
 		if after > 0 && !sw.statusOutdatedSince.IsZero() {
@@ -216,7 +220,7 @@ func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v
 	if group.MemberKind == v1alpha1.SubjectClients && sw.lastStableClientCount > 0 {
 		status.Counts = subtractDoubleCounted(status.Counts, sw.lastStableClientCount, group.ClientCounts.RecentlyMoved)
 	}
-	s.withdrawHealthyIfUnable(last.Conditions, group.Presence)
+	s.setHealthyUnknownIfCannotAct(last.Conditions, group.Presence)
 	return status
 }
 
@@ -238,8 +242,9 @@ func (rec *Reconciler) HandleWriteResult(request effect.WritePresenceStatus, r e
 	}
 }
 
-// IsOwnWrite reports whether the newest version of a Presence is the one that this controller has written.
+// IsOwnWrite reports whether the newest version of a Presence is the one that this controller has written. While a
+// write is in progress, it assumes so, because the resulting version isn't known yet.
 func (rec *Reconciler) IsOwnWrite(p *v1alpha1.Presence) bool {
-	g := rec.writers[types.NamespacedName{Namespace: p.Namespace, Name: p.Name}]
-	return g != nil && (g.resourceVersion == p.ResourceVersion || g.inflightStatus != nil)
+	writer := rec.writers[types.NamespacedName{Namespace: p.Namespace, Name: p.Name}]
+	return writer != nil && (writer.resourceVersion == p.ResourceVersion || writer.inflightStatus != nil)
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// requestsProblem returns what a user should know about the counts of requests. It doesn't affect failover.
+// requestsProblem returns a problem if a server's requests fail and Rollcall ignores these errors, or if the
+// severer can't count the requests of some servers. The problem only informs the user, and doesn't stop failover.
 func requestsProblem(group *assess.MemberGroup) problem.Problem {
 	var uncounted []string
 	for _, name := range slices.Sorted(slices.Values(group.Members)) {

@@ -11,9 +11,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// setSpreadCondition sets the condition Spread of a Presence of nodes. It says whether Rollcall would outlive any
-// one node, and could prove its failure. A cluster of one node has no such condition, because nothing outlives
-// that node.
+// setSpreadCondition sets the condition Spread of a Presence of nodes. The condition says whether Rollcall would
+// survive the failure of any one node, and would have enough agents left to prove that failure. A cluster of one
+// node doesn't get the condition, because nothing survives the failure of that node.
 func (s statusEditor) setSpreadCondition(inventory *cluster.Inventory, group *assess.MemberGroup) {
 	switch crowded, nodes := inventory.CrowdedNode, len(inventory.Nodes); {
 	case nodes <= 1, nodes < cluster.MinNodesForFailover && !asksForAction(group.Presence):

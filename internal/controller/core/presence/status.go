@@ -18,14 +18,14 @@ import (
 
 // BuildStatus computes the current status of a Presence. last is its previous status.
 func BuildStatus(last v1alpha1.PresenceStatus, r *assess.Result, group *assess.MemberGroup) v1alpha1.PresenceStatus {
-	w := r.Controller
+	controller := r.Controller
 	status := v1alpha1.PresenceStatus{
 		ObservedGeneration: group.Presence.Generation,
 		Subject:            group.MemberKind,
 		Conditions:         slices.Clone(last.Conditions),
 		Problems:           slices.Clone(last.Problems),
 	}
-	s := editStatus(&status, group.Presence, w.Now)
+	s := editStatus(&status, group.Presence, controller.Now)
 	switch group.MemberKind {
 	case v1alpha1.SubjectServers:
 		s.Mode = string(group.Presence.Spec.Servers.Failover.Mode)
@@ -46,11 +46,11 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *assess.Result, group *assess.M
 	s.set(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, "Rollcall applies the spec.")
 	ready := true
 	switch {
-	case w.StoreUnavailableFor >= verdict.StoreOutageLimit:
+	case controller.StoreUnavailableFor >= verdict.StoreOutageLimit:
 		ready = false
 		s.set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonStoreAway, "Rollcall's etcd doesn't answer, so Rollcall moves no clients. "+
 			"The counts are the last known.")
-	case !w.WarmedUp:
+	case !controller.WarmedUp:
 		ready = false
 		s.set(v1alpha1.ConditionReady, metav1.ConditionFalse, v1alpha1.ReasonWarmingUp, "The controller has just started. "+
 			"It detects failures and moves clients in a few seconds.")

@@ -14,13 +14,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// standbyReportDelay is how long etcd must be down before a standby says so in the statuses. The former leader
-// does it sooner, unless it has failed together with etcd.
+// standbyReportDelay is how long etcd must be down before a standby reports that in the statuses. Usually the
+// former leader reports it sooner. The standby's report is needed if the leader has failed together with etcd.
 const standbyReportDelay = 3 * verdict.StoreOutageLimit
 
-// takeOutageReport reports whether a standby must now write that etcd is down. That is true once for each outage,
-// so that a standby that has only lost its own connection doesn't compete with the leader.
-func (rec *Reconciler) takeOutageReport(unavailableFor time.Duration) bool {
+// claimStoreOutageReport reports whether a standby must now write that etcd is down. It returns true only once for each
+// outage of etcd. If only this standby has lost its connection, the leader corrects the statuses, and the standby
+// must not overwrite them again.
+func (rec *Reconciler) claimStoreOutageReport(unavailableFor time.Duration) bool {
 	wasReported := rec.hasReportedOutage
 	rec.hasReportedOutage = unavailableFor >= standbyReportDelay
 	return rec.hasReportedOutage && !wasReported
@@ -59,6 +60,6 @@ func storeUnavailableStatus(last v1alpha1.PresenceStatus, controller verdict.Con
 	if group.MemberKind != v1alpha1.SubjectClients { // Rollcall never acts on clients
 		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, away)
 	}
-	s.withdrawHealthyIfUnable(last.Conditions, group.Presence)
+	s.setHealthyUnknownIfCannotAct(last.Conditions, group.Presence)
 	return status, true
 }

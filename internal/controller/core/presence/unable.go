@@ -10,7 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// advisoryReasons are values of status.reason with which Rollcall still handles a failure.
+// advisoryReasons are the values of status.reason that only inform the user. With any of them, Rollcall still
+// handles a failure.
 var advisoryReasons = []string{"", v1alpha1.ReasonKernelOnly, v1alpha1.ReasonProgressUnknown}
 
 // asksForAction reports whether a Presence asks Rollcall to change something after a failure.
@@ -18,10 +19,10 @@ func asksForAction(p *v1alpha1.Presence) bool {
 	return isAutomaticMode(p) || p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint
 }
 
-// withdrawHealthyIfUnable changes Healthy from True to Unknown if status.reason says that Rollcall couldn't do
+// setHealthyUnknownIfCannotAct changes Healthy from True to Unknown if status.reason says that Rollcall couldn't do
 // what the Presence asks for. It doesn't use False, which tells other programs that a member has failed. last
 // are the previous conditions.
-func (s statusEditor) withdrawHealthyIfUnable(last []metav1.Condition, p *v1alpha1.Presence) {
+func (s statusEditor) setHealthyUnknownIfCannotAct(last []metav1.Condition, p *v1alpha1.Presence) {
 	healthy := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionHealthy)
 	isUnable := asksForAction(p) && !slices.Contains(advisoryReasons, s.Reason) && !IsPartlyDiverted(s.Reason) && !needsUserAction(s.Reason) ||
 		s.Reason == v1alpha1.ReasonNodeAtRisk || s.Reason == v1alpha1.ReasonStoreAway

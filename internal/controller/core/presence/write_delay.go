@@ -74,7 +74,8 @@ func changedSignificantly(old, updated, total int32) bool {
 	return d > 0 && d*significantChangeDivisor >= total
 }
 
-// sameStatus tries the plain comparison first. It is several times faster, and most statuses are unchanged.
+// sameStatus reports whether two statuses are semantically equal. It tries reflect.DeepEqual first, because that is
+// several times faster, and most statuses are unchanged.
 func sameStatus(a, b v1alpha1.PresenceStatus) bool {
 	return reflect.DeepEqual(&a, &b) || equality.Semantic.DeepEqual(a, b)
 }

@@ -73,8 +73,10 @@ func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[ty
 }
 
 // hangsAfterEviction reports whether Rollcall has evicted a pod that was still in service, and the pod hasn't
-// recovered since. kube-proxy would send new connections to it until its address is gone. Conntrack then keeps
-// these connections on that address, and a client without a connect timeout waits for two minutes.
+// recovered since. Such a pod must be taken out of service, although it is terminating.
+//
+// Otherwise kube-proxy would send new connections to the pod until its address is gone. Conntrack then keeps these
+// connections on that address, and a client without a connect timeout waits for two minutes.
 func hangsAfterEviction(group *assess.MemberGroup, pod cluster.Pod) bool {
 	if !pod.Terminating {
 		return false

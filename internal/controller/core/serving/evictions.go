@@ -39,7 +39,8 @@ type evictionHistory struct {
 	restarts []v1alpha1.Restart
 	// lastEvictedPod keeps a repeated eviction from counting twice.
 	lastEvictedPod types.UID
-	// refusal is why the API server refused the last eviction or dry run, at answeredAt. Empty: it didn't.
+	// refusal is why the API server refused the last eviction or dry run, and is empty if it didn't refuse.
+	// answeredAt is when the last dry run ended, or an eviction was last refused.
 	refusal    string
 	answeredAt time.Time
 }
@@ -54,8 +55,8 @@ func (ev *Evictions) history(presence types.UID) *evictionHistory {
 	return ev.byPresence[presence]
 }
 
-// RecentRestarts returns the evictions of the last hour that count toward the limit, by the UID of the
-// Presence. It adds those in the statuses, which earlier leaders have written, to this controller's own.
+// RecentRestarts returns the evictions of the last hour that count toward the limit, by the UID of the Presence. It
+// merges this controller's own evictions with those in status.restarts, which earlier leaders may have written.
 func (ev *Evictions) RecentRestarts(now time.Time, objects *cluster.ObjectCache) map[types.UID][]v1alpha1.Restart {
 	recent, exists := map[types.UID][]v1alpha1.Restart{}, map[types.UID]bool{}
 	for p := range objects.Presences {
@@ -96,7 +97,8 @@ func (ev *Evictions) DueTests(r *assess.Result) (effects []effect.Effect) {
 		if h := ev.byPresence[group.Presence.UID]; h != nil && now.Sub(h.answeredAt) < evictionTestInterval {
 			continue
 		}
-		// While a pod is missing, a disruption budget may refuse what it otherwise allows.
+		// Test only while all pods are healthy. With one pod missing, a disruption budget may refuse an eviction
+		// that it normally allows.
 		if slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool {
 			v := r.ServerVerdict(p.Name)
 			return !p.Ready || p.Terminating && !p.HasLongGracePeriod || v.State != verdict.Alive || now.Sub(v.Since) < evictionTestDelay

@@ -228,8 +228,9 @@ func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) boo
 	return true
 }
 
-// deleteStaleDirectives returns effects that delete the directives whose pod or whose Failover no longer
-// exists, and those that have outlived their Failover. This is how deleting a Failover cancels it.
+// deleteStaleDirectives returns effects that delete the directives that are no longer needed: their Failover was
+// deleted, their pod is gone, or a finished Failover has left them behind. The first case is how a user cancels a
+// Failover by deleting it.
 func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 	for server, d := range in.Directives {
 		if d.RefuseNewClients {

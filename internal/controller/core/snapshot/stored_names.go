@@ -1,7 +1,7 @@
 package snapshot
 
-// storedNames has the fields that were renamed in Go, by their type. Each has the name that recordings contain.
-// Add a field here when you rename it, and change the key when you rename its type.
+// storedNames has the fields that were renamed in Go. It maps a type and the Go name of a field to the name that
+// recordings contain. Add a field here when you rename it, and change the key when you rename its type.
 var storedNames = map[string]map[string]string{
 	"checkpoint.Reconciler": {"tooFewObserversSince": "few", "leaderTerm": "term"},
 	"cluster.Diversion": {
@@ -197,7 +197,8 @@ var storedNames = map[string]map[string]string{
 }
 
 // RemovedFields has the stored names of the fields that only older recordings contain, by their type. Read skips
-// them, so they must not hold a reference that another field shares.
+// their values. So a removed field must not have shared a pointer, a map or a slice with a remaining field: the
+// recording may contain the shared value only in the skipped field.
 var RemovedFields = map[string][]string{
 	"assess.Judge":         {"pauses"},
 	"assess.MemberGroup":   {"ExpectedPause"},
