@@ -99,6 +99,22 @@ func drawRareBool(t *rapid.T, label string) bool { return rapid.IntRange(0, 9).D
 // TestServersUnderRandomEvidence judges random evidence again and again. Each judgement gets the results
 // of the one before.
 func TestServersUnderRandomEvidence(t *testing.T) {
+	t.Run("heartbeat servers", func(t *testing.T) { judgeRandomEvidence(t, drawServer) })
+	t.Run("pods of a Service", func(t *testing.T) { judgeRandomEvidence(t, drawServicePod) })
+}
+
+// drawServicePod is drawServer without the evidence that only heartbeat servers give.
+func drawServicePod(t *rapid.T, name string, now time.Time) verdict.ServerEvidence {
+	e := drawServer(t, name, now)
+	e.IsApplicationServer = true
+	e.Lease, e.QueueDelay, e.TimedOutClients, e.DisconnectedClients = "", 0, 0, 0
+	for i := range e.Observations {
+		e.Observations[i].ServerHasAnswered = !drawRareBool(t, "neverAnswered")
+	}
+	return e
+}
+
+func judgeRandomEvidence(t *testing.T, drawServer func(*rapid.T, string, time.Time) verdict.ServerEvidence) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := epoch
 		var last verdict.Judgement
@@ -113,14 +129,18 @@ func TestServersUnderRandomEvidence(t *testing.T) {
 			j := judgeServers(w, policy, ev, last.Verdicts, last.Brake)
 			checkServers(t, w, ev, last, j)
 
-			again := judgeServers(w, policy, ev, j.Verdicts, j.Brake)
-			if d := cmp.Diff(j, again); d != "" {
-				t.Fatalf("judging again at the same moment changes the judgement:\n%s", d)
-			}
 			slices.Reverse(ev)
 			turned := judgeServers(w, policy, ev, maps.Clone(last.Verdicts), last.Brake)
 			if d := cmp.Diff(j, turned); d != "" {
 				t.Fatalf("the order of the evidence changes the judgement:\n%s", d)
+			}
+			last = j
+			if len(ev) > 0 && ev[0].IsApplicationServer {
+				continue // the verdict on a pod depends on the last verdicts on its peers, so a second judgement may differ
+			}
+			again := judgeServers(w, policy, ev, j.Verdicts, j.Brake)
+			if d := cmp.Diff(j, again); d != "" {
+				t.Fatalf("judging again at the same moment changes the judgement:\n%s", d)
 			}
 			checkRecheckTime(t, w.Now, j.RecheckAt, func(at time.Time) verdict.Judgement {
 				later := w
@@ -130,7 +150,6 @@ func TestServersUnderRandomEvidence(t *testing.T) {
 				}
 				return judgeServers(later, policy, ev, j.Verdicts, j.Brake)
 			}, j)
-			last = j
 		}
 	})
 }
@@ -192,7 +211,8 @@ func checkServers(t *rapid.T, controller verdict.ControllerState, ev []verdict.S
 	if !sure && !j.Brake.FailoverStopped {
 		t.Fatalf("failover isn't stopped while the controller is starting, paused or without etcd: %+v", controller)
 	}
-	if lost > 1 && float64(lost) > 0.15*float64(total) && !j.Brake.FailoverStopped {
+	// The hung pods of a Service don't count toward this limit.
+	if lost > 1 && !ev[0].IsApplicationServer && float64(lost) > 0.15*float64(total) && !j.Brake.FailoverStopped {
 		t.Fatalf("failover isn't stopped with %d of %d servers failed", lost, total)
 	}
 	if 2*healthy < total && !j.Brake.FailoverStopped {
