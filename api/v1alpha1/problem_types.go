@@ -5,8 +5,8 @@ type Problem struct {
 	// The type of the condition that reports the problem.
 	// +kubebuilder:validation:MaxLength=64
 	Condition string `json:"condition"`
-	// The reason of the condition. For Frozen, it can also say why Rollcall wouldn't handle a hang although
-	// failover isn't stopped, as OnlyServer does.
+	// The reason of the problem, which is usually that of the condition. The message of Frozen can also report a
+	// problem with a reason of its own, such as OnlyServer.
 	// +kubebuilder:validation:MaxLength=64
 	Reason string `json:"reason"`
 	// What is wrong, and what follows from it.

@@ -3011,8 +3011,8 @@ spec:
                       type: string
                     reason:
                       description: |-
-                        The reason of the condition. For Frozen, it can also say why Rollcall wouldn't handle a hang although
-                        failover isn't stopped, as OnlyServer does.
+                        The reason of the problem, which is usually that of the condition. The message of Frozen can also report a
+                        problem with a reason of its own, such as OnlyServer.
                       maxLength: 64
                       type: string
                   required:

@@ -113,8 +113,8 @@ func (s *spreader) step(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// canSparePod reports whether Rollcall can do without one of its pods for a moment. The brake of the nodes must not
-// hold, the cluster must be large enough for the failover of nodes, and no Failover may have begun within
+// canSparePod reports whether Rollcall can do without one of its pods for a moment. Failover must not be stopped for
+// the nodes, the cluster must be large enough for the failover of nodes, and no Failover may have begun within
 // settleTime.
 func canSparePod(r *assess.Result, now time.Time) bool {
 	isNew := func(fo *v1alpha1.Failover) bool { return now.Sub(fo.CreationTimestamp.Time) < settleTime }

@@ -141,8 +141,8 @@ type ServerState struct {
 	AreWaitsMeasured bool
 	// HasBacklog is true if the server answers clients, while others wait for their turn.
 	HasBacklog bool `json:",omitempty"`
-	// BusyConnections is how many of the server's few connections are long-lived and carry requests all the
-	// time. Zero: none, or not known.
+	// BusyConnections is how many of the server's connections are long-lived and carry requests all the time.
+	// The severer counts them only for a server with few connections. Zero: none, or not known.
 	BusyConnections int
 	// RoutingNode and RoutingZone are the server's node and zone, if its Services keep clients there while they
 	// can. Otherwise they are empty.

@@ -57,7 +57,8 @@ func (j *voteJudge) sourceOfOverload(e *ServerEvidence) string {
 	case isSignificantClientLoss(e.TimedOutClients, e):
 		return sourceClientTimeouts
 	case j.isLeaseGone(e) && len(j.ok) < j.quorum():
-		// A lease also expires when a healthy server can't reach etcd. But most observers would then get answers.
+		// A lease also expires when a healthy server can't reach etcd. But that server would still answer most
+		// observers, and this one doesn't. So its lease counts as a second source.
 		return sourceLease
 	}
 	return ""

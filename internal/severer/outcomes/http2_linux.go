@@ -41,7 +41,7 @@ type UnreadCalls struct {
 	// Wait is the time since the client finished sending that call. It has no meaning while the client is still
 	// sending.
 	Wait time.Duration
-	// AreComplete is true if the client has sent all data of each.
+	// AreComplete is true if the client has finished sending each of these calls.
 	AreComplete bool
 	// AreAlone is true if no other call is open.
 	AreAlone bool

@@ -9,8 +9,8 @@ package v1alpha1
 type ProblemApplyConfiguration struct {
 	// The type of the condition that reports the problem.
 	Condition *string `json:"condition,omitempty"`
-	// The reason of the condition. For Frozen, it can also say why Rollcall wouldn't handle a hang although
-	// failover isn't stopped, as OnlyServer does.
+	// The reason of the problem, which is usually that of the condition. The message of Frozen can also report a
+	// problem with a reason of its own, such as OnlyServer.
 	Reason *string `json:"reason,omitempty"`
 	// What is wrong, and what follows from it.
 	Cause *string `json:"cause,omitempty"`

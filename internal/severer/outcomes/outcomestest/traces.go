@@ -43,7 +43,7 @@ type Trace struct {
 	Want  Result
 }
 
-// WaitTrace is the beginning of a connection's life. A test reads the Waits right after the last step.
+// WaitTrace is a test case: the first packets of a connection, and how its client waits right after the last of them.
 type WaitTrace struct {
 	Name  string
 	Steps []Step
