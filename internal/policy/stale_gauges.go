@@ -29,10 +29,10 @@ const (
 type DoubtfulStall struct {
 	// IsIgnored is true while the server counts as idle, and false while the stall counts as a failure.
 	IsIgnored bool `json:"Ignored"`
-	// NextProbationAt is when a server that is out of service returns on probation. It is zero while IsIgnored is true.
-	NextProbationAt time.Time `json:"NextTrial"`
-	// ProbationCount is how often the server has returned on probation.
-	ProbationCount int `json:"Trials"`
+	// NextTrialAt is when a server that is out of service returns on probation. It is zero while IsIgnored is true.
+	NextTrialAt time.Time `json:"NextTrial"`
+	// TrialCount is how often the server has returned on probation.
+	TrialCount int `json:"Trials"`
 	// MonitoringConnections is how many connections the server had while it was out of service. They don't
 	// count as clients.
 	MonitoringConnections int `json:"Monitoring"`
@@ -61,14 +61,14 @@ type GaugeEvidence struct {
 func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.Time) {
 	switch {
 	case s.IsIgnored:
-	case s.NextProbationAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !e.HasFailed:
+	case s.NextTrialAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !e.HasFailed:
 		// The stall is new, and the server has no client, so it may only be idle.
 		s.IsIgnored = true
-	case s.NextProbationAt.IsZero():
+	case s.NextTrialAt.IsZero():
 		s.countAsFailure(now, e.StalledAfter)
-	case !now.Before(s.NextProbationAt) && e.ClientsMoved && e.Connections <= MaxMonitoringConnections:
+	case !now.Before(s.NextTrialAt) && e.ClientsMoved && e.Connections <= MaxMonitoringConnections:
 		// The server has been out of service for long enough, so a probation begins.
-		*s = DoubtfulStall{IsIgnored: true, ProbationCount: s.ProbationCount + 1, MonitoringConnections: max(0, e.Connections)}
+		*s = DoubtfulStall{IsIgnored: true, TrialCount: s.TrialCount + 1, MonitoringConnections: max(0, e.Connections)}
 	}
 	if s.IsIgnored {
 		// Without a count of connections, or for a server that works without clients, the kernel can't show whether
@@ -76,8 +76,8 @@ func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.T
 		hasClients := e.Connections > s.MonitoringConnections || (e.Connections < 0 || e.MayWorkWithoutClients) && !e.ClientsMoved
 		recheckAt = s.trackClients(now, hasClients, e.StalledAfter)
 	}
-	if now.Before(s.NextProbationAt) {
-		return s.NextProbationAt
+	if now.Before(s.NextTrialAt) {
+		return s.NextTrialAt
 	}
 	return recheckAt
 }
@@ -105,8 +105,8 @@ func (s *DoubtfulStall) trackClients(now time.Time, hasClients bool, stalledAfte
 // countAsFailure lets the stall count as a failure, and schedules the next probation.
 func (s *DoubtfulStall) countAsFailure(now time.Time, stalledAfter time.Duration) {
 	wait := firstProbationFactor * stalledAfter
-	for range s.ProbationCount {
+	for range s.TrialCount {
 		wait = min(wait*probationBackoffFactor, maxTimeUntilProbation)
 	}
-	*s = DoubtfulStall{NextProbationAt: now.Add(wait), ProbationCount: s.ProbationCount}
+	*s = DoubtfulStall{NextTrialAt: now.Add(wait), TrialCount: s.TrialCount}
 }
