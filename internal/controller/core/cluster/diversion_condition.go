@@ -71,7 +71,7 @@ func (d Diversion) labelModeObstacle() problem.Problem {
 	case len(d.PodsWithPinnedLabel) > 0:
 		workloads := slices.Compact(slices.Sorted(maps.Values(d.PodsWithPinnedLabel)))
 		p := problem.Newf(v1alpha1.ReasonLabelInSelector,
-			"The label %s is in the spec.selector of %s, so it would lose a pod whose label changes, and start another.", acceptingLabel, abbreviateList(workloads))
+			"The label %s is in the spec.selector of %s, so that workload would replace a pod if Rollcall changed the label.", acceptingLabel, abbreviateList(workloads))
 		p.Fix += " The steps: kubectl presence adopt " + d.DivertableServices[0] + d.namespaceFlag()
 		return p
 	case len(unlabelled) > 0:
