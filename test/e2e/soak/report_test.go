@@ -14,7 +14,7 @@ import (
 func passingReport() *report {
 	r := newReport()
 	r.activities["etcd"] = "a defragmentation"
-	r.addProgram(programResult{program: groups[0][0], rounds: 1, passedLoads: 1})
+	r.addProgram(programResult{program: program{name: "etcd"}, rounds: 1, passedLoads: 1})
 	r.note([]v1alpha1.Failover{{Spec: v1alpha1.FailoverSpec{Server: "etcd-1", Reason: v1alpha1.FailoverOverloaded}}}, []v1alpha1.Presence{{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "soak-etcd", Name: "etcd.derived"},
 		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}}},
