@@ -20,7 +20,7 @@ var (
 	ErrChanged = errors.New("the connection has moved on")
 	// ErrTorn means that the connection was damaged, and has been reset. In Take, the server has got bytes that the
 	// caller lacks, so neither can serve the connection. In Insert, only a part of the data was written.
-	ErrTorn = errors.New("the server woke and read a part of the request")
+	ErrTorn = errors.New("the connection was damaged, and has been reset")
 )
 
 // Point is the state in which a connection may be taken.
