@@ -10,6 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -23,7 +24,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	env.serversByPod["server-0"].setClientCount(150)
 	env.serversByPod["server-1"].setClientCount(150)
 
-	earlier := env.openStore()
+	earlier := env.openStoreWithLeaderTTL(storetest.LongLeaderTTL)
 	term, err := earlier.Campaign(t.Context(), "earlier")
 	if err != nil {
 		t.Fatal(err)

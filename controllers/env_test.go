@@ -123,8 +123,13 @@ func (env *testEnv) deleteTestObjects() {
 // openStore returns a new connection to etcd, as another process would have.
 func (env *testEnv) openStore() *store.Store {
 	env.t.Helper()
+	return env.openStoreWithLeaderTTL(store.LeaderTTL)
+}
+
+func (env *testEnv) openStoreWithLeaderTTL(ttl time.Duration) *store.Store {
+	env.t.Helper()
 	s, err := store.Open(env.t.Context(), store.Config{
-		Endpoints: env.etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		Endpoints: env.etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(), LeaderTTL: ttl,
 	})
 	if err != nil {
 		env.t.Fatal(err)

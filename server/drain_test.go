@@ -2,7 +2,6 @@ package server_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"testing"
 
@@ -14,63 +13,34 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// testLeader holds the leadership that is needed to write directives. It campaigns again if a slow machine
-// has lost the lease.
-type testLeader struct {
-	*store.Leadership
-	store *store.Store
-}
-
-// becomeLeader makes this store the leader until the test ends.
-func becomeLeader(t testing.TB, s *store.Store) *testLeader {
+// becomeLeader makes this store the leader until the test ends. Only the leader can write directives.
+func becomeLeader(t testing.TB, s *store.Store) *store.Leadership {
 	t.Helper()
-	l := &testLeader{store: s}
-	l.campaign(t)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	l, err := s.Campaign(ctx, "test")
+	if err != nil {
+		t.Fatalf("campaign: %v", err)
+	}
 	t.Cleanup(func() { _ = l.Resign(context.Background()) })
 	return l
 }
 
-func (l *testLeader) campaign(t testing.TB) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
-	defer cancel()
-	won, err := l.store.Campaign(ctx, "test")
-	if err != nil {
-		t.Fatalf("campaign: %v", err)
-	}
-	l.Leadership = won
-}
-
-func putDirective(t testing.TB, l *testLeader, to *testServer, d record.Directive) {
+func putDirective(t testing.TB, l *store.Leadership, to *testServer, d record.Directive) {
 	t.Helper()
 	if d.Incarnation == "" {
 		d.Incarnation = to.config.Incarnation
 	}
-	l.writeAsLeader(t, func(ctx context.Context) error {
-		d.LeaderTerm = l.Term()
-		return l.PutDirective(ctx, to.name, d)
-	})
+	d.LeaderTerm = l.Term()
+	if err := l.PutDirective(t.Context(), to.name, d); err != nil {
+		t.Fatal(err)
+	}
 }
 
-func withdrawDirective(t testing.TB, l *testLeader, from *testServer, failover string) {
+func withdrawDirective(t testing.TB, l *store.Leadership, from *testServer, failover string) {
 	t.Helper()
-	l.writeAsLeader(t, func(ctx context.Context) error { return l.DeleteDirective(ctx, from.name, failover) })
-}
-
-// writeAsLeader tries again if the leader's term has ended, because the machine may be busy.
-func (l *testLeader) writeAsLeader(t testing.TB, do func(context.Context) error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
-	defer cancel()
-	for {
-		err := do(ctx)
-		if err == nil {
-			return
-		}
-		if !errors.Is(err, store.ErrNotLeader) || ctx.Err() != nil {
-			t.Fatal(err)
-		}
-		l.campaign(t)
+	if err := l.DeleteDirective(t.Context(), from.name, failover); err != nil {
+		t.Fatal(err)
 	}
 }
 

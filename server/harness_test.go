@@ -19,6 +19,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -78,7 +79,9 @@ func openStore(t testing.TB, endpoints []string) *store.Store {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
-	s, err := store.Open(ctx, store.Config{Endpoints: endpoints, Logger: testLogger(t), Registerer: prometheus.NewRegistry()})
+	s, err := store.Open(ctx, store.Config{
+		Endpoints: endpoints, Logger: testLogger(t), Registerer: prometheus.NewRegistry(), LeaderTTL: storetest.LongLeaderTTL,
+	})
 	if err != nil {
 		t.Fatalf("open the store: %v", err)
 	}

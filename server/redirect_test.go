@@ -20,6 +20,7 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 	t.Parallel()
 	etcd, err := store.Open(t.Context(), store.Config{
 		Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		LeaderTTL: storetest.LongLeaderTTL,
 	})
 	if err != nil {
 		t.Fatal(err)

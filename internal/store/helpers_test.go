@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -47,6 +48,7 @@ func openStore(t testing.TB, endpoints []string) *testStore {
 		Endpoints:  endpoints,
 		Logger:     slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Registerer: prometheus.NewPedanticRegistry(),
+		LeaderTTL:  storetest.LongLeaderTTL,
 	}, func() time.Time { return time.Now().Add(time.Duration(o.clockOffset.Load())) })
 	if err != nil {
 		cancel()

@@ -55,7 +55,7 @@ func (s *Store) campaignOnce(ctx context.Context, id string, timeout *growingTim
 	if err := s.requestOnce(ctx, opCampaign, func(ctx context.Context) (err error) {
 		ctx, cancel := timeout.withNextTimeout(ctx)
 		defer cancel()
-		lease, ttl, err = s.grantLease(ctx, LeaderTTL)
+		lease, ttl, err = s.grantLease(ctx, s.leaderTTL)
 		return err
 	}); err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (s *Store) withdrawCandidacy(ctx context.Context, lease clientv3.LeaseID) {
 		return
 	}
 	s.startGoroutine(func() {
-		ctx, cancel := context.WithTimeout(s.ctx, 4*LeaderTTL) // Give up after 4*LeaderTTL, because the lease has then expired anyway.
+		ctx, cancel := context.WithTimeout(s.ctx, 4*s.leaderTTL) // By then, the lease has expired anyway.
 		defer cancel()
 		var timeout growingTimeout
 		_ = s.retryRequest(ctx, opManageLease, func(ctx context.Context) error {

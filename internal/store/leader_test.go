@@ -124,6 +124,7 @@ func TestLeaderCutOffFromEtcdIsReplaced(t *testing.T) {
 	etcd := storetest.Start(t)
 	proxy := etcd.NewProxy()
 	a, b := openStore(t, proxy.Endpoints()), openStore(t, etcd.Endpoints())
+	a.leaderTTL = LeaderTTL
 	first := must(a.Campaign(a.ctx, "a"))(t)
 	proxy.Disconnect()
 	startedAt := time.Now()

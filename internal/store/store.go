@@ -19,6 +19,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -62,6 +63,9 @@ type Config struct {
 	Logger *slog.Logger
 	// Registerer registers the rollcall_store_* metrics. If it is nil, they aren't registered.
 	Registerer prometheus.Registerer
+	// LeaderTTL replaces the constant LeaderTTL, unless it is zero. A test that writes as the leader sets a longer
+	// one, so that it keeps its term on a busy machine.
+	LeaderTTL time.Duration
 }
 
 func (c Config) validate() error {
@@ -77,6 +81,8 @@ type Store struct {
 	metrics *metrics
 	client  *clientv3.Client
 	clock   func() time.Time
+
+	leaderTTL time.Duration
 
 	// endpoints has all of Config.Endpoints. The etcd client uses only the endpoints of voting members.
 	endpoints []string
@@ -115,6 +121,7 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 	s := &Store{
 		log: cfg.Logger, clock: clock, endpoints: cfg.Endpoints, memberCheckSignal: make(chan struct{}, 1),
 		etcdContact: etcdContactTracker{baseTime: clock()}, revisionHistory: revisionHistory{dataLost: make(chan struct{})},
+		leaderTTL: cmp.Or(cfg.LeaderTTL, LeaderTTL),
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)

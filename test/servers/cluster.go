@@ -82,7 +82,7 @@ func Start(t testing.TB, c Config) *Cluster {
 	endpoints := storetest.StartEtcd(t)
 	ctx, cancel := context.WithTimeout(context.Background(), harness.WaitTimeout)
 	defer cancel()
-	st, err := store.Open(ctx, store.Config{Endpoints: endpoints})
+	st, err := store.Open(ctx, store.Config{Endpoints: endpoints, LeaderTTL: storetest.LongLeaderTTL})
 	if err != nil {
 		t.Fatalf("open the store: %v", err)
 	}

@@ -20,7 +20,7 @@ const waitTimeout = 30 * time.Second
 
 func openStore(t *testing.T, endpoints []string) *store.Store {
 	t.Helper()
-	s, err := store.Open(t.Context(), store.Config{Endpoints: endpoints, Logger: slog.New(slog.DiscardHandler)})
+	s, err := store.Open(t.Context(), store.Config{Endpoints: endpoints, Logger: slog.New(slog.DiscardHandler), LeaderTTL: storetest.LongLeaderTTL})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,6 +34,10 @@ type Server struct {
 	options              []grpc.ServerOption
 }
 
+// LongLeaderTTL is a store.Config.LeaderTTL for tests that write as the leader. A busy machine can stop a test for
+// longer than the default.
+const LongLeaderTTL = 30 * time.Second
+
 // StartEtcd starts an etcd server and returns its endpoints. It stops with the test.
 func StartEtcd(t testing.TB) []string {
 	t.Helper()
