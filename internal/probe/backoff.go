@@ -13,8 +13,8 @@ const maxBackoff = 5 * time.Second
 
 // Backoff returns how long after the last answer an observer sends no request to a slow server. Each probe request
 // takes the place of a client's request. So the observer waits twice as long as the quickest of the last answers took,
-// up to maxBackoff. Its request is then open for a third of the time, and three observers together have one request
-// open on average.
+// up to maxBackoff. Below that limit, its request is open for a third of the time, so three observers together have one
+// request open on average.
 func (e *Evidence) Backoff(result wire.ProbeResult) time.Duration {
 	n := len(e.recentAnswers)
 	if n < lateAnswersUntilSlow || result != wire.ProbeSlow && result != wire.ProbeHung || e.consecutiveLateAnswers == 0 {

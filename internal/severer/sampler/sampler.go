@@ -58,8 +58,8 @@ type Config struct {
 	// ProcDir is the directory where the node's /proc is mounted. If it is empty, the sampler doesn't notice
 	// that a single process of a server hangs.
 	ProcDir string
-	// CannotClose means that the severer can't close connections on this node. CannotCloseDetail gives the cause and
-	// the fix. It is empty if the cause is that the kernel lacks the feature.
+	// CannotClose means that the severer can't close connections on this node. CannotCloseDetail gives the cause.
+	// It is empty if the kernel lacks the feature.
 	CannotClose       bool
 	CannotCloseDetail string
 	// Handover may be nil. The sampler tells it which pods to follow. Only Rollcall's own binary can set it, because
