@@ -179,7 +179,8 @@ func checkKernelCanCloseSockets() error {
 	return kernel.CanDestroy()
 }
 
-// denialDetail returns the cause and the fix if the kernel denies the severer to close connections.
+// denialDetail returns the cause if the kernel doesn't allow the severer to close connections. The controller adds
+// the fix.
 func denialDetail(closeErr error) string {
 	if !errors.Is(closeErr, sockets.ErrNotPermitted) {
 		return ""

@@ -27,8 +27,8 @@ type RestartEvidence struct {
 type RestartFindings struct {
 	// RunsScript is true if Redis answers BUSY to most agents. RestartEvidence explains the other two fields.
 	IsDatabaseRecovering, IsRemembered, RunsScript bool
-	// RestsOnGauges is true if the only evidence of the stall is gauges that may be stale (see stale_gauges.go). It is
-	// false for a pod that may work without clients.
+	// RestsOnGauges is true if at least one agent reports the stall only because of gauges that may be stale (see
+	// stale_gauges.go). It is false for a pod that may work without clients.
 	RestsOnGauges bool
 	// KnowsSockets is true if a severer reports on the pod's sockets. Connections is as in GaugeEvidence.
 	KnowsSockets bool

@@ -8,8 +8,9 @@ import (
 )
 
 // judgeGroup gets a verdict on each server from judgeOne, and then sets the brake. judgeOne must leave the server's
-// votes in j, because judgeGroup reads them afterwards. If the time and the evidence are the same, a second judgement
-// has the same result.
+// votes in j, because judgeGroup reads them afterwards. For heartbeat servers, a second judgement with the same time
+// and evidence has the same result. For the pods of a Service it may differ, because they are compared with the last
+// verdicts on their peers.
 func judgeGroup(j *voteJudge, judgeOne func(e *ServerEvidence, last Verdict, isKnown bool) Verdict, all []ServerEvidence, last Judgement) Judgement {
 	result := Judgement{Verdicts: make(map[string]Verdict, len(all))}
 	health := groupHealth{memberCounts: memberCounts{memberKind: "servers"}, failedNodes: map[string]bool{}}

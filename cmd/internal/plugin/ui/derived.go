@@ -31,8 +31,8 @@ func isDerivedWithoutPods(p *v1alpha1.Presence) bool {
 		healthy != nil && healthy.Reason == v1alpha1.ReasonNoMembers
 }
 
-// derivedSettingsNote says how to follow a fix that names a setting, if the Presence is derived. An edit of such a
-// Presence would be lost with it. The note begins with a space.
+// derivedSettingsNote says how to change a setting of a derived Presence, because an edit would be lost with the
+// Presence. It returns "" unless the Presence is derived and in the mode Automatic. The note begins with a space.
 func derivedSettingsNote(p *v1alpha1.Presence) string {
 	service := status.DerivedFrom(p)
 	if service == "" || p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
