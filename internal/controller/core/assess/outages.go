@@ -155,8 +155,8 @@ func (j *Judge) HasSeverers(r *Result) bool {
 // severerHealth returns a severer's report about its own node. isImpaired is true if the severer is silent or
 // reports a problem, so that it couldn't close all connections if another node died.
 //
-// isImpaired is false in two cases. If the node isn't Alive, the node is the problem and not its severer. If the
-// node has only just become Alive, a silent severer may still be starting, and isStarting is true.
+// There are two exceptions. If the node isn't Alive or has an outage, the node is the problem and not its severer.
+// If the node has only just become Alive, a silent severer may still be starting, and isStarting is true.
 func (j *Judge) severerHealth(r *Result, node string) (s failover.SevererReport, isImpaired, isStarting bool) {
 	v := r.NodeJudgement.Verdicts[node]
 	if _, failed := r.OutagesByNode[node]; failed || v.State != verdict.Alive {

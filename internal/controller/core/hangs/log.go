@@ -35,7 +35,7 @@ type Log struct {
 	presenceUID types.UID
 	leaderTerm  int64
 	// runs has, by pod name, the run in which the pod's last hang happened. A hang can only continue within the
-	// same run. If the pod restarts, dies or is deleted during the hang, its run is removed.
+	// same run. The run is removed if a restart, the death or the deletion of the pod ends the hang.
 	runs map[string]podRun
 }
 
@@ -129,9 +129,9 @@ func end(in Input, h *v1alpha1.Hang, at time.Time) {
 	h.Outcome = finalOutcome(in, h)
 }
 
-// entryFor returns the open entry of a server that hangs. It reopens the server's last entry if that ended less
-// than maxGapWithinHang ago, and otherwise adds one. It returns nil if the list is full of other open entries, or if no
-// client waits for a hung process.
+// entryFor returns the open entry of a server that hangs. If there is none, it reopens the server's last entry or
+// adds one. The last entry must be of the same run, and have ended less than maxGapWithinHang ago. entryFor returns
+// nil instead if the list is full of other open entries, or if no client waits for a hung process.
 func (l *Log) entryFor(s server) *v1alpha1.Hang {
 	last, start := l.lastHangOf(s.podName()), s.hangsSince()
 	switch {

@@ -18,7 +18,7 @@ import (
 const maxMessageLength = 1024
 
 // statusEditor changes the conditions of a status, and keeps status.problems in step with them: a condition has an
-// entry there if its message has a fix.
+// entry there if the problem that it was set to has a fix.
 type statusEditor struct {
 	*v1alpha1.PresenceStatus
 	generation int64
