@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -24,16 +25,15 @@ func (s statusEditor) setKernelAskedCondition(group *assess.MemberGroup) {
 	}
 	s.Counts.Connections = countConnections(reports)
 	status, found := severersProblem(reports, !isKernelOnly(group.Presence))
-	if !found.Exists() {
-		found = requestsProblem(group)
-	}
 	switch handover := handoverProblem(group); {
 	case found.Exists() && handover.Exists():
 		found.Cause += " " + handover.Cause
+		found.Fix = strings.TrimSpace(found.Fix + " " + handover.Fix)
 	case handover.Exists():
 		status, found = metav1.ConditionFalse, handover
 	case !found.Exists():
-		found = problem.New(v1alpha1.ReasonKernelAsked, "The severer on every server's node reports its connections.")
+		noProblem := problem.New(v1alpha1.ReasonKernelAsked, "The severer on every server's node reports its connections.")
+		found = cmp.Or(requestsProblem(group), noProblem)
 	}
 	s.report(v1alpha1.ConditionKernelAsked, status, found)
 }
