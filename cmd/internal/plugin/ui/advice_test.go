@@ -57,6 +57,14 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 	}
 }
 
+func TestPageShowsAnObstacleThatAnOlderControllerReports(t *testing.T) {
+	p := plugintest.ServicePresence("web", v1alpha1.ModeAutomatic)
+	p.Status.Reason = v1alpha1.ReasonNoHeadroom
+	if got := failoverBlockedIssue(p); got == nil || !strings.Contains(got.NextStep, "Add pods") {
+		t.Errorf("got %+v, want the fix for NoHeadroom", got)
+	}
+}
+
 func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 	presence := func(name, derived string, from *v1alpha1.ServiceSettings) v1alpha1.Presence {
 		return v1alpha1.Presence{

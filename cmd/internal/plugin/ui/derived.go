@@ -32,10 +32,10 @@ func isDerivedWithoutPods(p *v1alpha1.Presence) bool {
 }
 
 // derivedSettingsNote says how to change a setting of a derived Presence, because an edit would be lost with the
-// Presence. It returns "" unless the Presence is derived and in the mode Automatic. The note begins with a space.
+// Presence. It returns "" unless the Presence is derived. The note begins with a space.
 func derivedSettingsNote(p *v1alpha1.Presence) string {
 	service := status.DerivedFrom(p)
-	if service == "" || p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
+	if service == "" {
 		return ""
 	}
 	return " Rollcall manages this Presence. To change a setting, write your own with servers.service: " + service + "."

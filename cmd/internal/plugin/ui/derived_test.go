@@ -27,6 +27,7 @@ func TestThePageNeverAdvisesToEditADerivedPresence(t *testing.T) {
 		{"a single pod is no issue in the mode Advise", v1alpha1.ReasonOnlyServer, v1alpha1.ModeAdvise, alive, "", true},
 		{"a Service without pods is no issue", v1alpha1.ReasonNoMembers, v1alpha1.ModeAdvise, healthy(metav1.ConditionUnknown, v1alpha1.ReasonNoMembers, ""), "", true},
 		{"a hung pod leads to the label", v1alpha1.ReasonOverloaded, v1alpha1.ModeAdvise, healthy(metav1.ConditionFalse, v1alpha1.ReasonOverloaded, ""), "label the Service: kubectl label", false},
+		{"a hung single pod needs a setting", v1alpha1.ReasonOnlyServer, v1alpha1.ModeAutomatic, healthy(metav1.ConditionFalse, v1alpha1.ReasonOverloaded, ""), "write your own", false},
 		{"a setting needs a Presence of the user", v1alpha1.ReasonOnlyServer, v1alpha1.ModeAutomatic, alive, "write your own with servers.service: web", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -38,6 +38,9 @@ type presenceIssue struct {
 	// NotAliveMembers are the members that aren't alive.
 	NotAliveMembers []v1alpha1.MemberStatus `json:"members,omitempty"`
 	MembersAreNodes bool                    `json:"nodes,omitempty"`
+
+	// settingsNote says where to change a setting that NextStep may name. It begins with a space, or is empty.
+	settingsNote string
 }
 
 // findIssues returns at most one issue for each Presence, the most urgent first.
@@ -54,7 +57,7 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 			}
 			issues = append(issues, unhealthyIssue(p, healthy, inactive, failovers))
 		case inactive != nil && !isUsualForDerived(p):
-			inactive.RollcallAction = strings.TrimSpace(inactive.RollcallAction + derivedSettingsNote(p))
+			inactive.RollcallAction = strings.TrimSpace(inactive.RollcallAction + inactive.settingsNote)
 			issues = append(issues, *inactive)
 		}
 	}
@@ -80,6 +83,7 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 	}
 	if obstacle := problem.Obstacle(&p.Status); obstacle.Exists() && (reason == "" || reason != p.Status.Reason) {
 		c.show(obstacle)
+		c.settingsNote = derivedSettingsNote(p)
 		return c
 	}
 	enableHint := "To have it act, " + status.AutomaticModeStep(p.Namespace, p.Name, status.DerivedFrom(p))
@@ -107,6 +111,9 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		if _, ok := p.Annotations[v1alpha1.PausedAnnotation]; ok {
 			c.Problem, c.NextStep = "Rollcall is paused for this Presence.", fmt.Sprintf("To resume: kubectl presence resume %s -n %s", p.Name, p.Namespace)
 		}
+	case v1alpha1.ReasonWarmingUp, v1alpha1.ReasonStoreAway, v1alpha1.ReasonNotRunning: // no setting helps
+	default:
+		c.settingsNote = derivedSettingsNote(p)
 	}
 	if presence.IsPartlyDiverted(reason) {
 		c.RollcallAction = "Rollcall would move the other clients."
@@ -124,8 +131,9 @@ func (c *presenceIssue) show(p problem.Problem) { c.Problem, c.NextStep = p.Caus
 
 // remainingReason returns a reason that the user should know of although the conditions allow failover, or "".
 func remainingReason(p *v1alpha1.Presence) string {
-	if status.HasNoCondition(p.Status.Reason) {
-		return p.Status.Reason
+	reason := p.Status.Reason
+	if reason != "" && !slices.ContainsFunc(p.Status.Conditions, func(c metav1.Condition) bool { return c.Reason == reason }) {
+		return reason
 	}
 	if c := status.PartlyDivertedCondition(p); c != nil {
 		return c.Reason
@@ -212,8 +220,8 @@ func activeNodeFailover(p *v1alpha1.Presence, failovers []v1alpha1.Failover) *v1
 // fillFromNodeFailover sets the issue's severity and texts from the Failover that handles a failed node.
 func (c *presenceIssue) fillFromNodeFailover(p *v1alpha1.Presence, fo *v1alpha1.Failover) {
 	c.Severity = severityFailed
-	if len(c.NotAliveMembers) == 1 {
-		c.Problem = fmt.Sprintf("Node %s is %s", fo.Spec.Server, outageCause(fo, c.NotAliveMembers[0]))
+	if len(c.NotAliveMembers) == 1 && c.NotAliveMembers[0].Name == fo.Spec.Server {
+		c.Problem = describeOutage(fo, verdict.State(c.NotAliveMembers[0].State))
 	}
 	if processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); processing != nil {
 		c.RollcallAction = processing.Message
@@ -224,15 +232,20 @@ func (c *presenceIssue) fillFromNodeFailover(p *v1alpha1.Presence, fo *v1alpha1.
 	c.NextStep = cmp.Or(c.NextStep, "Repair or replace node "+fo.Spec.Server+". Its pods return to their Services when it works again.")
 }
 
-// outageCause says how the node of a Failover has failed.
-func outageCause(fo *v1alpha1.Failover, node v1alpha1.MemberStatus) verdict.OutageCause {
+// describeOutage says how the node of a Failover has failed. state is the node's present state.
+func describeOutage(fo *v1alpha1.Failover, state verdict.State) string {
+	var cause verdict.OutageCause
 	switch {
+	case state == verdict.Dead:
+		cause = verdict.OutageDead
 	case fo.Spec.Reason == v1alpha1.FailoverOverloaded:
-		return verdict.OutageFrozen
-	case verdict.State(node.State) == verdict.Dead:
-		return verdict.OutageDead
+		cause = verdict.OutageFrozen
+	case state == verdict.Isolated:
+		cause = verdict.OutageCutOff
+	default:
+		return fmt.Sprintf("Node %s has failed, and doesn't work again yet", fo.Spec.Server)
 	}
-	return verdict.OutageCutOff
+	return fmt.Sprintf("Node %s is %s", fo.Spec.Server, cause)
 }
 
 func describeTaintPolicy(p *v1alpha1.Presence) string {
@@ -289,7 +302,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 		if inactive.Problem != c.Problem {
 			c.RollcallAction += " " + inactive.Problem
 		}
-		c.RollcallAction += derivedSettingsNote(p)
+		c.RollcallAction += inactive.settingsNote
 	case c.Severity == severitySuspect:
 		c.RollcallAction = "Nothing yet, because the evidence isn't enough to act."
 	case p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:

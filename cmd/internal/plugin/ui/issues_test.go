@@ -119,6 +119,10 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 	if c := firstIssue(); c.Severity != severityFailed || c.Problem != "Node node-2 is frozen" || c.RollcallAction != summary || !strings.Contains(c.NextStep, "replace node node-2") {
 		t.Errorf("while its pods are out of service: %+v", c)
 	}
+	frozen.Spec.Reason = v1alpha1.FailoverDead // the node has died, and its machine runs again
+	if c := firstIssue(); c.Problem != "Node node-2 has failed, and doesn't work again yet" {
+		t.Errorf("while it boots: %+v", c)
+	}
 	frozen.Status.Node.ReturnedAt = &metav1.MicroTime{}
 	if c := firstIssue(); c.Severity != severitySuspect || !strings.HasPrefix(c.RollcallAction, "Nothing.") {
 		t.Errorf("after its pods have returned: %+v", c)
