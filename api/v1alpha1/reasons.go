@@ -298,8 +298,8 @@ const (
 	ReasonConnectionsUnknown = "ConnectionsUnknown"
 )
 
-// These reasons appear only in a Presence's status.reason or status.problems, and belong to no condition. They say why Rollcall
-// wouldn't act on a future failure. kubectl get presence prints them in the column REASON.
+// These reasons appear only in a Presence's status.reason or status.problems, and belong to no condition. They say
+// why Rollcall wouldn't act on a future failure. kubectl get presence prints them in the column REASON.
 const (
 	// ReasonModeAdvise (status.reason): the mode is Advise, so Rollcall only says what it would do.
 	ReasonModeAdvise = "ModeAdvise"

@@ -83,14 +83,14 @@ var table = map[string]entry{
 	v1alpha1.ReasonRebalanceAdvised:   {fix: "To allow this, set servers.rebalance.mode to Automatic."},
 	v1alpha1.ReasonClientsReturn:      {fix: "Look for affinity in a proxy or in the clients."},
 	v1alpha1.ReasonSessionAffinity:    {fix: "Remove sessionAffinity, trafficDistribution and topology-mode from the Service, or remove servers.rebalance."},
-	v1alpha1.ReasonConnectionsUnknown: {fix: "Run the severer on all nodes (Helm value agent.sever.enabled=true), and look at the condition KernelAsked."},
+	v1alpha1.ReasonConnectionsUnknown: {fix: "Look at the condition KernelAsked, which has the cause and the fix."},
 
 	// The condition Severing of a Failover.
 	v1alpha1.ReasonHostNetwork:  {fix: "Remove hostNetwork from the pod, or set servers.failover.sever.mode to Off."},
 	v1alpha1.ReasonNoSuchPort:   {fix: "Correct servers.port."},
 	v1alpha1.ReasonNoNamespace:  {fix: "Set the Helm value agent.sever.networkNamespaces to where your container runtime keeps them."},
 	v1alpha1.ReasonNotPermitted: {fix: "Allow privileged pods, and check AppArmor and the Helm value agent.sever.seLinuxType."},
-	v1alpha1.ReasonNotSupported: {fix: "Restart the hung pod."},
+	v1alpha1.ReasonNotSupported: {fix: "Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY. Until then, restart a pod that hangs."},
 
 	// Reasons that belong to no condition.
 	v1alpha1.ReasonModeAdvise: {

@@ -19,16 +19,16 @@ import (
 // fakeDrainer gives the connections the protocols in turn. A drained connection stays until the test removes it.
 type fakeDrainer struct {
 	fakeTaker
-	fixture     *severFixture
-	undrainable []handover.Protocol
+	fixture   *severFixture
+	protocols []handover.Protocol
 	// isRefusalHarmless lets it refuse before the deadline.
 	isRefusalHarmless bool
 	drained, refused  []uint64
 }
 
-func newDrainFixture(t *testing.T, clients int, undrainable ...handover.Protocol) (*severFixture, *fakeDrainer) {
+func newDrainFixture(t *testing.T, clients int, protocols ...handover.Protocol) (*severFixture, *fakeDrainer) {
 	s := newUnansweredFixture(t, clients)
-	d := &fakeDrainer{fixture: s, undrainable: undrainable}
+	d := &fakeDrainer{fixture: s, protocols: protocols}
 	s.severer.taker, s.receivers = d, map[uint16][]netip.AddrPort{1883: {netip.MustParseAddrPort("10.0.0.2:1883")}}
 	return s, d
 }
@@ -39,7 +39,7 @@ func (d *fakeDrainer) Protocol(_ types.UID, s sockets.Socket) handover.Protocol 
 	if slices.Contains(d.drained, s.Cookie) {
 		return handover.DrainingHTTP2
 	}
-	return d.undrainable[int(s.Cookie-1)%len(d.undrainable)]
+	return d.protocols[int(s.Cookie-1)%len(d.protocols)]
 }
 
 func (d *fakeDrainer) Drain(_ context.Context, o handover.Order, conns []sockets.Socket) (drained []uint64, _ error) {

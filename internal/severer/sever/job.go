@@ -380,8 +380,11 @@ func (j *severJob) handleError(ctx context.Context, err error, now time.Time) ti
 		if r.Reason == v1alpha1.ReasonNotDiverted {
 			wait = serviceRoutingCheckInterval
 		}
-	case errors.Is(err, sockets.ErrNoNamespace), errors.Is(err, sockets.ErrAmbiguousNamespace):
+	case errors.Is(err, sockets.ErrNoNamespace):
 		r = cannotSever(v1alpha1.ReasonNoNamespace, err.Error())
+	case errors.Is(err, sockets.ErrAmbiguousNamespace):
+		r = cannotSever(v1alpha1.ReasonNoNamespace, err.Error())
+		r.Fix = "If this lasts, delete the pod, so that it gets another address."
 	case errors.Is(err, sockets.ErrNotPermitted):
 		r, wait = cannotSever(v1alpha1.ReasonNotPermitted, err.Error()), kernelRefusalRetryDelay
 	case errors.Is(err, sockets.ErrUnsupported):
@@ -391,7 +394,7 @@ func (j *severJob) handleError(ctx context.Context, err error, now time.Time) ti
 	}
 	if j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, r.Reason, r.Message()}) {
 		j.severer.metrics.countRefusal(r.Reason)
-		j.log.Warn("Not closing connections", "reason", r.Reason, "error", err)
+		j.log.Warn("Not closing connections", "reason", r.Reason, "error", r.Message())
 	}
 	j.closeNamespace()
 	j.retryAt = now.Add(wait)

@@ -49,7 +49,7 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 		g.StuckBlockedReason = failover.StoppedProblem(brake).Cause
 	case closable > limit:
 		g.StuckBlockedReason = fmt.Sprintf("Processes hang in %d of %d pods, and the limit is %d (servers.failover.maxFailed). "+
-			"Look for a common cause, such as a database.", closable, len(g.Pods), limit)
+			"They probably have a common cause, such as a database.", closable, len(g.Pods), limit)
 	}
 	if g.StuckBlockedReason != "" || policy.Mode == v1alpha1.ModeOff || !policy.Sever.Severs() {
 		return
