@@ -264,15 +264,22 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 	addresses := []string{a.addr(), b.addr(), child.addr}
 	random := rand.New(rand.NewPCG(1, 2))
 	conns := make([]*mqtt5Client, n)
+	move := func(i int, address string) {
+		previous := conns[i]
+		conns[i] = mustConnect(t, address, withClientID(fmt.Sprint("c", i)))
+		if previous != nil {
+			previous.conn.Close() // otherwise its next keep-alive could take the session back
+		}
+	}
 	for range 6 * n {
 		i := random.IntN(n)
-		conns[i] = mustConnect(t, addresses[random.IntN(len(addresses))], withClientID(fmt.Sprint("c", i)))
+		move(i, addresses[random.IntN(len(addresses))])
 		sendPing(t, conns[i].conn)
 	}
 	// The third server is suspended, and its clients move to the others.
 	child.signal(syscall.SIGSTOP)
 	for i := range n {
-		conns[i] = mustConnect(t, addresses[i%2], withClientID(fmt.Sprint("c", i)))
+		move(i, addresses[i%2])
 		pingUntilOnline(t, []*testServer{a, b}[i%2], "phone", fmt.Sprint("c", i), conns[i].conn)
 	}
 	for i := range n / 2 {
@@ -284,7 +291,7 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 	}
 	var last int64
 	for i := range n / 2 {
-		eventually(t, "it is offline", func() bool {
+		eventually(t, fmt.Sprint("c", i, " is offline"), func() bool {
 			s, revision := readSession(t, a.store, "phone", fmt.Sprint("c", i))
 			last = max(last, revision)
 			return s.Offline
