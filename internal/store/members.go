@@ -22,6 +22,9 @@ import (
 // memberCheckInterval is how often the store asks whether a member that it avoids has become usable.
 const memberCheckInterval = 5 * time.Second
 
+// silentMemberWait is how long the store waits for the status of the other members, once one member has answered.
+const silentMemberWait = time.Second
+
 var errMultipleClusters = errors.New("the etcd endpoints belong to different clusters. Name the endpoints of one cluster only, or records get lost")
 
 // isLearnerError reports whether a learner has refused a request. etcd 3.5 returns the code
@@ -38,10 +41,12 @@ type memberStatus struct {
 	err               error // non-nil if the member didn't answer
 }
 
-// fetchMemberStatuses queries all endpoints concurrently.
+// fetchMemberStatuses queries all endpoints concurrently. The first answer may take as long as any request, because
+// the network or this process may be slow.
 func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
-	ctx, cancel := context.WithTimeout(ctx, memberStatusTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	limitWaitForOthers := sync.OnceFunc(func() { time.AfterFunc(silentMemberWait, cancel) })
 	all := make([]memberStatus, len(s.endpoints))
 	var wg sync.WaitGroup
 	for i, e := range s.endpoints {
@@ -53,6 +58,7 @@ func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
 				all[i].err = unreachableError(e, err, cause)
 				return
 			}
+			limitWaitForOthers()
 			all[i].version, all[i].clusterID, all[i].isLearner = got.Version, got.Header.ClusterId, got.IsLearner
 		})
 	}

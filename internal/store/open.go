@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/coreos/go-semver/semver"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -13,9 +12,6 @@ import (
 // MinEtcdVersion is the oldest etcd that Rollcall accepts. Older versions revoke leases that are
 // still renewed if etcd's leader gets too little processor time (etcd issue 15247).
 const MinEtcdVersion = "3.5.13"
-
-// memberStatusTimeout limits how long Open waits for members that don't answer.
-const memberStatusTimeout = time.Second
 
 // connect retries until etcd's quorum answers or the error is permanent.
 func (s *Store) connect(ctx context.Context) error {

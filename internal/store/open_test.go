@@ -8,7 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 func TestOpenWaitsForEtcd(t *testing.T) {
@@ -38,6 +41,23 @@ func TestOpenWaitsForEtcd(t *testing.T) {
 	s := receive(t, opened)
 	waitUntil(t, "etcd is there", func() bool { return s.UnavailableFor(time.Now()) == 0 })
 	if err := s.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestOpenAcceptsASlowEtcd(t *testing.T) {
+	t.Parallel()
+	const latency = silentMemberWait + 100*time.Millisecond
+	delayStatus := func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		if strings.HasSuffix(info.FullMethod, "/Status") {
+			if err := timing.Sleep(ctx, latency); err != nil {
+				return nil, err
+			}
+		}
+		return handle(ctx, request)
+	}
+	s := openStore(t, storetest.Start(t, grpc.ChainUnaryInterceptor(delayStatus)).Endpoints())
+	if _, err := s.FetchRevision(s.ctx); err != nil {
 		t.Error(err)
 	}
 }
