@@ -11,9 +11,13 @@ import (
 
 const modulePrefix = "github.com/rollcall-dev/rollcall/"
 
-// longestPackages start first. Otherwise the last of them would run alone at the end.
+// solitaryPackages each run alone, before the other packages with time limits. Their tests run many servers and
+// clients in one process, which needs more than one processor to meet the product's timeouts.
+var solitaryPackages = []string{modulePrefix + "server", modulePrefix + "client"}
+
+// longestPackages start early. Otherwise the last of them would run alone at the end.
 var longestPackages = []string{
-	"./controllers", "./test/failstatic", "./test/chart", "./server", "./client", "./test/fewnodes",
+	"./controllers", "./test/failstatic", "./test/chart", "./test/fewnodes",
 	"./cmd/internal/etcdpods", "./cmd/rollcall", "./internal/sim/heartbeats", "./internal/sim/services",
 }
 
@@ -32,9 +36,12 @@ var sequentialTrees = []string{
 type group struct {
 	packages     []string
 	detectsRaces bool
+	// packagesAtOnce limits how many of the packages run at the same time. With 0, each processor runs one.
+	packagesAtOnce int
 }
 
-// groupPackages divides the packages into those that need the race detector, and the others.
+// groupPackages divides the packages into those that need the race detector, and the others. The groups with the
+// race detector must run in the returned order.
 func groupPackages(patterns []string) ([]group, error) {
 	cmd := exec.Command("go", append([]string{"list"}, patterns...)...)
 	cmd.Stderr = os.Stderr
@@ -45,15 +52,20 @@ func groupPackages(patterns []string) ([]group, error) {
 	if len(out) == 0 {
 		return nil, fmt.Errorf("no package matches %s", strings.Join(patterns, " "))
 	}
-	concurrent, sequential := group{detectsRaces: true}, group{}
+	solitary := group{detectsRaces: true, packagesAtOnce: 1}
+	concurrent := group{detectsRaces: true, packagesAtOnce: 4} // these tests often wait, for leases and timers
+	sequential := group{}
 	for _, name := range strings.Fields(string(out)) {
-		if slices.ContainsFunc(sequentialTrees, func(tree string) bool { return isWithin(name, tree) }) {
+		switch {
+		case slices.Contains(solitaryPackages, name):
+			solitary.packages = append(solitary.packages, name)
+		case slices.ContainsFunc(sequentialTrees, func(tree string) bool { return isWithin(name, tree) }):
 			sequential.packages = append(sequential.packages, name)
-		} else {
+		default:
 			concurrent.packages = append(concurrent.packages, name)
 		}
 	}
-	return slices.DeleteFunc([]group{concurrent, sequential}, func(g group) bool { return len(g.packages) == 0 }), nil
+	return slices.DeleteFunc([]group{solitary, concurrent, sequential}, func(g group) bool { return len(g.packages) == 0 }), nil
 }
 
 // isWithin reports whether a package is in a directory of the repository, or below it.
@@ -76,7 +88,8 @@ func (g group) test(r *report) error {
 		return g.runGoTest(r.add, withoutCache)
 	}
 	// Go's cache doesn't notice that you have installed a program, or have become root.
-	again := group{detectsRaces: g.detectsRaces}
+	again := g
+	again.packages = nil
 	err := g.runGoTest(func(p *packageResult) {
 		if p.isCached() && slices.ContainsFunc(p.skips, skip.isLeftOut) {
 			again.packages = append(again.packages, p.name)
@@ -92,8 +105,8 @@ func (g group) test(r *report) error {
 
 func (g group) runGoTest(onResult func(*packageResult), flags ...string) error {
 	flags = append(flags, "-json", "-vet=off", "-timeout=45m") // `make lint` includes go vet
-	if g.detectsRaces {
-		flags = append(flags, "-p=4") // these tests mostly wait, for leases and timers
+	if g.packagesAtOnce > 0 {
+		flags = append(flags, fmt.Sprint("-p=", g.packagesAtOnce))
 	}
 	cmd := g.command("test", flags...)
 	events, err := cmd.StdoutPipe()

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"time"
 )
 
@@ -56,15 +57,20 @@ func run(patterns []string) error {
 	return errors.Join(err, r.finish())
 }
 
-// testAll tests the groups at the same time.
+// testAll tests the groups with the race detector one after the other, and the remaining groups beside them.
 func testAll(groups []group, r *report) error {
-	results := make(chan error)
-	for _, g := range groups {
-		go func() { results <- g.test(r) }()
+	errs := make([]error, len(groups))
+	var background sync.WaitGroup
+	for i, g := range groups {
+		if !g.detectsRaces {
+			background.Go(func() { errs[i] = g.test(r) })
+		}
 	}
-	var err error
-	for range groups {
-		err = errors.Join(err, <-results)
+	for i, g := range groups {
+		if g.detectsRaces {
+			errs[i] = g.test(r)
+		}
 	}
-	return err
+	background.Wait()
+	return errors.Join(errs...)
 }

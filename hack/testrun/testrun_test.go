@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -81,6 +83,22 @@ func TestSkippedTestRunsOnceItsProgramIsInstalled(t *testing.T) {
 	writeFile(t, program, "")
 	if out, err := runExample(false); err != nil || strings.Contains(out, "Left out") {
 		t.Errorf("with the program: got %q and the error %v, want no skip", out, err)
+	}
+}
+
+func TestSolitaryPackagesComeFirstAndRunAlone(t *testing.T) {
+	others := []string{modulePrefix + "server/session", modulePrefix + "internal/policy"}
+	got, err := groupPackages(slices.Concat(others, solitaryPackages))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []group{
+		{packages: solitaryPackages, detectsRaces: true, packagesAtOnce: 1},
+		{packages: others[:1], detectsRaces: true, packagesAtOnce: 4},
+		{packages: others[1:]},
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 
