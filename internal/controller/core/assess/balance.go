@@ -87,7 +87,7 @@ func (g *MemberGroup) rebalanceBlockedBySeverer() plan.BalanceStatus {
 }
 
 // rebalanceProgress returns the combined progress of all Failovers that rebalance the connections of the Presence.
-// creating are the planned moves whose Failover object doesn't exist yet.
+// The argument creating holds the planned moves whose Failover object doesn't exist yet.
 func (g *MemberGroup) rebalanceProgress(r *Result, creating []plan.ActiveFailover) failover.RebalanceProgress {
 	var failovers []*v1alpha1.Failover
 	for _, fo := range r.Failovers {

@@ -46,9 +46,10 @@ func (g *MemberGroup) hangsAlone(server string) bool {
 	return true
 }
 
-// countDependencyUsers counts the peers of a hung server. inspectable are the running peers that a severer can look
-// at. inspected are those of them whose connections a severer has listed. users are those of the inspected peers
-// that use the dependency of the hang.
+// countDependencyUsers returns three counts of a hung server's peers:
+//   - users: the peers that a severer has seen using the dependency of the hang
+//   - inspected: the peers whose connections a severer has listed
+//   - inspectable: the running peers that a severer can look at
 func (g *MemberGroup) countDependencyUsers(server string, h *Hang) (users, inspected, inspectable int) {
 	for name, e := range g.Evidence {
 		if name == server || e.Starting || e.Terminating || causeIfNoSevererLooks(&e.Kernel) != nil {
