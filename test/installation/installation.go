@@ -106,7 +106,7 @@ func (w *Installation) start(ctx context.Context) (err error) {
 	if w.tempDir, err = process.NewTempDir("", "rollcall-"); err != nil {
 		return err
 	}
-	if w.network, err = findFreeNetwork(w.cfg.Servers, w.cfg.Agents, w.cfg.Controllers); err != nil {
+	if w.network, err = reserveFreeNetwork(w.cfg.Servers, w.cfg.Agents, w.cfg.Controllers); err != nil {
 		return err
 	}
 	w.cfg.OnStartupStep("starting etcd and kube-apiserver")
@@ -246,4 +246,5 @@ func (w *Installation) Close() {
 	if w.tempDir != nil {
 		_ = w.tempDir.Remove()
 	}
+	w.network.release()
 }
