@@ -7,11 +7,11 @@ var rebalancing = presenceWith("rebalance: {mode: Automatic}")
 // rebalanceCases have long-lived connections, and new pods. Their Presences ask Rollcall to close some.
 var rebalanceCases = []testCase{
 	{
-		name: "rebalance", server: node, presence: rebalancing, clients: []clients{webSockets(2000).each(20 * time.Second)},
+		name: "rebalance", weight: heavy, server: node, presence: rebalancing, clients: []clients{webSockets(2000).each(20 * time.Second)},
 		fault: noFault("a fourth pod starts", scaleTo(4)), watch: 150 * time.Second, want: []expectation{balanced(550), disconnectsOnce},
 	},
 	{
-		name: "rebalance-rollout", server: node, presence: rebalancing, clients: []clients{webSockets(2000).each(20 * time.Second)},
+		name: "rebalance-rollout", weight: heavy, server: node, presence: rebalancing, clients: []clients{webSockets(2000).each(20 * time.Second)},
 		prelude: inOrder(rollOut("web"), wait(10*time.Second)), // until the clients of the last old pod are back
 		fault:   noFault("a rolling update has ended"), watch: 150 * time.Second, want: []expectation{balanced(733), disconnectsOnce},
 	},
