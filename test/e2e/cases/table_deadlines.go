@@ -9,11 +9,16 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
 // loadTime is how long a restarted container loads. It is longer than restart.after and defaultDeadline together.
 const loadTime = 50 * time.Second
+
+// readRequestLimit is when the clients of a pod that only reads must be served again. The severer assumes that the pod
+// has worked until policy.BlindTime before its Failover, so the deadline starts no earlier than that.
+const readRequestLimit = silenceLimit - policy.BlindTime + defaultReadDeadline
 
 var stickyNode = server{text: "Node with `sessionAffinity`", script: node.script, hasAffinity: true}
 
@@ -26,8 +31,8 @@ var deadlineCases = []testCase{
 	},
 	{
 		name: "default-deadlock", server: goHTTP.with(httpReadiness), clients: manyPosts,
-		fault: ofPod("a pod reads requests, and answers only its health check", toVictim(plant(service.FaultLocked))), watch: defaultReadDeadline + 10*time.Second,
-		want: []expectation{leavesWithin(silenceLimit), nothingFailsBefore(defaultReadDeadline), rescued(defaultReadDeadline + 5*time.Second), counted, leavesService},
+		fault: ofPod("a pod reads requests, and answers only its health check", toVictim(plant(service.FaultLocked))), watch: readRequestLimit + 5*time.Second,
+		want: []expectation{leavesWithin(silenceLimit), nothingFailsBefore(defaultReadDeadline), rescued(readRequestLimit), counted, leavesService},
 	},
 	{
 		name: "pause-29s", extraTime: 29 * time.Second, server: node, clients: posts,
