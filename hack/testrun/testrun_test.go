@@ -86,7 +86,7 @@ func TestSkippedTestRunsOnceItsProgramIsInstalled(t *testing.T) {
 	}
 }
 
-func TestSolitaryPackagesComeFirstAndRunAlone(t *testing.T) {
+func TestSolitaryPackagesFormTheFirstGroup(t *testing.T) {
 	others := []string{modulePrefix + "server/session", modulePrefix + "internal/policy"}
 	got, err := groupPackages(slices.Concat(others, solitaryPackages))
 	if err != nil {

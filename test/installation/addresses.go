@@ -28,7 +28,7 @@ func (b loopbackNetwork) controllerIP(i int) string {
 	return fmt.Sprintf("127.%d.4.%d", b.secondOctet, i+1)
 }
 
-// reserveFreeNetwork finds a loopback network whose ports are free, and reserves it. Call release on the result.
+// reserveFreeNetwork reserves a loopback network with free ports. The caller must release the network.
 func reserveFreeNetwork(servers, agents, controllers int) (loopbackNetwork, error) {
 	var lastErr error
 	for range 50 {

@@ -87,8 +87,8 @@ func (g *MemberGroup) rebalanceBlockedBySeverer() plan.BalanceStatus {
 }
 
 // rebalanceProgress returns the combined progress of all Failovers that rebalance the connections of the Presence.
-// The argument creating holds the planned moves whose Failover object doesn't exist yet.
-func (g *MemberGroup) rebalanceProgress(r *Result, creating []plan.ActiveFailover) failover.RebalanceProgress {
+// It also counts the moves in pendingMoves. The controller has planned these, but hasn't created their Failovers yet.
+func (g *MemberGroup) rebalanceProgress(r *Result, pendingMoves []plan.ActiveFailover) failover.RebalanceProgress {
 	var failovers []*v1alpha1.Failover
 	for _, fo := range r.Failovers {
 		if fo.Namespace == g.Presence.Namespace && fo.Spec.Presence == g.Presence.Name {
@@ -102,7 +102,7 @@ func (g *MemberGroup) rebalanceProgress(r *Result, creating []plan.ActiveFailove
 			connections[short] = max(0, e.Kernel.Connections)
 		}
 	}
-	return failover.RebalanceProgressOf(r.Controller.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
+	return failover.RebalanceProgressOf(r.Controller.Now, failovers, slices.ContainsFunc(pendingMoves, func(a plan.ActiveFailover) bool {
 		return a.Reason == plan.ReasonRebalance && slices.Contains(g.Members, a.Server)
 	}), connections)
 }

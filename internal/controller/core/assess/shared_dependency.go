@@ -46,10 +46,9 @@ func (g *MemberGroup) hangsAlone(server string) bool {
 	return true
 }
 
-// countDependencyUsers returns three counts of a hung server's peers:
-//   - users: the peers that a severer has seen using the dependency of the hang
-//   - inspected: the peers whose connections a severer has listed
-//   - inspectable: the running peers that a severer can look at
+// countDependencyUsers counts the peers of a hung server. A peer is inspectable if it runs, and a severer can look at
+// it. The peer is inspected once that severer has listed its connections. An inspected peer is a user if it uses the
+// dependency of the hang.
 func (g *MemberGroup) countDependencyUsers(server string, h *Hang) (users, inspected, inspectable int) {
 	for name, e := range g.Evidence {
 		if name == server || e.Starting || e.Terminating || causeIfNoSevererLooks(&e.Kernel) != nil {
