@@ -121,6 +121,17 @@ func rescued(limit time.Duration) expectation {
 	}}
 }
 
+// rescuedAfterFailover is rescued with a limit that starts when the victim's Failover appears.
+func rescuedAfterFailover(limit time.Duration) expectation {
+	return expectation{"served again", func(o *outcome) error {
+		f, err := o.victimFailover()
+		if err != nil {
+			return err
+		}
+		return rescued(f.seenAt.Sub(o.faultAt) + limit).check(o)
+	}}
+}
+
 // noNeedlessFailover allows the given number of Failovers of pods and nodes without a fault.
 func noNeedlessFailover(spare int) expectation {
 	return expectation{"no needless Failover", func(o *outcome) error {

@@ -16,9 +16,10 @@ import (
 // loadTime is how long a restarted container loads. It is longer than restart.after and defaultDeadline together.
 const loadTime = 50 * time.Second
 
-// readRequestLimit is when the clients of a pod that only reads must be served again. The severer assumes that the pod
-// has worked until policy.BlindTime before its Failover, so the deadline starts no earlier than that.
-const readRequestLimit = silenceLimit - policy.BlindTime + defaultReadDeadline
+// readRequestLimit is how long after its Failover the clients of a pod that only reads may wait. The severer assumes
+// that the pod has worked until policy.BlindTime before the Failover, so the deadline starts no earlier than that.
+// The reset and the clients' next requests get another 3 s.
+const readRequestLimit = defaultReadDeadline - policy.BlindTime + 3*time.Second
 
 var stickyNode = server{text: "Node with `sessionAffinity`", script: node.script, hasAffinity: true}
 
@@ -31,8 +32,8 @@ var deadlineCases = []testCase{
 	},
 	{
 		name: "default-deadlock", server: goHTTP.with(httpReadiness), clients: manyPosts,
-		fault: ofPod("a pod reads requests, and answers only its health check", toVictim(plant(service.FaultLocked))), watch: readRequestLimit + 5*time.Second,
-		want: []expectation{leavesWithin(silenceLimit), nothingFailsBefore(defaultReadDeadline), rescued(readRequestLimit), counted, leavesService},
+		fault: ofPod("a pod reads requests, and answers only its health check", toVictim(plant(service.FaultLocked))), watch: silenceLimit + readRequestLimit,
+		want: []expectation{leavesWithin(silenceLimit), nothingFailsBefore(defaultReadDeadline), rescuedAfterFailover(readRequestLimit), counted, leavesService},
 	},
 	{
 		name: "pause-29s", extraTime: 29 * time.Second, server: node, clients: posts,
