@@ -58,12 +58,14 @@ func (k KernelObservation) AllConnections() int {
 	return k.Connections + k.OtherPortConnections
 }
 
-// connectionsIfReading returns AllConnections if a usable report shows that the server reads, and otherwise -1.
+// connectionsIfReading returns the number of client connections if a usable report shows that the server reads, and
+// otherwise -1. The severer's count of connections can be minutes old. It reports waiting clients sooner, and each of
+// them has a connection.
 func (k KernelObservation) connectionsIfReading(now time.Time) int {
-	if !k.showsResult(now, wire.ProbeOK) {
+	if !k.showsResult(now, wire.ProbeOK) || k.Connections < 0 {
 		return -1
 	}
-	return k.AllConnections()
+	return max(k.AllConnections(), k.WaitingConnections)
 }
 
 // StuckConnections returns Stuck if the report can be trusted, and otherwise the zero value.

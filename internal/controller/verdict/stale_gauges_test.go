@@ -14,6 +14,8 @@ import (
 type stalledEngine struct {
 	// connections returns the kernel's count of connections, some time after observers have reported the stall.
 	connections func(at time.Duration, isOut bool) int
+	// waiting is the severer's count of waiting clients.
+	waiting int
 	// worksAt is when a request makes the engine work, if it is in service. Zero: never.
 	worksAt                                           time.Duration
 	isWorker, hasExactGauges, isOnlyPod, isAlreadyOut bool
@@ -32,7 +34,10 @@ func (c stalledEngine) stateChanges(t *testing.T) (changes []time.Duration) {
 		works = works || c.worksAt > 0 && at >= c.worksAt && !isOut
 		e := verdict.ServerEvidence{
 			Name: "ai/llm-0", Incarnation: "uid", IsApplicationServer: true, IsBehindService: !c.isWorker, ClientsMoved: isOut, MayWorkWithoutClients: c.hasOwnGauges,
-			Kernel: verdict.KernelObservation{Result: string(wire.ProbeOK), ObserverOnline: true, ObserverHealthy: true, Connections: c.connections(at, isOut)},
+			Kernel: verdict.KernelObservation{
+				Result: string(wire.ProbeOK), ObserverOnline: true, ObserverHealthy: true,
+				Connections: c.connections(at, isOut), WaitingConnections: c.waiting,
+			},
 		}
 		for _, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observation{
@@ -93,6 +98,8 @@ func TestStaleGaugesAreToldFromAHang(t *testing.T) {
 			stalledEngine{connections: whileInService(func(time.Duration) bool { return true })}, []time.Duration{0, 10*m + recovery, 11*m + 6*s, 71*m + 11*s, 72*m + 12*s}},
 		"a hung engine fails although each client gives up early": {
 			stalledEngine{connections: whileInService(func(at time.Duration) bool { return at%m >= 35*s }), isOnlyPod: true}, []time.Duration{2*m + 45*s}},
+		"a hung engine fails at once if clients wait that the last count of connections has missed": {
+			stalledEngine{connections: always(0), waiting: 9}, []time.Duration{0}},
 		"an engine that clients still wait for gets no probation": {stalledEngine{connections: always(19)}, []time.Duration{0}},
 		"the only pod gets no probation":                          {stalledEngine{connections: always(1), isOnlyPod: true}, []time.Duration{0}},
 		"a worker fails without any client":                       {stalledEngine{connections: always(0), isWorker: true}, []time.Duration{0}},
