@@ -72,6 +72,20 @@ func TestHungPodsLeaveWhileHalfOfThePodsAnswer(t *testing.T) {
 	}
 }
 
+func TestStatusSaysHowToLiftALimitSoonAfterSlowPodsHang(t *testing.T) {
+	w := newClusterWithLimits(t, 6, v1alpha1.FailoverPolicy{MaxFailed: intstr.FromString("15%")})
+	for _, p := range w.running[:2] {
+		w.report(p, wire.ProbeSlow)
+	}
+	w.runFor(5 * time.Second)
+	w.wantLeaving("", "The limit is 1")
+	for _, p := range w.running[:2] {
+		w.report(p, wire.ProbeHung)
+	}
+	w.runFor(2 * time.Second)
+	w.wantLeaving("", verdict.LiftLimitsAdvice)
+}
+
 func TestHungProcessesInHalfOfThePodsLoseTheirConnections(t *testing.T) {
 	w := newSeveringCluster(t, 4, v1alpha1.ModeAutomatic)
 	for _, p := range w.running[:2] {

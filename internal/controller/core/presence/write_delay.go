@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/hangs"
@@ -16,9 +17,9 @@ import (
 const (
 	// slowStatusWriteInterval is how often a status is written if only messages or a few counts have changed.
 	slowStatusWriteInterval = 30 * time.Second
-	// fastStatusWriteInterval is the time between two status writes if the member counts have changed
-	// significantly. A change is significant if it is at least the number of members divided by
-	// significantChangeDivisor.
+	// fastStatusWriteInterval is the time between two status writes if a stop of failover has a new explanation, or
+	// if the member counts have changed significantly. A change is significant if it is at least the number of
+	// members divided by significantChangeDivisor.
 	fastStatusWriteInterval  = time.Second
 	significantChangeDivisor = 100
 )
@@ -31,6 +32,9 @@ func writeDelay(old, updated v1alpha1.PresenceStatus) (after time.Duration, unch
 		return 0, true
 	case hasUrgentChange(old, updated):
 		return 0, false
+	case whyFailoverIsStopped(old) != whyFailoverIsStopped(updated):
+		// Clients may be waiting, and the first message often lacks evidence that arrives a moment later.
+		return fastStatusWriteInterval, false
 	case changedSignificantly(old.Counts.Members, updated.Counts.Members, updated.Counts.Members) ||
 		changedSignificantly(old.Counts.Alive, updated.Counts.Alive, updated.Counts.Members) ||
 		changedSignificantly(old.Counts.Suspect, updated.Counts.Suspect, updated.Counts.Members):
@@ -64,6 +68,14 @@ func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 	// Write every change in the number of nodes or servers at once, because there are few of them, unlike
 	// clients.
 	return updated.Subject != v1alpha1.SubjectClients && old.Counts.Members != updated.Counts.Members
+}
+
+// whyFailoverIsStopped returns the message of the condition Frozen, or "" if failover isn't stopped.
+func whyFailoverIsStopped(s v1alpha1.PresenceStatus) string {
+	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue {
+		return c.Message
+	}
+	return ""
 }
 
 func changedSignificantly(old, updated, total int32) bool {
