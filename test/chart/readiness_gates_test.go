@@ -61,15 +61,17 @@ func withDivertMode(mode v1alpha1.DivertMode) func(*v1alpha1.Presence) {
 }
 
 // installGatePolicy installs the policy that adds readiness gates to new pods. The returned function waits
-// until the policy has seen all Presences created so far.
+// until the API server applies this policy, and the policy has seen all Presences created so far.
 func installGatePolicy(t *testing.T, c *testCluster, args ...string) (waitForPresences func()) {
 	t.Helper()
 	r := renderChart(t, append([]string{"--api-versions=" + mutatingPolicyAPI, "--set", "controller.readinessGates=true"}, args...)...)
+	policy := r.mustFind(t, "MutatingAdmissionPolicy", "rollcall-gates."+releaseNamespace)
+	annotateWithTestName(t, policy)
 	c.createRestrictedNamespace(t, releaseNamespace)
 	for _, o := range []*unstructured.Unstructured{
 		r.mustFind(t, "Role", "rollcall-gates"), r.mustFind(t, "RoleBinding", "rollcall-gates"),
 		r.mustFind(t, "ClusterRole", "rollcall-gatekeeper."+releaseNamespace), r.mustFind(t, "ClusterRoleBinding", "rollcall-gatekeeper."+releaseNamespace),
-		r.mustFind(t, "MutatingAdmissionPolicy", "rollcall-gates."+releaseNamespace), r.mustFind(t, "MutatingAdmissionPolicyBinding", "rollcall-gates."+releaseNamespace),
+		policy, r.mustFind(t, "MutatingAdmissionPolicyBinding", "rollcall-gates."+releaseNamespace),
 	} {
 		if err := c.apply(t, o); err != nil {
 			t.Fatal(err)
@@ -80,7 +82,27 @@ func installGatePolicy(t *testing.T, c *testCluster, args ...string) (waitForPre
 		t.Helper()
 		last := controlplane.ForTest(t).CreateNamespace(t, "last") // the policy gets Presences in the order of their creation
 		c.createPresence(t, last, "last", metav1.LabelSelector{MatchLabels: map[string]string{"app": "last"}}, withDivertMode(v1alpha1.DivertReadinessGate))
-		harness.Eventually(t, "the policy knows the Presences", func() bool { return c.gatesOnNewPod(t, last, nil, map[string]string{"app": "last"}) == 1 })
+		harness.Eventually(t, "the policy of this test knows the Presences", func() bool {
+			return c.admitPod(t, last, nil, map[string]string{"app": "last"}).Annotations[testNameAnnotation] == t.Name()
+		})
+	}
+}
+
+const testNameAnnotation = "example.com/test"
+
+// annotateWithTestName makes a policy also write the test's name on each pod that it changes. The API server
+// reloads policies once a second. Until then it applies the previous test's policy, which may have other values.
+func annotateWithTestName(t *testing.T, policy *unstructured.Unstructured) {
+	t.Helper()
+	mutations, _, err := unstructured.NestedSlice(policy.Object, "spec", "mutations")
+	if err != nil {
+		t.Fatal(err)
+	}
+	mutations = append(mutations, map[string]any{"patchType": "JSONPatch", "jsonPatch": map[string]any{
+		"expression": fmt.Sprintf("[JSONPatch{op: 'add', path: '/metadata/annotations', value: {%q: %q}}]", testNameAnnotation, t.Name()),
+	}})
+	if err := unstructured.SetNestedSlice(policy.Object, mutations, "spec", "mutations"); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -106,8 +128,8 @@ func (c *testCluster) createPresence(t *testing.T, namespace, name string, selec
 	}
 }
 
-// gatesOnNewPod returns how many of Rollcall's readiness gates a new pod gets.
-func (c *testCluster) gatesOnNewPod(t *testing.T, namespace string, change func(*corev1.Pod), podLabels map[string]string) int {
+// admitPod returns a new pod as the API server would store it.
+func (c *testCluster) admitPod(t *testing.T, namespace string, change func(*corev1.Pod), podLabels map[string]string) *corev1.Pod {
 	t.Helper()
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "new-", Labels: podLabels},
@@ -120,8 +142,14 @@ func (c *testCluster) gatesOnNewPod(t *testing.T, namespace string, change func(
 	if err != nil {
 		t.Fatal(err)
 	}
+	return created
+}
+
+// gatesOnNewPod returns how many of Rollcall's readiness gates a new pod gets.
+func (c *testCluster) gatesOnNewPod(t *testing.T, namespace string, change func(*corev1.Pod), podLabels map[string]string) int {
+	t.Helper()
 	n := 0
-	for _, g := range created.Spec.ReadinessGates {
+	for _, g := range c.admitPod(t, namespace, change, podLabels).Spec.ReadinessGates {
 		if g.ConditionType == v1alpha1.AcceptingGate {
 			n++
 		}
