@@ -71,6 +71,11 @@ var harmless = expectation{"no harm", func(o *outcome) error {
 	)
 }}
 
+// halvesWaiting demands that all clients together wait at most half as long as those of the twin.
+var halvesWaiting = expectation{"less waiting", func(o *outcome) error {
+	return unless(o.watched.waited <= o.twin.waited/2, "the clients waited for %s in all, in the twin for %s", seconds(o.watched.waited), seconds(o.twin.waited))
+}}
+
 // lossless demands that no request fails, even if the twin's clients wait for ever.
 var lossless = expectation{"no failure", func(o *outcome) error {
 	return unless(o.watched.failed+o.watched.broken == 0, "%d requests failed and %d connections broke", o.watched.failed, o.watched.broken)

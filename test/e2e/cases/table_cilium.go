@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"time"
 )
 
 const ciliumTable = "cilium"
@@ -12,14 +13,23 @@ var (
 	failoverNames     = []string{"hang", "lossless-hang", "lossless-grpc-pause", "short-timeouts-traefik", "errors", "dead-node", "dead-node-protocols"}
 )
 
+// lookupsCase has the DNS clients of dead-node-protocols. Cilium remembers the pod of each UDP port, even after the
+// pod has left its Service. So a new socket with an old port can lose a lookup at any time, and no limit for "served
+// again" holds: see docs/limits.md.
+var lookupsCase = testCase{
+	name: "dead-node-lookups", server: coreDNS, presence: noPresence, clients: []clients{dns(30)},
+	fault: poweredOff, watch: 20 * time.Second, want: []expectation{halvesWaiting, harmless, bites(5 * time.Second), leavesService},
+}
+
 // ciliumCases are the cases of `hack/e2e cases -cilium`.
 func ciliumCases() []testCase {
-	failovers := slices.Concat(casesNamed(failoverNames), policyCases)
+	failovers := casesNamed(failoverNames)
 	for i := range failovers {
-		c := &failovers[i]
-		c.needs = withExtras // each installation of the full profile uses up three of the lab's volumes
-		// Cilium keeps a UDP socket with a pod that isn't ready, as it does in the twin: see docs/limits.md.
-		c.clients = slices.DeleteFunc(slices.Clone(c.clients), func(group clients) bool { return group.text == dnsSocket(0).text })
+		failovers[i].removeServer("dns")
+	}
+	failovers = slices.Concat(failovers, []testCase{lookupsCase}, policyCases)
+	for i := range failovers {
+		failovers[i].needs = withExtras // each installation of the full profile uses up three of the lab's volumes
 	}
 	all := slices.Concat(casesNamed(installationNames), failovers)
 	return slices.Concat(
@@ -27,6 +37,12 @@ func ciliumCases() []testCase {
 		variants(all, "full", "cilium", full),
 		variants(failovers, "without-proxy", "cilium-without-proxy", small),
 	)
+}
+
+// removeServer removes one of the case's other servers, and its clients.
+func (c *testCase) removeServer(name string) {
+	c.others = slices.DeleteFunc(slices.Clone(c.others), func(s server) bool { return s.name == name })
+	c.clients = slices.DeleteFunc(slices.Clone(c.clients), func(group clients) bool { return group.serverName == name })
 }
 
 func casesNamed(names []string) []testCase {
