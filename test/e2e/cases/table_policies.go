@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,12 +29,12 @@ var policyCases = []testCase{
 		fault: noFault("a pod of another namespace tries to connect to Rollcall's etcd", onlyWatched(tryToReachEtcd)), extraTime: 5 * time.Second,
 	},
 	{
-		// The label is a part of a pod's identity, by which Cilium enforces policies. It counts drops for a whole node.
+		// The label is a part of a pod's identity, by which Cilium enforces policies.
 		name: "label-change", weight: heavy, server: node, presence: noPresence,
-		clients: []clients{keptAlive(9).each(100 * time.Millisecond), fresh(3).each(100 * time.Millisecond)},
-		prelude: inOrder(admitOnlyClients, letClientsReachOnlyWeb, wait(5*time.Second)),
-		fault:   noFault("the label `rollcall.dev/accepting` changes three times on clients and servers behind NetworkPolicies", onlyWatched(relabelWithoutDrops)),
-		want:    []expectation{harmless, lossless},
+		clients:   []clients{keptAlive(9).each(100 * time.Millisecond), fresh(3).each(100 * time.Millisecond)},
+		prelude:   inOrder(admitOnlyClients, letClientsReachOnlyWeb, wait(5*time.Second)),
+		fault:     noFault("the label `rollcall.dev/accepting` changes twice on clients and servers behind NetworkPolicies", onlyWatched(relabelWithoutDrops)),
+		extraTime: 2 * identityDelay, want: []expectation{harmless, lossless},
 	},
 }
 
@@ -88,53 +86,29 @@ func tryToReachEtcd(ctx context.Context, s *side) error {
 	return errors.Join(errs...)
 }
 
-// relabelWithoutDrops fails if Cilium drops a packet because the label of the side's pods changes.
+// identityDelay is how long Cilium may take to give a pod the identity for its new labels. It waits for up to 30 s at
+// random, and then for 5 s.
+const identityDelay = 37 * time.Second
+
+// relabelWithoutDrops fails if Cilium drops a packet because the label of the side's pods changes. In the end it tries
+// a forbidden connection, which proves that the case sees drops.
 func relabelWithoutDrops(ctx context.Context, s *side) error {
-	// Cilium waits for 5 s before a pod gets its new identity.
+	const nameServer = "10.77.0.1"
 	relabel := func(value string) step {
-		return inOrder(kubectl("label pods --all --overwrite "+v1alpha1.AcceptingLabel+"="+value), wait(10*time.Second))
+		return inOrder(kubectl("label pods --all --overwrite "+v1alpha1.AcceptingLabel+"="+value), wait(identityDelay))
 	}
-	dropped, err := s.countPolicyDropsDuring(ctx, inOrder(relabel("true"), relabel("false"), relabel("true")))
-	control, controlErr := s.countPolicyDropsDuring(ctx, func(ctx context.Context, s *side) error {
-		err := s.run(ctx, "kubectl exec -n %s deployment/%s -- nc -w 1 10.77.0.1 53 -e true", s.namespace, clientsPodName)
+	tryForbiddenConnection := func(ctx context.Context, s *side) error {
+		err := s.run(ctx, "kubectl exec -n %s deployment/%s -- nc -w 1 %s 53 -e true", s.namespace, clientsPodName, nameServer)
 		return unless(err != nil, "the clients can reach the name server in spite of their NetworkPolicy")
-	})
-	return errors.Join(err, controlErr,
-		unless(dropped == 0, "Cilium has dropped %d packets", dropped),
-		unless(control > 0, "a forbidden connection counts as no drop, so the case has tested nothing"))
-}
-
-func (s *side) countPolicyDropsDuring(ctx context.Context, f step) (int, error) {
-	before, beforeErr := s.countPolicyDrops(ctx)
-	err := f(ctx, s)
-	after, afterErr := s.countPolicyDrops(ctx)
-	return after - before, errors.Join(beforeErr, err, afterErr)
-}
-
-// countPolicyDrops returns how many packets Cilium has dropped on all nodes because no policy allowed them.
-func (c *cluster) countPolicyDrops(ctx context.Context) (total int, err error) {
-	const dropPolicy = "0x85" // see DROP_POLICY and metrics_key in Cilium's directory bpf/lib
-	for _, node := range []string{"node1", "node2", "node3"} {
-		var entries []struct {
-			Key    []string
-			Values []struct{ Value []string }
-		}
-		out, err := c.lab.RunOnNode(ctx, node, "bpftool", "--json", "map", "dump", "pinned", "/sys/fs/bpf/tc/globals/cilium_metrics")
-		if err := errors.Join(err, json.Unmarshal([]byte(out), &entries)); err != nil {
-			return 0, err
-		}
-		for _, e := range entries {
-			if e.Key[0] != dropPolicy {
-				continue
-			}
-			for _, ofCPU := range e.Values {
-				count, err := hex.DecodeString(strings.ReplaceAll(strings.Join(ofCPU.Value, ""), "0x", ""))
-				if err != nil {
-					return 0, err
-				}
-				total += int(binary.NativeEndian.Uint64(count))
-			}
+	}
+	drops, err := s.policyDropsDuring(ctx, inOrder(relabel("true"), relabel("false"), tryForbiddenConnection))
+	var unexpected []string
+	for _, packet := range drops {
+		if packet.Dst.String() != nameServer {
+			unexpected = append(unexpected, fmt.Sprintf("from %v to %v", packet.Src, packet.Dst))
 		}
 	}
-	return total, nil
+	return errors.Join(err,
+		unless(len(unexpected) == 0, "Cilium has dropped %d packets: %s", len(unexpected), strings.Join(slices.Compact(slices.Sorted(slices.Values(unexpected))), ", ")),
+		unless(len(drops) > len(unexpected), "a forbidden connection counts as no drop, so the case has tested nothing"))
 }

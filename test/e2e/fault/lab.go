@@ -92,6 +92,15 @@ func (l *Lab) RunOnNode(ctx context.Context, node string, command ...string) (st
 	return l.output(ctx, append([]string{"on", node}, command...)...)
 }
 
+// PathOnNode returns the path at which this process finds a file of a node.
+func (l *Lab) PathOnNode(node, path string) (string, error) {
+	pid, err := os.ReadFile(filepath.Join(l.stateDir, "nodes", node, "init.pid"))
+	if err != nil {
+		return "", fmt.Errorf("finding %s: %w", node, err)
+	}
+	return filepath.Join("/proc", strings.TrimSpace(string(pid)), "root", path), nil
+}
+
 // CommandOutsideNodes implements Injector.
 func (l *Lab) CommandOutsideNodes(ctx context.Context, command ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, l.binaryPath, append([]string{"run"}, command...)...)
