@@ -3,12 +3,14 @@ package policy
 import "time"
 
 const (
-	// BlindTime is how far back a new watch of a pod trusts the kernel's timestamps. The kernel has timestamps only for
-	// open connections, so they miss the answers on connections that have ended. The severer therefore assumes that the
-	// server still worked BlindTime before the watch began.
+	// BlindTime is how far back the severer trusts the kernel's timestamps when it begins a watch. A watch is an
+	// unbroken series of scans of a pod's sockets. The kernel has timestamps only for open connections, so they miss
+	// the answers on connections that have ended. The severer therefore assumes that the server still worked BlindTime
+	// before the watch began.
 	BlindTime = 4 * time.Second
-	// minWatchDivisor sets how long a watch without a history must last before a connection may close. That time is the
-	// deadline or BlindTime, whichever is shorter, divided by minWatchDivisor.
+	// minWatchDivisor sets how long a watch must last before the severer may close a connection, if the severer doesn't
+	// know what the server did earlier (see Stall.HasHistory). That time is the deadline or BlindTime, whichever is
+	// shorter, divided by minWatchDivisor.
 	minWatchDivisor = 3
 	// MinWatchTime is how long the severer's own scans must have shown a stall, however old the kernel's timestamps say
 	// it is.
@@ -61,15 +63,15 @@ type Conn struct {
 
 // FateOf decides whether the severer may close a connection.
 //
-// The deadline applies to the length of the pod's stall, and not to the wait of each connection. That wait would be a
-// poor clock. A client that only listens to a stream never seems to wait, and each new call on an HTTP/2 connection
-// would start the wait again.
+// The deadline applies to the length of the pod's stall, and not to the wait of each connection. The wait of a
+// connection doesn't show how long the pod has stalled. A client that only listens to a stream never seems to wait, and
+// each new call on an HTTP/2 connection would start the wait again.
 func (s Stall) FateOf(c Conn, l Limits) Fate {
 	deadline := max(l.Deadline, MinWait)
 	switch {
 	case !c.IsClient:
 		return NoClient
-	case !s.isWatchedEnough(l):
+	case !s.isWatchedLongEnough(l):
 		return TooEarly
 	case c.IsQueued && s.QueueStuckFor >= deadline:
 		// The server may still serve its open connections, but it accepts no new ones.
@@ -88,8 +90,9 @@ func (s Stall) FateOf(c Conn, l Limits) Fate {
 	return Close
 }
 
-// FateBeside is FateOf for another port than the main one. Work on the main port protects the connections of all
-// ports. Work on another port, such as that of an exporter, protects only that port.
+// FateBeside decides whether the severer may close a connection to one of the pod's other ports. s describes that port,
+// and mainPort describes servers.port of the Presence. Work on the main port protects the connections of all ports.
+// Work on another port, such as that of an exporter, protects only that port.
 func (s Stall) FateBeside(mainPort Stall, c Conn, l Limits) Fate {
 	if mainPort.ShowsWork(l) {
 		return Served
@@ -103,7 +106,7 @@ func (s Stall) ShowsWork(l Limits) bool {
 	return s.SinceWork < min(s.WatchedFor, max(l.Deadline, MinWait))
 }
 
-func (s Stall) isWatchedEnough(l Limits) bool {
+func (s Stall) isWatchedLongEnough(l Limits) bool {
 	enough := min(l.Deadline, BlindTime) / minWatchDivisor
 	if s.HasHistory {
 		enough = min(enough, MinWatchTime)

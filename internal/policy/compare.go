@@ -35,7 +35,8 @@ type Pod struct {
 	IsReachable bool
 	// Waiting is the number of clients that have waited for MinWait.
 	Waiting int
-	// PauseEndedAt is when the pod last began to answer again after a failure that WasOnlyPause, or zero.
+	// PauseEndedAt is when the pod last recovered from a failure that was only a short pause (see WasOnlyPause), or
+	// zero.
 	PauseEndedAt time.Time
 	wire.ClientWaits
 	Requests wire.RequestCounts
@@ -96,7 +97,8 @@ func (s *Service) Add(p Pod) {
 // Long polls and a hung dependency also cause a silence, but they cause it on the peers too. So most peers must answer
 // their clients. An idle peer proves little, and counts only once the silence has lasted for DefaultRunningLimit.
 //
-// A pod that wasSilent gets no more requests. It stays silent until it answers, whatever its peers do.
+// wasSilent is true if the last judgement found the pod Silent. Once out of service, such a pod gets no more requests.
+// So it stays silent until it answers, whatever its peers do.
 func (s *Service) isSilent(p Pod, wasSilent bool) bool {
 	if p.Unanswered < MinUnanswered || p.Silence < max(minSilence, silenceFactor*s.usualSilence) {
 		return false

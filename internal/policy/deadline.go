@@ -2,8 +2,8 @@ package policy
 
 import "time"
 
-// A server that stalls may hang, or only pause. The two look the same until the pause ends, so Rollcall doesn't
-// guess. Whatever can fail a request waits for a deadline that the user knows.
+// A server that stalls may hang, or only pause. The two look the same until the pause ends, so Rollcall doesn't guess.
+// Every action that can make a request fail, such as closing a connection, waits for a deadline that the user knows.
 const (
 	// DefaultDeadline is the default of failover.sever.after.
 	DefaultDeadline = 30 * time.Second
@@ -39,15 +39,16 @@ func NodeDeadline(isAutomatic, isNodeFrozen bool) time.Duration {
 type Limits struct {
 	// Deadline applies to all connections.
 	Deadline time.Duration
-	// Running must also have passed for a connection with a request that the server has read.
+	// Running is a second limit for a connection with a request that the server has read. The stall must have lasted
+	// for both Deadline and Running before such a connection closes.
 	Running time.Duration
 }
 
 // limitForReadRequest returns how long a stall must last before Rollcall may fail a request that the server has read.
 func (l Limits) limitForReadRequest() time.Duration { return max(l.Deadline, l.Running) }
 
-// FailedPod is what the controller knows about a pod that has failed. It says when Rollcall may do what can fail a
-// request.
+// FailedPod is what the controller knows about a pod that has failed. Its methods say when Rollcall may take an action
+// that can make a request fail.
 type FailedPod struct {
 	Limits
 	FailedAt time.Time

@@ -3,14 +3,16 @@ package policy
 import "time"
 
 const (
-	// firstLookWait is how long a failover waits, at most, for the severer's first look at the hung pod. The severer
-	// starts to look when the pod becomes Suspect, so its report often arrives before the verdict.
+	// firstLookWait is how long a failover waits, at most, for the severer's first look at the hung pod. A look is one
+	// reading of the pod's sockets, threads and cgroups. The severer starts to look when the pod becomes Suspect, so
+	// its report often arrives before the verdict.
 	firstLookWait = 400 * time.Millisecond
-	// dependencyCheckWait is the longest delay if that look shows that the pod may wait for a dependency. The
-	// severer has to confirm it, and the severers of other pods have to list their dependencies.
+	// dependencyCheckWait is how long a failover waits, at most, if the first look shows that the pod may wait for a
+	// dependency. In that time, the severer has to confirm the dependency, and the severers of other pods have to list
+	// their dependencies.
 	dependencyCheckWait = 2 * time.Second
-	// enoughOtherPods is how many other pods show whether a dependency is shared. In a large Presence, severers
-	// look only at a few pods.
+	// enoughOtherPods is how many other pods the severers must inspect to tell whether a dependency is shared. In a
+	// large Presence, severers look only at a few pods.
 	enoughOtherPods = 4
 	// loneWaitLimit is how long a pod keeps its clients if it waits for a shared dependency while all other pods
 	// answer. After that time, the cause is probably the pod's own connection to the dependency. Only a failover or a

@@ -76,7 +76,8 @@ func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 	case e.doesSilenceCount() && s.isSilent(e.Pod, e.WasSilent):
 		return Silent, time.Time{}
 	case !e.Probes.LostSince.IsZero() && s.arePeersReachable(e.Pod):
-		// Rare probes need a whole round to show that the peers are still reachable.
+		// If the agents probe rarely, their reports on the peers may be old. So wait one more round of probes, which
+		// shows whether the peers are still reachable.
 		return CutOff, e.Probes.LostSince.Add(minCutOffTime + e.Probes.Round)
 	}
 	return NoFailure, time.Time{}
@@ -102,8 +103,8 @@ func (s *Service) ExcusesLateProbes(e *Evidence) bool {
 }
 
 // ExcusesLostProbes reports whether the agents can't reach the pod's peers either. The cause is then probably a
-// NetworkPolicy, and not the pod. A new NetworkPolicy can apply to one pod before the others, so that this pod fails.
-// It must be able to return once its peers are blocked too.
+// NetworkPolicy, and not the pod. A new NetworkPolicy can apply to one pod before the others, so that this pod is
+// detected as CutOff. This check lets the pod return to service once the NetworkPolicy blocks its peers too.
 func (s *Service) ExcusesLostProbes(e *Evidence) bool {
 	return e.IsMeasured && !s.arePeersReachable(e.Pod)
 }

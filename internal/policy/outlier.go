@@ -8,16 +8,19 @@ import (
 )
 
 const (
-	// outlierConfirmationTime is how long a pod must stand out before it has failed. If its peers have the same fault,
-	// their reports arrive in that time.
+	// outlierConfirmationTime is how long a pod must stand out before it counts as failed. A pod stands out while its
+	// requests fail clearly more often than those of its peers: see Comparison.standsOut. If its peers have the same
+	// fault, their reports arrive in that time.
 	outlierConfirmationTime = 3 * time.Second
 	// minFailureSpan is how long the pod's requests must also go on failing. A client that restarts abandons all its
 	// requests at one moment, which says nothing about the pod.
 	minFailureSpan = 2 * time.Second
-	// Abandoned requests don't count if the pod gives at least one equally late answer for every lateAnswerShareDivisor
-	// of them. Such waits are then normal for the pod, and these clients were only impatient.
+	// A request is abandoned if its client leaves before the answer. Abandoned requests don't count against a pod that
+	// answers other requests after an equally long wait. One such answer for every lateAnswerShareDivisor abandoned
+	// requests is enough. Such waits are then normal for the pod, and these clients were only impatient.
 	lateAnswerShareDivisor = 4
-	// A pod is full if it sheds any request, or if its clients abandon at least one request in fullShareDivisor.
+	// A pod is full if it sheds any request (with a 503 or a refused HTTP/2 stream), or if its clients abandon at least
+	// one request in fullShareDivisor.
 	fullShareDivisor = 100
 )
 
@@ -58,7 +61,7 @@ func (c Comparison) IsClearlyWorse() bool {
 // standsOut reports whether the pod IsClearlyWorse, and whether many requests fail even without the client that has the
 // most failures. That one client may only ask for a broken route.
 func (c Comparison) standsOut() bool {
-	return c.IsClearlyWorse() && Tally{c.Own.OthersEnded, c.Own.OthersFailed}.hasHighShare()
+	return c.IsClearlyWorse() && Tally{c.Own.OthersEnded, c.Own.OthersFailed}.hasHighFailureShare()
 }
 
 // Outlier follows a pod that fails more requests than its peers. It is zero for other pods.
@@ -88,7 +91,8 @@ func (o Outlier) HasFailed(now time.Time) bool { return o.IsProven || now.Before
 func (o Outlier) Next(now time.Time, c Comparison) Outlier {
 	if o.HasFailed(now) && !c.CanPeersHelp {
 		// The pod must return, because its peers can't do without it. Its return relieves them, so that they soon seem
-		// able to help again. The excuse keeps that from taking the pod out once more.
+		// able to help again. That would take the pod out of service once more, so ignore its failed requests for
+		// o.Delay.
 		o = o.excuse(now, o.Delay)
 	}
 	if isExcused := now.Before(o.ExcusedUntil); isExcused || !c.standsOut() {

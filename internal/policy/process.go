@@ -11,8 +11,8 @@ import (
 // the waiting requests, and they can be older than the hang.
 const maxUnwatchedHang = 1500 * time.Millisecond
 
-// Process follows one of several processes of a server from check to check. The caller sets the exported fields at
-// the first check, and calls Follow after each.
+// Process tracks whether one worker process of a server hangs, over a series of checks. The caller sets the exported
+// fields at the first check, and calls Follow after each.
 //
 // Unread data alone proves nothing, because a server may postpone reading an upload or a pipelined query. A
 // process is a suspect only if all of this is true:
@@ -33,7 +33,7 @@ type Process struct {
 type ProcessCheck struct {
 	// IsStopped is true if a signal has stopped it. HasProgressed is true if it has accepted, read or written anything.
 	IsStopped, HasProgressed bool
-	// ignoredSince dates the requests that count against the process.
+	// ignoredSince has the time at which each request began to wait, for the requests that are evidence of a hang.
 	ignoredSince []time.Time
 }
 

@@ -18,9 +18,13 @@ type Tally struct {
 }
 
 // HasManyFailures reports whether enough requests fail to matter.
-func (t Tally) HasManyFailures() bool { return t.Failed >= minFailedRequests && t.hasHighShare() }
+func (t Tally) HasManyFailures() bool {
+	return t.Failed >= minFailedRequests && t.hasHighFailureShare()
+}
 
-func (t Tally) hasHighShare() bool { return t.Failed > 0 && failedShareDivisor*t.Failed >= t.Ended }
+func (t Tally) hasHighFailureShare() bool {
+	return t.Failed > 0 && failedShareDivisor*t.Failed >= t.Ended
+}
 
 func (t Tally) isClearlyWorseThan(other Tally) bool {
 	return t.HasManyFailures() && t.Failed*other.Ended >= outlierFactor*other.Failed*t.Ended && t.Contrast(other) >= minContrast

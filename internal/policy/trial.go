@@ -15,7 +15,7 @@ const (
 //
 // Only a pod that still answers returns. Slow peers are better for clients than a pod that hangs.
 type Trial struct {
-	// WaitingBefore is the number of waiting clients on all pods before the diversion.
+	// WaitingBefore is the number of waiting clients on all pods before the failed pod was taken out of service.
 	WaitingBefore int
 	// UndoneUntil is when the next trial may begin. That is Delay after the last trial was undone.
 	UndoneUntil time.Time

@@ -184,8 +184,8 @@ type packetBatch struct {
 	packets [packetsPerRead][maxPacketSize]byte
 }
 
-// read fills the batch, and returns the number of packets. It returns 0 after an error. That is safe, because a
-// connection loses its proof if a needed packet is missing.
+// read fills the batch, and returns the number of packets. It returns 0 after an error. That is safe, because package
+// httpflow stops following a connection if a needed packet is missing. Such a connection isn't handed over.
 func (b *packetBatch) read(fd int) int {
 	for i := range b.headers {
 		b.vectors[i] = unix.Iovec{Base: &b.packets[i][0], Len: maxPacketSize}

@@ -17,7 +17,7 @@ const minStreamTime = 30 * time.Second
 
 // Protocol returns how a connection can be moved.
 func (n *Node) Protocol(uid types.UID, s sockets.Socket) Protocol {
-	// The error is left to Drain, which returns it.
+	// Ignore the error here, because Drain returns the same one.
 	p, _ := n.findPod(uid)
 	if p == nil {
 		return Other

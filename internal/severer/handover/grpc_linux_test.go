@@ -154,7 +154,7 @@ func (s grpcScript) warn() {
 	s.await("the warnings", func() bool {
 		_, err := s.drain()
 		s.must(err)
-		return !slices.ContainsFunc(s.node.clients(s), func(c sockets.Socket) bool { return !p.hasHadWarning(c, outcomes.HTTP2{}) })
+		return !slices.ContainsFunc(s.node.clients(s), func(c sockets.Socket) bool { return !p.hasGoAwayGracePassed(c, outcomes.HTTP2{}) })
 	})
 }
 

@@ -31,8 +31,8 @@ var errNotNow = errors.New("the connection can't be moved now")
 
 // holding has the receivers for the idle HTTP/1.x connections that the severer has taken from a pod.
 //
-// A server that reads gets each request at once, so none stays unread for a handover. The severer therefore takes the
-// connection while it is idle, and hands its next request over.
+// Only unread requests can be handed over, but a server that still reads takes each request at once. The severer
+// therefore takes the connection while it is idle, and hands its next request over.
 type holding struct {
 	mu          sync.Mutex
 	receivers   map[uint16][]netip.AddrPort
@@ -46,8 +46,8 @@ type dialResult struct {
 	at  time.Time
 }
 
-// renew extends the holding by maxOrderAge. Without receivers, it ends the holding instead. The last receivers are kept
-// even then, because a request may already be on its way.
+// renew lets the severer hold the idle connections until maxOrderAge from now. Without receivers, it makes the severer
+// close them instead. The last receivers are kept even then, because a request may already be on its way.
 func (h *holding) renew(receivers map[uint16][]netip.AddrPort) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -93,7 +93,7 @@ func (p *pod) checkReachable(to netip.AddrPort) error {
 func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	var r request
 	var prospect Prospect
-	p.withFlows(func(flows *httpflow.Table) { r, prospect = prove(flows, s) })
+	p.withFlows(func(flows *httpflow.Table) { r, prospect = assessHandover(flows, s) })
 	receivers := o.Receivers[s.Local.Port()]
 	if prospect != Idle || r.Last != httpflow.ForService || s.ReadQueue > 0 || len(receivers) == 0 {
 		return errNotNow
@@ -147,8 +147,8 @@ func (p *pod) relayNextRequest(ctx context.Context, x *exchange, receivers []net
 			return err
 		}
 	}
-	slot.own(cookieOf(x.server))
-	return x.pass(ctx, r)
+	slot.concealSockets(cookieOf(x.server))
+	return x.relayOrPipe(ctx, r)
 }
 
 // awaitRequest reads the first byte of the next request into x.unread, and reports whether it has got one. It gives up

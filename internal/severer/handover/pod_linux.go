@@ -22,8 +22,9 @@ import (
 const (
 	// dialTimeout is for one receiver. A request tries maxDials of them.
 	dialTimeout, maxDials = 750 * time.Millisecond, 2
-	// giveBackTimeout is the dial timeout of giveBack. It outlasts two lost SYNs, because giveBack dials only once.
-	giveBackTimeout = 4 * time.Second
+	// pipeBackDialTimeout is the dial timeout of pipeBackToServer. It outlasts two lost SYNs, because pipeBackToServer
+	// dials only once.
+	pipeBackDialTimeout = 4 * time.Second
 	// maxEndedFlows is by how many entries a pod's httpflow table may exceed the pod's number of sockets. Beyond that,
 	// update lists the sockets, and removes the entries of connections that have ended.
 	maxEndedFlows = 64
@@ -62,8 +63,8 @@ type pod struct {
 	receiverIndex int
 	// failure is the last error that kept the severer from taking a request. Taking one clears it.
 	failure error
-	// standstillSince is the time since which rounds have found waiting requests, and none has been taken. It is zero
-	// if there is no such standstill. lastRoundAt is the time of the last Round.
+	// In a standstill, rounds find waiting requests, but the severer takes none of them. standstillSince is when the
+	// current standstill began, or zero. lastRoundAt is the time of the last Round.
 	standstillSince, lastRoundAt time.Time
 	// isDequeuing is true while a dequeuer runs. dequeuedAt is when one was last started or ended.
 	isDequeuing bool

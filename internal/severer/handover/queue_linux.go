@@ -21,7 +21,7 @@ const maxProbeDelay = 250 * time.Millisecond
 // therefore accept every connection ahead of it. So the severer leaves the whole queue alone while it has a client that
 // can't be handed over. That lasts until the server accepts this client, or the client's connection is reset.
 //
-// The severer can pipe a connection back to the server, but only for the callers that Order.mayLookLocal allows. The
+// The severer can pipe a connection back to the server, but only for the callers that Order.mayPipeBack allows. The
 // kubelet isn't among them, because any client can pose as the kubelet. So a probe of the kubelet blocks the requests
 // behind it, until the probe times out.
 type queue struct {
@@ -45,8 +45,8 @@ func (q *queue) add(o Order, r request, prospect Prospect) {
 	}
 	q.cookies = append(q.cookies, r.Cookie)
 	switch {
-	// The first two cases don't block the queue, because placeStray handles such connections.
-	case o.mayLookLocal(r.Remote.Addr()), r.State != sockets.Established:
+	// The first two cases don't block the queue, because routeStray handles such connections.
+	case o.mayPipeBack(r.Remote.Addr()), r.State != sockets.Established:
 	case r.ReadQueue == 0 && prospect != Idle: // a pool or a browser has connected in advance
 	case r.Next.Kind == httpflow.Probe:
 		q.probedAt = timing.Earliest(q.probedAt, r.Since)
@@ -69,9 +69,9 @@ func (q *queue) reachableRequests() (count int) {
 	return count
 }
 
-// beginQueues starts a dequeuer for the first of the queues, unless one already runs in the pod. It returns the number
-// of requests that the dequeuer will try to hand over.
-func (p *pod) beginQueues(o Order, queues []*queue) int {
+// startDequeuer starts a dequeuer for the first of the queues, unless one already runs in the pod. It returns the
+// number of requests that the dequeuer will try to hand over.
+func (p *pod) startDequeuer(o Order, queues []*queue) int {
 	if len(queues) == 0 || o.Limit == 0 || !p.setDequeuing(true) {
 		return 0
 	}
@@ -108,8 +108,8 @@ type dequeuer struct {
 	left int
 	// receiver is the connection for the next request, or nil. It is dialed before that request is accepted.
 	receiver *net.TCPConn
-	// hidden has the surveyed connections that the dequeuer hasn't accepted yet. Conceal already hides all of them,
-	// because the dequeuer learns only after accept which one it has got.
+	// hidden has the connections that pod.survey found in the queue, and that the dequeuer hasn't accepted yet. Conceal
+	// already hides all of them, because the dequeuer learns only after accept which one it has got.
 	hidden map[uint64]bool
 }
 
@@ -145,7 +145,7 @@ func (d *dequeuer) acceptNext(listener socketCopy) error {
 	cookie, x := cookieOf(client), &exchange{client: client, maxSilence: d.order.MaxSilence}
 	isSurveyed := d.hidden[cookie]
 	delete(d.hidden, cookie)
-	slot.own(cookie)
+	slot.concealSockets(cookie)
 	r, isRequest := d.queue.requests[cookie]
 	if isRequest {
 		d.left--
@@ -157,18 +157,19 @@ func (d *dequeuer) acceptNext(listener socketCopy) error {
 	}
 	if isRequest {
 		x.server, d.receiver = d.receiver, nil
-		slot.own(cookieOf(x.server))
+		slot.concealSockets(cookieOf(x.server))
 		d.noteResult(nil)
 	}
 	go func() {
 		defer slot.release()
 		if !isRequest {
-			d.placeStray(listener, x, slot)
+			d.routeStray(listener, x, slot)
 			return
 		}
 		d.relay(listener.lifetime, d.order, x, r)
 	}()
-	// Reaching a connection that is newer than the survey means that the server accepts connections too. So stop here.
+	// This connection arrived after pod.survey had listed the queue. The dequeuer gets that far only if the server
+	// accepts connections too. So stop here.
 	if !isSurveyed {
 		return takeover.ErrChanged
 	}

@@ -45,7 +45,7 @@ func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bo
 	if calls.FirstID == 0 || h.Boundary == 0 || h.Boundary != c.Written {
 		return false, nil
 	}
-	if isHarmless := willRepeat(h, calls, c.Unread) && p.hasHadWarning(s, h); !mayFail && (!isHarmless || calls.Wait < o.MinWait) {
+	if isHarmless := willRepeat(h, calls, c.Unread) && p.hasGoAwayGracePassed(s, h); !mayFail && (!isHarmless || calls.Wait < o.MinWait) {
 		return false, nil
 	}
 	at := takeover.Point{
@@ -67,12 +67,12 @@ func willRepeat(h outcomes.HTTP2, calls outcomes.UnreadCalls, unreadBytes uint32
 	return h.IsFromGRPCLibrary && calls.AreAlone && calls.AreComplete && unreadBytes <= maxRepeatedBytes
 }
 
-// hasHadWarning reports whether the client has had time to act on the warning: an earlier GOAWAY that refuses nothing.
-// Until the client has acted on it, the client can still begin a call that is too large to repeat.
+// hasGoAwayGracePassed reports whether the client has had time to act on the first GOAWAY, which Drain sends and which
+// refuses no call. Until the client has acted on it, the client can still begin a call that is too large to repeat.
 //
-// The severer can't send the warning while it can't pause the server. There is then nothing to wait for, so the result
-// is true.
-func (p *pod) hasHadWarning(s sockets.Socket, h outcomes.HTTP2) bool {
+// The severer can't send the first GOAWAY while it can't pause the server. There is then nothing to wait for, so the
+// result is true.
+func (p *pod) hasGoAwayGracePassed(s sockets.Socket, h outcomes.HTTP2) bool {
 	if write, isOwn := p.node.ownWrites.Load(s.Cookie); isOwn {
 		return time.Since(write.(ownWrite).at) >= goAwayGrace
 	}
@@ -93,7 +93,7 @@ func (p *pod) takeAndRefuse(s sockets.Socket, at takeover.Point, lastStream uint
 	p.node.counter.Ignore(s.Local, s.Remote)
 	go func() {
 		defer slot.release()
-		sayGoAway(client, lastStream)
+		sendGoAwayAndClose(client, lastStream)
 	}()
 	return nil
 }
@@ -109,8 +109,8 @@ func (p *pod) takeFromHolder(s sockets.Socket, at takeover.Point, slot *slot) (*
 	return client, copied.lifetime, err
 }
 
-// sayGoAway sends a GOAWAY, and then closes the connection. It avoids a reset, which could overtake the frame.
-func sayGoAway(client *net.TCPConn, lastStream uint32) {
+// sendGoAwayAndClose sends a GOAWAY, and then closes the connection. It avoids a reset, which could overtake the frame.
+func sendGoAwayAndClose(client *net.TCPConn, lastStream uint32) {
 	defer func() { _ = client.Close() }()                   // the client has got all that it can
 	_ = client.SetWriteDeadline(time.Now().Add(closeGrace)) // the write fails, too, if the connection is closed
 	if _, err := client.Write(goAwayFrame(lastStream)); err != nil {

@@ -52,9 +52,10 @@ func (x *exchange) relay(ctx context.Context, r httpflow.Request) error {
 	return nil
 }
 
-// pass relays a request. If the request asks for an upgrade, pass pipes both directions instead. The severer never
-// takes a connection for such a request, but can find one on a stray or on a held connection.
-func (x *exchange) pass(ctx context.Context, r httpflow.Request) error {
+// relayOrPipe relays a request. If the request asks for an upgrade, relayOrPipe pipes both directions instead. The
+// severer never takes a connection for such a request, but can find one on a connection that it has taken for another
+// reason: see routeStray and holdIdle.
+func (x *exchange) relayOrPipe(ctx context.Context, r httpflow.Request) error {
 	if r.Kind != httpflow.Upgrade {
 		return x.relay(ctx, r)
 	}

@@ -32,7 +32,7 @@ const (
 
 var errNotFollowed = errors.New("the severer doesn't follow the pod's connections yet")
 
-// request is an unread request, with its proof.
+// request is an unread request. Its Boundary shows where the request begins in the connection's bytes.
 type request struct {
 	sockets.Socket
 	httpflow.Boundary
@@ -47,16 +47,17 @@ func (r request) point(maxUnread int) takeover.Point {
 
 // Prospect returns whether a round can save a connection. The socket needs its TCPInfo.
 func (n *Node) Prospect(uid types.UID, s sockets.Socket) (prospect Prospect) {
-	// The error is left to Round, which returns it.
+	// Ignore the error here, because Round returns the same one.
 	if p, _ := n.findPod(uid); p != nil {
-		p.withFlows(func(flows *httpflow.Table) { _, prospect = prove(flows, s) })
+		p.withFlows(func(flows *httpflow.Table) { _, prospect = assessHandover(flows, s) })
 	}
 	return prospect
 }
 
-// prove decides whether a connection can be handed over. The server must have read and written exactly up to the
-// connection's last boundary. Then it owes no answer, and its first unread byte begins a request.
-func prove(flows *httpflow.Table, s sockets.Socket) (request, Prospect) {
+// assessHandover decides whether a connection can be handed over. The server must have read and written exactly up to
+// the connection's last boundary, which is the end of the last complete request and its answer. Then the server owes no
+// answer, and its first unread byte begins a request.
+func assessHandover(flows *httpflow.Table, s sockets.Socket) (request, Prospect) {
 	b, isFollowed := flows.Boundary(keyOf(s))
 	r, c := request{s, b}, podconns.Counters(s)
 	switch {
@@ -85,7 +86,7 @@ func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	begun = p.beginQueues(o, queues)
+	begun = p.startDequeuer(o, queues)
 	for _, r := range requests {
 		if begun < o.Limit && p.beginRequest(o, r) {
 			begun++
@@ -109,7 +110,7 @@ func (p *pod) survey(ctx context.Context, o Order) (requests []request, queues [
 	byPort := map[uint16]*queue{}
 	p.withFlows(func(flows *httpflow.Table) {
 		for _, s := range all {
-			r, prospect := prove(flows, s)
+			r, prospect := assessHandover(flows, s)
 			if port := s.Local.Port(); s.State == sockets.Listen || s.Inode == 0 {
 				byPort[port] = cmp.Or(byPort[port], &queue{port: port, requests: map[uint64]httpflow.Request{}})
 				byPort[port].add(o, r, prospect)
@@ -160,7 +161,7 @@ func (p *pod) beginRequest(o Order, r request) bool {
 func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Request) {
 	p.node.counter.Ignore(addressOf(x.client.LocalAddr()), addressOf(x.client.RemoteAddr()))
 	o.OnTaken()
-	o.OnEnd(x.pass(ctx, r))
+	o.OnEnd(x.relayOrPipe(ctx, r))
 }
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.
@@ -169,7 +170,7 @@ func (p *pod) takeRequest(o Order, r request, old connectionCopy, slot *slot) (*
 	if err != nil {
 		return nil, err
 	}
-	slot.own(cookieOf(receiver))
+	slot.concealSockets(cookieOf(receiver))
 	client, unread, err := p.take(r.Socket, old, r.point(slot.bytes), slot)
 	if err != nil {
 		return nil, errors.Join(err, receiver.Close())
@@ -184,7 +185,8 @@ func (p *pod) take(s sockets.Socket, old connectionCopy, at takeover.Point, slot
 		p.withFlows(func(flows *httpflow.Table) { flows.Forget(keyOf(s)) })
 		return nil, nil, takeover.ErrChanged
 	}
-	// takeover.Take needs two new sockets: the replacement and the shield.
+	// takeover.Take needs two new sockets: one replaces the server's socket, and the other drops the client's packets
+	// during the switch.
 	var spare [2]int
 	for i := range spare {
 		if spare[i], err = p.newTCPSocket(s.Remote); err != nil {
@@ -192,7 +194,7 @@ func (p *pod) take(s sockets.Socket, old connectionCopy, at takeover.Point, slot
 		}
 		defer unix.Close(spare[i])
 	}
-	slot.own(socketCookie(spare[0]), socketCookie(spare[1]))
+	slot.concealSockets(socketCookie(spare[0]), socketCookie(spare[1]))
 	p.node.owned.Store(s.Cookie, true)
 	take := func() { client, unread, err = takeover.Take(old.fd, spare[0], spare[1], at) }
 	// If the pause fails, take the connection without one. The server is unlikely to wake at this very moment, and the
@@ -204,7 +206,7 @@ func (p *pod) take(s sockets.Socket, old connectionCopy, at takeover.Point, slot
 		p.node.owned.Delete(s.Cookie)
 		return nil, nil, err
 	}
-	slot.own(s.Cookie)
+	slot.concealSockets(s.Cookie)
 	return client, unread, nil
 }
 

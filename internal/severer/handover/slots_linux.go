@@ -9,14 +9,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 )
 
-// maxStandstill is how long requests may wait while none is handed over, before Round returns an error. It is shorter
-// than the time between a pod's removal from its Service and the reset of the pod's connections. So handovers that
-// don't work never delay that reset.
+// maxStandstill is how long requests may wait while none is handed over, before Round returns an error. With the
+// default deadline, it is shorter than the time between a pod's removal from its Service and the reset of the pod's
+// connections. So handovers that don't work don't delay that reset.
 const maxStandstill = 2 * time.Second
 
 var errStandstill = fmt.Errorf("the severer can't take the connections, or already relays %d requests", maxRelays)
 
-// slot is the right to relay one connection.
+// slot reserves a share of the node's limits (maxRelays and maxUnreadBytes) for relaying one connection.
 type slot struct {
 	pod *pod
 	// cookie is that of the server's socket, or 0 for a connection from the accept queue.
@@ -43,8 +43,8 @@ func (p *pod) takeSlot(cookie uint64, bytes int) *slot {
 	return &slot{pod: p, cookie: cookie, bytes: bytes}
 }
 
-// own makes Conceal hide some sockets, until maxListAge after the slot is released.
-func (s *slot) own(cookies ...uint64) {
+// concealSockets makes Conceal hide some sockets, until maxListAge after the slot is released.
+func (s *slot) concealSockets(cookies ...uint64) {
 	for _, cookie := range cookies {
 		s.pod.node.owned.Store(cookie, true)
 	}

@@ -16,41 +16,41 @@ import (
 // strayWait is how long the severer waits for the first byte on a connection that it has taken from the accept queue.
 const strayWait = 5 * time.Second
 
-// mayLookLocal reports whether the severer may connect a caller back to the server. The server then sees the pod's own
+// mayPipeBack reports whether the severer may connect a caller back to the server. The server then sees the pod's own
 // address instead of the caller's, and some servers trust that address. So only the pod itself and trusted observers
 // qualify.
-func (o Order) mayLookLocal(caller netip.Addr) bool {
+func (o Order) mayPipeBack(caller netip.Addr) bool {
 	caller = caller.Unmap().WithZone("")
 	return caller.IsLoopback() || slices.Contains(o.Pod.Addresses, caller) || o.TrustedObservers[caller]
 }
 
-// placeStray finds a server for a stray: a connection that the dequeuer had to accept to reach a request behind it. A
+// routeStray finds a server for a stray: a connection that the dequeuer had to accept to reach a request behind it. A
 // stray comes from an observer or from the pod itself, or is half-closed or silent, or has arrived after the survey. It
 // gets a reset if it may go neither back to this pod nor to a receiver.
-func (d *dequeuer) placeStray(listener socketCopy, x *exchange, slot *slot) {
+func (d *dequeuer) routeStray(listener socketCopy, x *exchange, slot *slot) {
 	defer func() { _ = x.client.Close() }() // a relay has closed it already
 	switch remote := addressOf(x.client.RemoteAddr()); {
-	case d.order.mayLookLocal(remote.Addr()):
-		d.giveBack(listener, x, slot)
+	case d.order.mayPipeBack(remote.Addr()):
+		d.pipeBackToServer(listener, x, slot)
 	case d.order.Pod.IsClient(sockets.Socket{Remote: remote}):
-		d.passOn(listener, x, slot)
+		d.handOverStray(listener, x, slot)
 	}
 }
 
-// giveBack pipes a stray to the server that it was meant for, because the kernel can't put it back into the accept
-// queue. The server sees a new connection from the pod's own address.
-func (d *dequeuer) giveBack(listener socketCopy, x *exchange, slot *slot) {
+// pipeBackToServer pipes a stray to the server that it was meant for, because the kernel can't put it back into the
+// accept queue. The server sees a new connection from the pod's own address.
+func (d *dequeuer) pipeBackToServer(listener socketCopy, x *exchange, slot *slot) {
 	var err error
-	if x.server, err = d.dial(addressOf(x.client.LocalAddr()), giveBackTimeout); err != nil {
+	if x.server, err = d.dial(addressOf(x.client.LocalAddr()), pipeBackDialTimeout); err != nil {
 		return
 	}
-	slot.own(cookieOf(x.server))
+	slot.concealSockets(cookieOf(x.server))
 	x.pipe(listener.lifetime)
 }
 
-// passOn hands over the first request of a stray, if any pod can answer that request. This needs no proof: the server
-// has never had the connection, so its first byte begins a request.
-func (d *dequeuer) passOn(listener socketCopy, x *exchange, slot *slot) {
+// handOverStray hands over the first request of a stray, if any pod can answer that request. This needs no proof: the
+// server has never had the connection, so its first byte begins a request.
+func (d *dequeuer) handOverStray(listener socketCopy, x *exchange, slot *slot) {
 	x.unread = make([]byte, 1)
 	if n, _ := readWithin(x.client, x.unread, strayWait); n == 0 {
 		closeGently(x.client)
@@ -64,7 +64,7 @@ func (d *dequeuer) passOn(listener socketCopy, x *exchange, slot *slot) {
 		d.noteResult(err)
 		return
 	}
-	slot.own(cookieOf(x.server))
+	slot.concealSockets(cookieOf(x.server))
 	d.relay(listener.lifetime, d.order, x, r)
 }
 

@@ -91,7 +91,7 @@ func (s *scene) holdsUpProbes(w *dependencyWaits) bool {
 			continue
 		}
 		probes++
-		if !slices.ContainsFunc(w.recent, func(c sockets.Socket) bool { return follows(c, r) }) {
+		if !slices.ContainsFunc(w.recent, func(c sockets.Socket) bool { return wasSentRightAfter(c, r) }) {
 			return false
 		}
 	}
@@ -160,12 +160,12 @@ func (s *scene) isStream(c sockets.Socket) bool {
 
 // followsRequest reports whether the pod last sent on a connection just after it got a request that still waits.
 func (s *scene) followsRequest(c sockets.Socket) bool {
-	return slices.ContainsFunc(s.requests, func(r sockets.Socket) bool { return follows(c, r) })
+	return slices.ContainsFunc(s.requests, func(r sockets.Socket) bool { return wasSentRightAfter(c, r) })
 }
 
-// follows reports whether the pod has read a request, and last sent on an outgoing connection right after that request
-// arrived.
-func follows(outgoing, request sockets.Socket) bool {
+// wasSentRightAfter reports whether the pod has read a request, and last sent on an outgoing connection right after
+// that request arrived.
+func wasSentRightAfter(outgoing, request sockets.Socket) bool {
 	delay := request.TCPInfo.TimeSinceLastReceive - outgoing.TCPInfo.TimeSinceLastSend
 	return !hasUnreadData(request) && delay >= -clockSkew && delay <= reactionTime
 }

@@ -31,8 +31,8 @@ type Conn struct {
 	// the server reads.
 	EndsAtProxy, IsFromProxy bool
 	// IsQueued is true while the connection is in the accept queue. HasCallerLeft is true if the caller has closed its
-	// side. IsRetransmitting is true if the kernel resends the server's data after a timeout. SinceSend may then date a
-	// retransmission, and not a write of the server.
+	// side. IsRetransmitting is true if the kernel resends the server's data after a timeout. SinceSend may then be the
+	// time since a retransmission, and not since a write of the server.
 	IsQueued, HasCallerLeft, IsRetransmitting bool
 	// Read and Written count the bytes that the server has read and written since the connection opened.
 	Read, Written uint64

@@ -12,7 +12,7 @@ type queue struct {
 	// queue empty. Once set, it changes only when the server or the severer takes a connection from the queue.
 	oldestAt time.Time
 	// movedAt is when the server last accepted a connection from the queue, or read a request that had waited for
-	// policy.MinWait. The severer's own dequeuing doesn't change it.
+	// policy.MinWait. It doesn't change when the severer takes a connection from the queue for a handover.
 	movedAt time.Time
 }
 
@@ -39,7 +39,8 @@ func (m *Meter) followQueue(port Port) {
 		m.queue.oldestAt = oldest
 	case port.QueueLength < before, left > 0 && port.QueueLength < before+joined:
 		// The server has accepted a connection: the queue is shorter, or has grown by less than the new connections. A
-		// connection that has left the list isn't enough. If its caller has reset it, it is still in the queue.
+		// queued connection that is missing from this scan proves nothing alone. If its caller has reset it, the kernel
+		// no longer lists it, but still keeps it in the queue.
 		m.noteTaken(m.queue.oldestAt)
 		m.queue = queue{oldestAt: oldest, movedAt: m.now}
 	}

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// deliberateUnreadTime identifies data that a server leaves unread on purpose. The server still does other I/O more
-	// than this long after the data has arrived.
+	// If a server still does other I/O more than deliberateUnreadTime after some data has arrived, the Meter assumes
+	// that it leaves this data unread on purpose.
 	deliberateUnreadTime = time.Second
 	// minUploadSize is the number of unread bytes from which they are more likely an upload than a request. A healthy
 	// server may leave an upload unread to slow it down.
@@ -60,8 +60,8 @@ func (r *reader) noteIO(at time.Time) {
 	}
 }
 
-// noteTimestamps notes the I/O that the kernel's timestamps of a connection show. The kernel doesn't date reads. So if
-// the server has read everything, the arrival of the data stands in for the time of the read.
+// noteTimestamps notes the I/O that the kernel's timestamps of a connection show. The kernel doesn't record when a
+// process reads. So if the server has read everything, the arrival of the data stands in for the time of the read.
 func (r *reader) noteTimestamps(t trackedConn, now time.Time) {
 	if t.Written > 0 && !t.IsRetransmitting {
 		r.noteIO(now.Add(-t.SinceSend))

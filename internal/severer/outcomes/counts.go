@@ -49,8 +49,9 @@ type Waits struct {
 	// SinceAnswer is the time since the last answer. It is valid only if HasAnswered is true. An answer that came too
 	// late for its client counts too.
 	//
-	// A TLS record that is as short as a ping doesn't count here, so it doesn't restart a deadline. Such a record still
-	// counts as an answer in Counts, and so ends a Silence, because some servers may never send a longer answer.
+	// A TLS record that is as short as a ping doesn't count here, so it doesn't postpone the closing of a stalled pod's
+	// connections. Such a record still counts as an answer in Counts, and so ends a Silence, because some servers may
+	// never send a longer answer.
 	SinceAnswer time.Duration
 	HasAnswered bool
 }

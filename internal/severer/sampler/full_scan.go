@@ -34,7 +34,8 @@ func (w *serverWatcher) isFullScanDue(now time.Time) bool {
 }
 
 // needsContinuousScans reports whether the Meter must compare each full scan with the next. That is so while input
-// waits for the server, or while a suspect server has open requests. Otherwise the Meter rests between full scans.
+// waits for the server, or while a suspect server has open requests. Otherwise the watcher calls Meter.Rest after each
+// full scan, so that the Meter forgets the connections.
 func (w *serverWatcher) needsContinuousScans() bool {
 	return w.waits.IsUrgent || w.waits.Unread > 0 || w.isServerSuspect() && len(w.requests.waits.Open) > 0
 }

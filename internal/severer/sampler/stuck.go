@@ -21,8 +21,8 @@ const (
 	minNeglectTime = time.Second
 	// A working server rarely leaves data unread for maxPromptReadTime, or lets minBacklogBytes pile up.
 	maxPromptReadTime, minBacklogBytes = 100 * time.Millisecond, 4096
-	// minPodProcesses is how many processes a pod needs for one to hang while another works. The third is the pod's
-	// sandbox.
+	// minPodProcesses is how many processes a pod needs for one to hang while another works. It counts these two, and
+	// the pod's sandbox (the pause process).
 	minPodProcesses = 3
 	// The processes are checked every suspectCheckInterval while connections wait for one that may hang, and otherwise
 	// at most every idleCheckInterval. A check takes about 10 µs for each connection. So with many connections, the
@@ -51,8 +51,9 @@ func (f *stuckConnFinder) noteIfNeglected(s sockets.Socket) {
 	switch {
 	case s.TCPInfo == nil:
 	case s.ReadQueue > 0:
-		// The kernel dates only the newest data, so the unread data of a client that keeps sending never looks old.
-		// Such a connection counts if the server has sent nothing for minNeglectTime, and doesn't read promptly.
+		// The kernel records only when the newest data arrived, so the unread data of a client that keeps sending never
+		// looks old. Such a connection counts if the server has sent nothing for minNeglectTime, and doesn't read
+		// promptly.
 		keepsSending := s.TCPInfo.TimeSinceLastSend >= minNeglectTime && (s.TCPInfo.TimeSinceLastReceive >= maxPromptReadTime || s.ReadQueue >= minBacklogBytes)
 		f.needsCheck = f.needsCheck || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime || keepsSending
 	case podconns.Counters(s).State() == meter.Running:

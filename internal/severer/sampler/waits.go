@@ -87,7 +87,8 @@ func (w *serverWatcher) updateWaitReport(now time.Time) {
 	r.IsRemembered = w.waits.IsRemembered || silence.State() == outcomes.Remembered && !w.waits.IsNotReading
 	r.UsualSilence = silence.Usual(now).Round(silenceStep)
 	r.Silence, r.Unanswered = min(silence.Length(now), maxReportedSilence).Truncate(silenceStep), policy.MinUnanswered
-	// The length of an unproven silence decides nothing, so report at most one step of it.
+	// A silence can fail a pod only if many requests are unanswered, and it is longer than usual (isProven). Otherwise
+	// its length decides nothing, so report at most one silenceStep.
 	if !isProven || r.Silence == 0 {
 		r.Silence, r.Unanswered = min(r.Silence, silenceStep), 0
 	}

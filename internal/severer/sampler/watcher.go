@@ -28,8 +28,8 @@ const (
 	// scans run at the start, when a quick scan finds waiting connections or data, once in an unusual silence,
 	// and now and then to count connections.
 	//
-	// quickScanInterval is the time between two quick scans. While input waits, full scans follow after
-	// minConnCountInterval, or after backlogFullScanInterval if that may change a decision.
+	// quickScanInterval is the time between two quick scans. While input waits for the server, full scans run every
+	// minConnCountInterval. They run every backlogFullScanInterval if the next scan may change a decision.
 	quickScanInterval, backlogFullScanInterval = time.Second, 500 * time.Millisecond
 	// The sampler counts a server's connections with full scans. The interval between them starts at
 	// minConnCountInterval and doubles up to maxConnCountInterval. If the quick scan's sample shows no work
@@ -194,14 +194,14 @@ func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Dur
 		w.updateWaitReport(now)
 		w.shareHistory(now)
 	}
-	if last := &w.lastReportedObservation; last.Result != "" && w.hasNewsSince(last) {
+	if last := &w.lastReportedObservation; last.Result != "" && w.haveReadingsChangedSince(last) {
 		w.reportObservation(*last, now)
 	}
 	return min(cgroupWait, processWait, w.nextSocketScanAt.Sub(now))
 }
 
-// hasNewsSince reports whether the readings of cgroups, processes or requests differ from an observation.
-func (w *serverWatcher) hasNewsSince(o *wire.Observation) bool {
+// haveReadingsChangedSince reports whether the readings of cgroups, processes or requests differ from an observation.
+func (w *serverWatcher) haveReadingsChangedSince(o *wire.Observation) bool {
 	return o.Pressure.Kind != string(w.cgroups.pressure.Kind) || o.Load != w.cgroups.cpuLoadPercent || o.Stuck != w.stuckFinder.found ||
 		o.Requests != w.requests.reported || o.CannotCountRequests != w.requests.problem ||
 		o.WaitingConnections != w.waitReport.count || o.Waits != w.waitReport.ClientWaits

@@ -31,7 +31,8 @@ type keptConns struct {
 	awaitsAnswers bool
 }
 
-// total returns the number of connections that keep the Failover going. It is at least 1 while awaitsAnswers is true.
+// total returns how many kept connections the status reports as remaining. The Failover waits for them before it ends.
+// It is at least 1 while awaitsAnswers is true.
 func (k keptConns) total() int {
 	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun] + k.forHandover
 	for _, conns := range k.onRoutedPorts {

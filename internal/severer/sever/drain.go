@@ -38,8 +38,8 @@ type drainState struct {
 	hasWork bool
 }
 
-// drains reports whether the order asks for drains, and the severer can do that.
-func (j *severJob) drains(order *v1alpha1.SeverOrder) bool {
+// canDrain reports whether the order asks for drains, and the severer can do that.
+func (j *severJob) canDrain(order *v1alpha1.SeverOrder) bool {
 	return order.Drain.ConnectionsPerSecond > 0 && j.severer.taker.Problem(order.PodUID) == nil
 }
 
@@ -49,11 +49,11 @@ func (j *severJob) drains(order *v1alpha1.SeverOrder) bool {
 func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, now time.Time) {
 	d, rate := &j.drain, float64(order.Drain.ConnectionsPerSecond)
 	j.countDeparted(clients, now)
-	d.hasWork = j.drains(order)
+	d.hasWork = j.canDrain(order)
 	if !d.hasWork || now.Sub(d.unroutedSince) < routingDelay {
 		return
 	}
-	limit, undrainable := d.limiter.refill(now, rate, int(rate*firstHandoverWave)), map[uint64]handover.Protocol{}
+	limit, undrainable := d.limiter.refill(now, rate, int(rate*initialBurstShare)), map[uint64]handover.Protocol{}
 	// The client repeats a refused call on another pod, and that call may be what has blocked this pod. So before the
 	// deadline, calls are refused only if a handover is possible too, which needs a receiver and one more ready pod.
 	mayRefuse := func(port uint16) bool { return j.handover.works && len(j.target.receivers[port]) > 0 }
@@ -71,7 +71,7 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 		switch {
 		case protocol == handover.Other, protocol == handover.UnprovenHTTP2:
 			undrainable[c.Cookie] = protocol
-		case protocol.IsHTTP2() && limit > 0 && mayRefuse(c.Port) && j.refuse(ctx, order, c.Socket, false):
+		case protocol.IsHTTP2() && limit > 0 && mayRefuse(c.Port) && j.refuseUnreadCalls(ctx, order, c.Socket, false):
 			limit--
 			d.limiter.consume(1)
 			d.leaving[c.Cookie] = true
@@ -86,8 +86,8 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 }
 
 // shouldHold reports whether the severer should take an idle HTTP/1.x connection from the server, and hold it until the
-// next request. A server that has stopped reading keeps its connections. Their next requests stay unread, so they can
-// still be handed over then, and the stall may end before they arrive.
+// next request. That is needed only while the server still reads. If the server has stopped reading, the next request
+// stays unread, so the severer can still hand it over then. The stall may also end before that request arrives.
 func (j *severJob) shouldHold(c podconns.Conn, order *v1alpha1.SeverOrder) bool {
 	return c.TCPInfo != nil && c.TCPInfo.TimeSinceLastReceive < maxIdleTime && len(j.receiversOfDrain(order)[c.Port]) > 0 &&
 		j.stall.metersByPort[c.Port].IsActive(maxIdleTime)
@@ -124,8 +124,8 @@ func (j *severJob) drainSome(ctx context.Context, order *v1alpha1.SeverOrder, co
 	return drained
 }
 
-// refuse ends an HTTP/2 connection with a GOAWAY for its unread calls, and reports whether it has done so.
-func (j *severJob) refuse(ctx context.Context, order *v1alpha1.SeverOrder, s sockets.Socket, mayFail bool) bool {
+// refuseUnreadCalls ends an HTTP/2 connection with a GOAWAY for its unread calls, and reports whether it has done so.
+func (j *severJob) refuseUnreadCalls(ctx context.Context, order *v1alpha1.SeverOrder, s sockets.Socket, mayFail bool) bool {
 	if s.ReadQueue == 0 {
 		return false
 	}
@@ -166,11 +166,11 @@ func (j *severJob) countDrained(conns int, now time.Time) {
 // reset ends a connection, normally with a TCP reset. If the order asks for drains and the connection has unread HTTP/2
 // calls, reset first tries a GOAWAY that refuses them, so that the client may repeat them.
 func (j *severJob) reset(ctx context.Context, order *v1alpha1.SeverOrder, s sockets.Socket) error {
-	if !j.drains(order) || !j.refuse(ctx, order, s, true) {
+	if !j.canDrain(order) || !j.refuseUnreadCalls(ctx, order, s, true) {
 		if err := j.podSockets.Destroy(ctx, s); err != nil {
 			return err
 		}
-		j.noteReset(s)
+		j.countMissedHandover(s)
 	}
 	delete(j.drain.leaving, s.Cookie)
 	return nil

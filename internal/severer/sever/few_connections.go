@@ -12,7 +12,7 @@ import (
 
 // maxIdleConnWait is how long the severer waits for busy connections to be between two requests. The wait needs a
 // limit, because some connections never look idle, such as those of gRPC. Within this time, each busy connection has
-// had a request, which tells it from the unused ones.
+// had a request, so the severer can tell the busy connections from the unused ones.
 const maxIdleConnWait = 5 * time.Second
 
 // closePriority orders surplus connections. Those with a lower value are closed first.

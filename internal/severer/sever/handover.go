@@ -20,10 +20,10 @@ import (
 const (
 	// minUnreadInService is how long a request must be unread before it is handed over, if its pod stays in service.
 	minUnreadInService = time.Second
-	// firstHandoverWave is the initial burst of handovers and drains, as a share of their rate per second.
-	firstHandoverWave = 0.5
-	// maxResetDelay is how much longer than handoverState.minWait a request that is due for a reset may wait for its
-	// handover, if no handover begins in that time.
+	// initialBurstShare is the initial burst of handovers and drains, as a share of their rate per second.
+	initialBurstShare = 0.5
+	// maxResetDelay limits how long the severer postpones a reset so that it can hand the connection's request over. If
+	// no handover begins for handoverState.minWait plus maxResetDelay, the severer resets the connection.
 	maxResetDelay = time.Second
 	// maxProblemLength is the limit of status.severed.handoverProblem.
 	maxProblemLength = 256
@@ -48,8 +48,9 @@ type handoverState struct {
 	works bool
 	// firstKeptOpenAt is when the severer first kept a connection open only for its handover.
 	firstKeptOpenAt time.Time
-	// A request is overdue if it is due for a reset, but still waits for its handover. overdueSince is since when there
-	// have been overdue requests without any handover beginning. lastOverdueAt is when the severer last saw one.
+	// A request is overdue if it is due for a reset, but still waits for its handover. overdueSince is when such
+	// requests began to wait, and restarts whenever a handover begins. lastOverdueAt is when the severer last saw an
+	// overdue request.
 	overdueSince, lastOverdueAt time.Time
 	// running counts the requests that were handed over, and wait for the receiver's answer. begunAt is when the last
 	// handover or drain began.
@@ -70,7 +71,7 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 		return false
 	}
 	begun, err := j.severer.taker.Round(ctx, handover.Order{
-		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.target.receivers, Limit: h.limiter.refill(now, rate, int(rate*firstHandoverWave)),
+		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.target.receivers, Limit: h.limiter.refill(now, rate, int(rate*initialBurstShare)),
 		MinWait: minWait, MaxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit), OnTaken: j.countHandover, OnEnd: j.endHandover,
 		TrustedObservers: j.target.trustedObservers,
 	})
@@ -140,8 +141,8 @@ func (j *severJob) keepsOpenForHandover(s sockets.Socket, order *v1alpha1.SeverO
 	return now.Sub(h.firstKeptOpenAt) < limitsOf(order).Running
 }
 
-// noteReset counts a connection that was reset with an unread request, although handovers work.
-func (j *severJob) noteReset(s sockets.Socket) {
+// countMissedHandover counts a connection that was reset with an unread request, although handovers work.
+func (j *severJob) countMissedHandover(s sockets.Socket) {
 	if j.handover.works && s.ReadQueue > 0 {
 		j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.NotHandedOver++ })
 		j.severer.metrics.handoversTotal.WithLabelValues(resultUnproven).Inc()

@@ -123,7 +123,8 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 		// A previous severer process has written this status. If it has closed connections, it has used the initial
 		// burst.
 		j.closeRateLimiter.hasGrantedInitialBurst = d.Connections > 0
-		// If that process has chosen the surplus connections to close, its list is lost, and must not be chosen again.
+		// If that process has chosen the surplus connections to close, its list is lost. Don't choose again, because a
+		// new list could include clients that have already been disconnected once.
 		j.surplus.isClosableListFinal = d.Port != 0
 	}
 	s.startJob(ctx, j)

@@ -21,7 +21,7 @@ type stallState struct {
 	stopCheck    hungprocess.StopCheck
 	// noStallBefore is the earliest time at which the stall can have begun. The controller orders connections closed as
 	// soon as a stall has lasted for the deadline. So the stall began one deadline before that order arrived. While the
-	// order is only to watch, noStallBefore moves along with the clock.
+	// order is only to watch (ClientsPerSecond is 0), each scan sets noStallBefore to one deadline ago.
 	noStallBefore time.Time
 	// wasOrderedToClose is true if the order at the last scan was to close connections, and not only to watch.
 	wasOrderedToClose bool
@@ -101,8 +101,9 @@ func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, no
 	return ports, nil
 }
 
-// fateOf decides whether a client's connection may be closed. If the order asks for no check of the server's progress,
-// all connections may. If the order is only to watch, none may.
+// fateOf decides whether a client's connection may be closed. If the order asks for no check of the server's progress
+// (After is nil), all connections may be closed. If the order is only to watch (ClientsPerSecond is 0), none may be
+// closed.
 func (j *severJob) fateOf(c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
 	fate, s := policy.Close, &j.stall
 	if order.After != nil {

@@ -60,12 +60,12 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 		if err != nil {
 			return err
 		}
-		if !j.drains(order) {
+		if !j.canDrain(order) {
 			allowed = min(allowed, ready)
 		}
 	}
 	drained, resettable := 0, &s.closableConns
-	if j.drains(order) {
+	if j.canDrain(order) {
 		drained, resettable = j.drainSurplus(ctx, order, max(0, allowed), now)
 	}
 	closed, gone, err := j.closeConnections(ctx, order, resettable, allowed-drained, now)
