@@ -53,8 +53,9 @@ const (
 	// MinPercentAboveMean is the percentage by which a server's load must exceed the mean before a rebalance
 	// or a failback takes clients from it.
 	MinPercentAboveMean = 5
-	// MaxLoadRatioAfterFailure is the highest load of a server after a failure, relative to the mean, until the load is
-	// even again. At other times, the limit is MaxLoadRatio.
+	// MaxLoadRatioAfterFailure is the load of a server, relative to the mean, above which Rollcall rebalances. For
+	// heartbeat servers, it applies from a failure until the load is even again, and MaxLoadRatio applies at other
+	// times. allowedClientsAboveMean uses it for the pods of a Service, whether or not one has failed.
 	MaxLoadRatioAfterFailure = 1.1
 	// RebalanceDelay is how long the load must be uneven before Rollcall evens it.
 	RebalanceDelay = 60 * time.Second
@@ -79,7 +80,8 @@ const (
 //   - The receivers have enough free capacity, after all moves that are in progress or decided before.
 //   - With Policy.CannotRedirectClients, the load of the other servers stays within Policy.MaxLoadPercent. This
 //     doesn't apply to a Dead server, because its clients go to the others anyway.
-//   - If it still answers, the next trial is due (policy.Trial).
+//   - It has stopped answering, or no trial was undone recently. Rollcall undoes a trial if the other servers
+//     become worse after a failed server has left (policy.Trial).
 //   - ServerState.KeepsSessionsUntil has passed.
 //
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
@@ -101,7 +103,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	failed := f.failedServers(p.Mode)
 	readmit, flapping := f.recoveredServers(now, p.Mode)
 	if p.CannotRedirectClients {
-		d.followTrial(now, p.History.Trial, f)
+		d.undoTrialIfPeersWorsen(now, p.History.Trial, f)
 		d.DependsOnRestart = p.RestartOverloadedAfter > 0 && slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && f.mustStayInService(s) })
 		d.trackSlowAnswers(now, p, f)
 	}

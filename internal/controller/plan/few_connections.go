@@ -79,7 +79,8 @@ func (l busyLoad) share() int { return int(math.Ceil(l.mean)) }
 func (l busyLoad) hasSurplus(s *ServerState) bool {
 	n := s.BusyConnections
 	// A server with a fair share of all connections can have more busy ones by chance, because more of its clients
-	// happen to be active. It then has a surplus only beyond SurplusStdDevs.
+	// happen to be active. Such a server has a surplus only if its busy connections exceed the mean by more than
+	// SurplusStdDevs standard deviations.
 	isChance := float64(s.Sessions) <= MaxLoadRatio*l.meanOfAll && float64(n) <= l.mean+SurplusStdDevs*math.Sqrt(l.mean)
 	return !isChance && n > l.share() && float64(n) > MaxLoadRatio*l.mean && n-l.least >= MinBusyConnectionGap
 }
@@ -133,8 +134,8 @@ func (r RebalanceRounds) areClientsMissing(l busyLoad) bool {
 	return l.total < before
 }
 
-// allowsAnother reports whether the attempt goes on with another round.
-func (r RebalanceRounds) allowsAnother(l busyLoad) bool {
+// allowsAnotherRound reports whether the attempt goes on with another round.
+func (r RebalanceRounds) allowsAnotherRound(l busyLoad) bool {
 	doClientsReturn := r.ClosesWithoutEffect >= maxClosesWithoutEffect && maps.Equal(r.BusyBefore, l.byServer)
 	return r.Count > 0 && r.Count < MaxRebalanceRounds && l.isUneven() && !doClientsReturn
 }

@@ -122,7 +122,8 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 }
 
 // areAnswersSlow reports whether slow answers could keep the clients of a hung server from moving. That is so if
-// several servers are available, but fewer than two are fast enough to receive clients: the fast one may hang.
+// several servers are available, but fewer than two are fast enough to receive clients. One fast server isn't enough,
+// because it may be the server that hangs.
 func (f *fleetState) areAnswersSlow() bool { return f.receiverCount < 2 && f.count(f.isAvailable) > 1 }
 
 // trackSlowAnswers notes since when the answers are slow, so that Forecast can ignore a slow moment.

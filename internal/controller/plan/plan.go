@@ -55,8 +55,8 @@ type Policy struct {
 	// MaxAnswerTime is the longest time in which a healthy server answers. Zero: verdict.DefaultMaxAnswerTime. A
 	// receiver that takes half of this time counts as slow.
 	MaxAnswerTime time.Duration
-	// CannotRedirectClients is true if healthy servers can't ask their clients to move. Then clients only leave
-	// failed servers: none move to a server that is back in service, or to even the load.
+	// CannotRedirectClients is true if healthy servers can't ask their clients to move, as with the pods of a Service.
+	// No clients then move to a server because it is back in service, and only ConnectionRebalance can even the load.
 	CannotRedirectClients bool
 	// ConnectionRebalance configures how the load is evened by closing connections. It applies only if
 	// CannotRedirectClients is true.
@@ -72,8 +72,8 @@ type Policy struct {
 	// Zero: DefaultMaxRestarts. RecentRestarts are the times of such restarts, the oldest first.
 	MaxRestarts    int
 	RecentRestarts []time.Time
-	// NodesStopFailover is true while the brake of the nodes stops failover. The combined brake doesn't show that if
-	// the brake of the servers stops failover too, because it then has the servers' reason.
+	// NodesStopFailover is true while the brake of the nodes stops failover. The brake that Decide gets doesn't always
+	// show this. It combines the brakes of nodes and servers, and can have the servers' reason if both stop failover.
 	NodesStopFailover bool
 	// MinHealthy is the same as in verdict.ServerPolicy. Only Forecast uses it. Nil: no limit.
 	MinHealthy func(total int) int
@@ -154,9 +154,9 @@ type ServerState struct {
 	// ExemptFromFailover is true if the server is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
 	ExemptFromFailover bool
-	// ServiceLacksAcceptingLabel is true if the server's Service doesn't select the label
-	// rollcall.dev/accepting. Rollcall then can't remove the pod from the Service. It moves no clients off
-	// the server, because they would reconnect to it.
+	// ServiceLacksAcceptingLabel is true if Rollcall can't remove the pod from its Services, for any reason (see
+	// cluster.Diversion.CanDivertFrom). For example, a Service doesn't select the label rollcall.dev/accepting.
+	// Rollcall then moves no clients off the server, because they would reconnect to it.
 	ServiceLacksAcceptingLabel bool
 	// OutOfService is true if a Failover has taken the server out of service, and it isn't back yet.
 	OutOfService bool

@@ -103,8 +103,8 @@ func (r receiverList) distribute(clients int) (targets []MoveTarget, blocked str
 	return targets, "", false
 }
 
-// splitByRevision separates the pods of the newest revision from the others. During a rollout, the newest pods
-// receive clients first. If there is no rollout, newest is empty.
+// splitByRevision separates the pods of the newest revision from the others. During a rollout, the newest pods receive
+// clients first. If all pods have the same revision, others is empty.
 func (r receiverList) splitByRevision() (newest, others receiverList) {
 	for _, s := range r {
 		if s.IsNewestRevision {

@@ -83,15 +83,15 @@ func hangs(s *ServerState) bool {
 
 // isRestartableAfterFailover reports whether failover has done all it can for the clients of a hung server. Either the
 // server is out of service, or it has stalled and stays in service because the others can't carry its load. If its
-// Failover still runs, only connections with begun requests may be left.
+// Failover still runs, each remaining connection must have a request that the server has already read.
 func (d *Decision) isRestartableAfterFailover(f *fleetState, s *ServerState) bool {
 	needed := slices.Contains(f.overloadedKeptInService, s) && !s.Verdict.StalledSince.IsZero()
 	out := s.OutOfService && !slices.Contains(d.FailedServersToKeepServing, s.Name)
 	return (out || needed) && (!f.leavingService[s.Name] || slices.Contains(f.withOnlyBegunRequests, s.Name))
 }
 
-// isStoppedByOnlyServer reports whether failover is stopped just because the only server isn't healthy. That
-// stop protects the remaining servers, and there are none.
+// isStoppedByOnlyServer reports whether failover is stopped just because the Presence has one server, and that server
+// isn't healthy. A restart is allowed then: the stop exists to protect the remaining servers, and there are none.
 func (f *fleetState) isStoppedByOnlyServer(p Policy, brake verdict.Brake) bool {
 	return p.CannotRedirectClients && brake.Reason == verdict.BrakeTooFewHealthy && !p.NodesStopFailover && f.count(isRunning) == 1
 }

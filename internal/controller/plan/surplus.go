@@ -99,7 +99,7 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 		d.recheckAt(until)
 		return
 	}
-	if !inProgress && (p.ConnectionRebalance.Mode != ModeAutomatic || !d.History.Rounds.allowsAnother(busy)) {
+	if !inProgress && (p.ConnectionRebalance.Mode != ModeAutomatic || !d.History.Rounds.allowsAnotherRound(busy)) {
 		d.History.Rounds = RebalanceRounds{}
 	}
 	isUneven := float64(busiest.Sessions) > mean+allowedClientsAboveMean(mean)
@@ -152,9 +152,9 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 	} else {
 		moves, imbalance = excessConnectionMoves(available, mean), float64(busiest.Sessions)/mean-1
 	}
-	// A clearly lower imbalance shows that the last attempt has helped, and resets the delay between attempts. But the
-	// imbalance of few busy connections also falls by chance. So from their second attempt on, only an even load counts
-	// as success.
+	// A clearly lower imbalance shows that the last attempt has helped, and resets the delay between attempts. But if
+	// there are only few busy connections, the imbalance also falls by chance. In that case, a lower imbalance stops
+	// counting after the second attempt, and only an even load counts as success.
 	mayBeChance := busy.total > 0 && d.History.RebalanceAttempts > 1
 	if !mayBeChance && imbalance < MaxImbalanceAfterRebalance*d.History.LastImbalance {
 		d.History.RebalanceAttempts = 0

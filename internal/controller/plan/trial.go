@@ -8,9 +8,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
-// followTrial puts the failed servers that still answer back in service, if their diversion has made the others
-// worse. See policy.Trial.
-func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState) {
+// undoTrialIfPeersWorsen updates the trial, which watches how the peers do while a failed server is out of service. If
+// they have become worse, it undoes the trial: the failed servers that still answer return to service. See
+// policy.Trial.
+func (d *Decision) undoTrialIfPeersWorsen(now time.Time, trial policy.Trial, f *fleetState) {
 	e := policy.TrialEvidence{}
 	var answering []string
 	for _, s := range f.servers {
@@ -19,9 +20,9 @@ func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState)
 		case !s.OutOfService && !f.leavingService[s.Name]:
 			e.Waiting += s.WaitingClients
 			e.HasRoom = e.HasRoom || !v.State.IsFailed() && !s.HasBacklog
-		// A server that has recovered is still OutOfService for a moment, until its directive in etcd is removed. If
-		// the trial is undone, it must stay among the answering servers. Otherwise its recovery would take it out
-		// again.
+		// A server that has recovered is still OutOfService for a moment, until its directive in etcd is removed. While
+		// the trial is undone, such a server gets clients only because it is in FailedServersToKeepServing. So keep it
+		// in that list. Otherwise its recovery would take it out of service again.
 		case s.OutOfService && (stillAnswers(v) || v.State == verdict.Alive && !isFlapping(s) && trial.IsUndone(now)):
 			e.HasDiverted, e.CanUndo, answering = true, true, append(answering, s.Name)
 		default:
@@ -41,7 +42,8 @@ func stillAnswers(v *verdict.Verdict) bool {
 	switch v.Reason {
 	case verdict.ReasonAnswersLate, verdict.ReasonRecovering:
 		return v.State == verdict.Overloaded
-	// These reasons can hide a stall: a proxy may send the errors, and ReasonNotRecovered covers mixed reports.
+	// With these reasons, the server may have stalled, so check StalledSince too. The errors may come from a proxy in
+	// front of the server, and ReasonNotRecovered doesn't say which failure the observers report.
 	case verdict.ReasonAnswersErrors, verdict.ReasonRequestsFail, verdict.ReasonNotRecovered:
 		return v.State == verdict.Overloaded && v.StalledSince.IsZero()
 	}

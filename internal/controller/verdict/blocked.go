@@ -64,7 +64,7 @@ type block struct {
 }
 
 // findBlock finds out from the votes whether the network blocks the agents. A hang also makes new connections fail, so
-// no block begins during a hang. But a block that was known before the hang continues.
+// findBlock reports no new block while the server hangs. A block that was known before the hang continues.
 func (j *podJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block {
 	now := j.controller.Now
 	knowsSockets := e.Kernel.knowsSockets(now)
@@ -81,8 +81,8 @@ func (j *podJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block 
 	if (v.RefusalsContradicted || hangsBehindBlock) && !e.ProbesOtherPort {
 		rejected = j.rejectedCount
 	}
-	b := block{isPossible: true, isRejected: rejected > 0, isForMetrics: !j.coversRemoteObservers(e, dropped+rejected)}
-	if !b.isForMetrics || j.coversRemoteObservers(e, j.metricsUnreachableCount) {
+	b := block{isPossible: true, isRejected: rejected > 0, isForMetrics: !j.isQuorumOrAllRemote(e, dropped+rejected)}
+	if !b.isForMetrics || j.isQuorumOrAllRemote(e, j.metricsUnreachableCount) {
 		b.since = timing.Earliest(last.BlockedSince, now)
 	}
 	return b
@@ -90,8 +90,9 @@ func (j *podJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block 
 
 // blockedAloneSince returns the new Verdict.BlockedAloneSince. It is zero while the peers are blocked too.
 //
-// When a NetworkPolicy is removed, the pods become reachable one after the other. For a moment, the last pod is blocked
-// alone. If its whole time behind the NetworkPolicy counted, it would fail as cut off at once.
+// This time is kept apart from BlockedSince for the case that a NetworkPolicy is removed. The pods then become
+// reachable one after the other, and for a moment only the last pod is blocked. Counted from BlockedSince, that pod
+// would seem to have been cut off for long, and would become Dead at once.
 func (j *podJudge) blockedAloneSince(b block, last Verdict) time.Time {
 	if b.since.IsZero() || j.service.ExcusesLostProbes(&j.pod) {
 		return time.Time{}
@@ -121,9 +122,9 @@ func (j *podJudge) explainBlock(v *Verdict, e *ServerEvidence, b block) {
 			v.Message += ". " + describeBlock(e.Kernel.knowsSockets(now), b.isRejected)
 		}
 	case v.State == Alive:
-	case j.coversRemoteObservers(e, len(j.unreachable)):
+	case j.isQuorumOrAllRemote(e, len(j.unreachable)):
 		v.Message += ". Either its accept queue is full, or a NetworkPolicy blocks the agents. " + severerCanTell
-	case !j.coversRemoteObservers(e, j.rejectedCount):
+	case !j.isQuorumOrAllRemote(e, j.rejectedCount):
 	case v.RefusalsContradicted:
 		v.Message += ". It listens on servers.port. Either nothing listens on the port of the probe, or a NetworkPolicy rejects the agents"
 	default:
@@ -133,9 +134,9 @@ func (j *podJudge) explainBlock(v *Verdict, e *ServerEvidence, b block) {
 
 const severerCanTell = "Only a severer on its node can tell which"
 
-// coversRemoteObservers reports whether count observers are a majority, or all observers on other nodes. A
-// NetworkPolicy may not apply to the agent on the server's own node.
-func (j *podJudge) coversRemoteObservers(e *ServerEvidence, count int) bool {
+// isQuorumOrAllRemote reports whether count is a majority of the observers, or at least the number of observers on
+// other nodes. The latter is enough because a NetworkPolicy can let the agent on the server's own node through.
+func (j *podJudge) isQuorumOrAllRemote(e *ServerEvidence, count int) bool {
 	remote := 0
 	for _, o := range e.AssignedObservers {
 		if !e.isLocalAgent(o) {

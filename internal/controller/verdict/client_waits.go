@@ -30,8 +30,9 @@ func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 	return p
 }
 
-// describePod sets j.pod, except for its Probes.
-func (j *podJudge) describePod(e *ServerEvidence, last Verdict) {
+// setPodEvidence fills in j.pod, the evidence that package policy judges. setProbeEvidence adds j.pod.Probes later,
+// once the votes are counted.
+func (j *podJudge) setPodEvidence(e *ServerEvidence, last Verdict) {
 	now, k := j.controller.Now, &e.Kernel
 	j.pod = policy.Evidence{
 		Pod: podOf(e, last), HasFailed: last.State.IsFailed(), WasSilent: last.Reason == ReasonClientsUnanswered,
@@ -43,13 +44,13 @@ func (j *podJudge) describePod(e *ServerEvidence, last Verdict) {
 	}
 }
 
-// describeProbes sets j.pod.Probes from the votes.
-func (j *podJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict) {
+// setProbeEvidence sets j.pod.Probes from the votes.
+func (j *podJudge) setProbeEvidence(v *Verdict, e *ServerEvidence, last Verdict) {
 	j.pod.Probes = policy.Probes{
 		AreOff: e.IsKernelOnly, IncludeProgress: e.HasProgressProbe, AreUnanswered: len(j.hung)+len(j.refused) >= j.quorum(),
 		Round: e.ProbeInterval * time.Duration(len(e.AssignedObservers)),
 	}
-	if len(j.unreachable) > 0 && v.HasAnsweredProbe && !e.NodeFailed && j.coversRemoteObservers(e, len(j.unreachable)) {
+	if len(j.unreachable) > 0 && v.HasAnsweredProbe && !e.NodeFailed && j.isQuorumOrAllRemote(e, len(j.unreachable)) {
 		j.pod.Probes.LostSince = last.BlockedAloneSince
 	}
 }
@@ -77,9 +78,10 @@ func (j *podJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState Sta
 	return true
 }
 
-// excuseRepeatedStall changes a new failure back to Suspect while policy.Service.DivertAt delays it. That happens if a
-// pod of the Presence has recently left its Service for a mere pause.
-func (j *podJudge) excuseRepeatedStall(v *Verdict) {
+// delayFailureAfterRecentPause changes a newly failed pod back to Suspect until the time that policy.Service.DivertAt
+// returns. There is such a delay if a pod of the Presence has recently failed and soon recovered by itself. The new
+// failure may be just as short.
+func (j *podJudge) delayFailureAfterRecentPause(v *Verdict) {
 	isLate := v.Reason == ReasonNotAnswering || v.Reason == ReasonNotReading || v.Reason == ReasonAnswersLate
 	if isLate && !j.isDueElseRecheck(j.service.DivertAt(&j.pod, j.stalledSince(time.Time{}))) {
 		v.State, v.Reason, v.FailureProven = Suspect, ReasonUsualStall, false

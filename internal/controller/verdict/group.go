@@ -8,9 +8,10 @@ import (
 )
 
 // judgeGroup gets a verdict on each server from judgeOne, and then sets the brake. judgeOne must leave the server's
-// votes in j, because judgeGroup reads them afterwards. For heartbeat servers, a second judgement with the same time
-// and evidence has the same result. For the pods of a Service it may differ, because they are compared with the last
-// verdicts on their peers.
+// votes in j, because judgeGroup reads them afterwards.
+//
+// If you pass the result back as last, with the same time and evidence, heartbeat servers get the same verdicts again.
+// The pods of a Service may get different ones, because each pod is compared with the last verdicts on its peers.
 func judgeGroup(j *voteJudge, judgeOne func(e *ServerEvidence, last Verdict, isKnown bool) Verdict, all []ServerEvidence, last Judgement) Judgement {
 	result := Judgement{Verdicts: make(map[string]Verdict, len(all))}
 	health := groupHealth{memberCounts: memberCounts{memberKind: "servers"}, failedNodes: map[string]bool{}}

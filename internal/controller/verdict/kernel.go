@@ -58,9 +58,9 @@ func (k KernelObservation) AllConnections() int {
 	return k.Connections + k.OtherPortConnections
 }
 
-// connectionsIfReading returns the number of client connections if a usable report shows that the server reads, and
-// otherwise -1. The severer's count of connections can be minutes old. It reports waiting clients sooner, and each of
-// them has a connection.
+// connectionsIfReading returns the number of client connections if a usable report shows that the server reads its
+// input, and otherwise -1. The severer's count of connections can be minutes old, but its count of waiting clients is
+// more recent. Each waiting client has a connection, so the result is the larger of the two counts.
 func (k KernelObservation) connectionsIfReading(now time.Time) int {
 	if !k.showsResult(now, wire.ProbeOK) || k.Connections < 0 {
 		return -1

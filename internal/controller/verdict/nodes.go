@@ -66,8 +66,8 @@ type nodeJudge struct {
 // Only sessions on Alive servers show whether the agent works. A server that fails ends the session of a
 // healthy agent, and a hung server keeps the session of a dead one.
 //
-// Suspect servers count only if the session has ended on all of them. When a node fails, its clients move to
-// the other servers, which can then be slow and so Suspect.
+// Sessions on Suspect servers count only if all of them have ended. They can't be ignored altogether: when a node
+// fails, its clients move to the other servers, which can then be slow and so Suspect.
 //
 // If a node fails together with all servers that have a session of its agent, no server reports that the
 // heartbeats stopped. But a working agent would have connected to another server, so these sessions are presumed to

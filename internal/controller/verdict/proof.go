@@ -12,8 +12,8 @@ func (j *voteJudge) tryProveRefusal(v *Verdict, e *ServerEvidence) bool {
 	case len(j.refused) < j.quorum():
 		return false
 	case spansFailureDomains(j.multiZone, j.refused):
-	case j.sourceOfAbsence(e) != "":
-		source = j.sourceOfAbsence(e)
+	case j.sourceConfirmingAbsence(e) != "":
+		source = j.sourceConfirmingAbsence(e)
 	case isSignificantClientLoss(e.DisconnectedClients, e):
 		source = sourceBrokenConnections
 	case j.localAgentIsOnlyObserver && e.Kernel.ShowsPortClosed(j.controller.Now):
@@ -42,7 +42,7 @@ func (j *voteJudge) tryProveOverload(v *Verdict, e *ServerEvidence) bool {
 	}
 	var source string
 	if j.slowOrHungCount() < j.quorum() || !spansFailureDomains(j.multiZone, j.hung, j.slow) {
-		source = j.sourceOfOverload(e)
+		source = j.sourceConfirmingOverload(e)
 		if source == "" {
 			return false
 		}
@@ -67,7 +67,7 @@ func (j *voteJudge) overloadReason(e *ServerEvidence) string {
 // tryProveUnreachable finds a server that no observer gets an answer from. The network may be the cause, so the
 // server's lease or its node must be gone too.
 func (j *voteJudge) tryProveUnreachable(v *Verdict, e *ServerEvidence) bool {
-	source := j.sourceOfAbsence(e)
+	source := j.sourceConfirmingAbsence(e)
 	if !j.isUnreachable() || source == "" {
 		return false
 	}

@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// HurryDelay is how long observers that probe rarely may need to learn that a server is Suspect, and to
-	// report the result of a new request. It doesn't include their wait for the answer.
+	// HurryDelay applies with probe.interval, where observers probe a healthy server rarely, and speed up ("hurry")
+	// when it becomes Suspect. It is how long they may need to learn of that state, and to report the result of a new
+	// probe. It doesn't include their wait for the answer.
 	HurryDelay = 3 * time.Second
 	// MaxHurry is how long observers probe quickly after a change. It equals probe.MaxHurry.
 	MaxHurry = 30 * time.Second
@@ -30,8 +31,9 @@ func (j *voteJudge) areAnswersCurrent(e *ServerEvidence) bool {
 // dropOutdatedFailures removes the votes for a failure that may be out of date, because another observer has begun to
 // get answers since. It applies only until all observers have had time to probe again.
 //
-// An observer probes rarely if its failure is older than MaxHurry, or if the server has never answered it. Without this
-// rule, the old refusals of a starting server would prove it Dead as soon as it answers the first observer.
+// Only the vote of an observer that probes rarely can be out of date. An observer does so if it has reported the
+// failure for longer than MaxHurry, or if the server has never answered it. Without this rule, the old refusals of a
+// starting server would prove it Dead as soon as it answers the first observer.
 func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
 	if e.ProbeInterval == 0 || len(j.ok) == 0 {
 		return
@@ -54,10 +56,10 @@ func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
 	j.rejectedCount, j.onlyNewConnectionsFailCount = min(j.rejectedCount, len(j.refused)), min(j.onlyNewConnectionsFailCount, len(j.unreachable))
 }
 
-// excuseUnreadiness keeps the errors of a readiness probe from counting as failures. A pod uses such errors to tell
+// ignoreReadinessErrors keeps the errors of a readiness probe from counting as failures. A pod uses such errors to tell
 // Kubernetes that it wants no clients, for example as a standby, or while it warms up or drains. The result is one of
 // these errors, or "".
-func (j *podJudge) excuseUnreadiness(e *ServerEvidence) (response string) {
+func (j *podJudge) ignoreReadinessErrors(e *ServerEvidence) (response string) {
 	if !e.UsesReadinessProbe {
 		return ""
 	}

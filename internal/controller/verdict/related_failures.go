@@ -50,10 +50,12 @@ func relatedFailures(now time.Time, failures []memberFailure) (related []memberF
 // failoverDelayedUntil returns the time before which no new failover should begin, or zero if there is no
 // need to wait.
 //
-// Failover is delayed if the failure of all Suspect members would exceed maxFailed, because failover would
-// then be stopped. suspectedAt holds the times at which members became Suspect, and related holds the
-// failures that may have the same cause. The delay lasts for limit. It counts from the newest related
-// failure, or from the last time at which enough members became Suspect if that is earlier.
+// Failover is delayed if the failure of all Suspect members would exceed maxFailed, because failover would then be
+// stopped. suspectedAt holds the times at which members became Suspect, and related holds the failures that may have
+// the same cause.
+//
+// The delay lasts for limit, and starts at the earlier of two times. The first is the newest related failure. The
+// second is when the nth newest Suspect member became Suspect, where n more failures would exceed maxFailed.
 func (c *memberCounts) failoverDelayedUntil(suspectedAt []time.Time, related []memberFailure, limit time.Duration) time.Time {
 	mayFail := max(0, max(1, c.maxFailed)-len(c.failed))
 	if len(related) == 0 || len(suspectedAt) <= mayFail {

@@ -23,8 +23,8 @@ func (j *voteJudge) isLeaseGone(e *ServerEvidence) bool {
 	return j.leasesAreReliable && e.Lease == LeaseGone
 }
 
-// sourceOfAbsence returns the source that shows that a server is gone, or "".
-func (j *voteJudge) sourceOfAbsence(e *ServerEvidence) string {
+// sourceConfirmingAbsence returns the source that shows that a server is gone, or "".
+func (j *voteJudge) sourceConfirmingAbsence(e *ServerEvidence) string {
 	switch {
 	case j.isLeaseGone(e):
 		return sourceLease
@@ -40,8 +40,8 @@ func (j *voteJudge) doesKernelConfirmHang(e *ServerEvidence) bool {
 	return e.Kernel.showsHang(j.controller.Now) && len(j.ok) < j.quorum()
 }
 
-// sourceOfOverload returns the source that confirms late or missing answers, or "".
-func (j *voteJudge) sourceOfOverload(e *ServerEvidence) string {
+// sourceConfirmingOverload returns the source that confirms late or missing answers, or "".
+func (j *voteJudge) sourceConfirmingOverload(e *ServerEvidence) string {
 	now, k := j.controller.Now, &e.Kernel
 	switch {
 	case j.doesKernelConfirmHang(e), j.localAgentIsOnlyObserver && k.showsResult(now, wire.ProbeUnanswered):

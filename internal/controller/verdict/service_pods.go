@@ -28,15 +28,15 @@ type podJudge struct {
 
 func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict {
 	// Count the votes, and drop those that something else explains.
-	j.describePod(e, last)
+	j.setPodEvidence(e, last)
 	j.countVotes(e, excuses{isBusy: j.service.ExcusesLateProbes(&j.pod), mayBeWrongProbe: true})
-	unreadyResponse := j.excuseUnreadiness(e)
+	unreadyResponse := j.ignoreReadinessErrors(e)
 	j.dropOutdatedFailures(e)
 	v := j.newVerdict(e, last)
-	j.weighDoubtfulStall(&v, e, last)
+	j.trackGaugeOnlyStall(&v, e, last)
 	v.HasAnsweredProbe = len(j.ok) > 0 || e.hasAnsweredAnObserver() || last.hasAnswered(v.Incarnation)
 	v.RefusalsContradicted = j.areRefusalsContradicted(e, last)
-	j.describeProbes(&v, e, last)
+	j.setProbeEvidence(&v, e, last)
 	block := j.findBlock(&v, e, last)
 	v.BlockedAloneSince = j.blockedAloneSince(block, last)
 	j.dropBlockedProbes(block)
@@ -54,7 +54,7 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 		j.setNonFailedState(&v, e, j.explainIgnoredRefusals(&v))
 	}
 	if !prevState.IsFailed() {
-		j.excuseRepeatedStall(&v)
+		j.delayFailureAfterRecentPause(&v)
 	}
 	j.judgeByRequests(&v, last)
 	v.PauseEndedAt = pauseEndedAt(&v, last)
@@ -78,8 +78,9 @@ func (e *ServerEvidence) hasAnsweredAnObserver() bool {
 	return slices.ContainsFunc(e.Observations, func(o Observation) bool { return o.ServerHasAnswered })
 }
 
-// hasRecovered calls trackRecovery for a pod. An observer also counts as a healthy vote if it gets no answer through no
-// fault of the pod. Otherwise a wrong probe or a firewall would keep the pod out of service for good.
+// hasRecovered reports whether a failed pod has recovered (see trackRecovery). An observer that gets no answer through
+// no fault of the pod counts as a vote for recovery. Otherwise a wrong probe or a firewall would keep the pod out of
+// service for good.
 func (j *podJudge) hasRecovered(v *Verdict, prevState State, last Verdict) bool {
 	healthy := j.ok
 	if j.failureCount() == 0 {

@@ -9,9 +9,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// weighDoubtfulStall sets v.DoubtfulStall. If the server counts as idle, it moves the votes that are based only on
-// gauges from j.hung to j.ok.
-func (j *podJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Verdict) {
+// trackGaugeOnlyStall handles a stall that only the gauges in the server's metrics show. Such gauges may still count
+// requests that were aborted, so the server may really be idle. v.DoubtfulStall keeps the history that decides this. If
+// the server counts as idle, the votes that are based only on these gauges move from j.hung to j.ok.
+func (j *podJudge) trackGaugeOnlyStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	s, now := &v.DoubtfulStall, j.controller.Now
 	if v.Incarnation == last.Incarnation {
 		*s = last.DoubtfulStall

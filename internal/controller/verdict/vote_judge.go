@@ -73,7 +73,8 @@ func (v *Verdict) hasAnswered(incarnation string) bool {
 	return v.HasAnsweredProbe && (v.Incarnation == "" || v.Incarnation == incarnation)
 }
 
-// stateToRecoverFrom returns the state of an earlier verdict, or what it would have been without an exemption.
+// stateToRecoverFrom returns the state of the previous verdict v. A failed server that is exempt from failover has the
+// state Suspect, but must still recover. For such a server, the result is its real state, StateWithoutExemption.
 func (v *Verdict) stateToRecoverFrom(e *ServerEvidence) State {
 	if v.StateWithoutExemption != "" && (e.Terminating || !v.FailedAt.IsZero()) {
 		return v.StateWithoutExemption
@@ -190,8 +191,8 @@ func (j *voteJudge) setNonFailedState(v *Verdict, e *ServerEvidence, refusalDoub
 // A starting pod refuses connections until it listens. That isn't a failure, so the pod gets a StateWithoutExemption
 // only if the previous pod with the same name had failed.
 //
-// A pod that is being deleted may refuse connections and answer with errors, so it is exempt, unless it hangs
-// and has a ServerEvidence.HasLongTerminationGrace.
+// A pod that is being deleted may refuse connections and answer with errors, so it is exempt. The exception is a pod
+// with a long grace period (ServerEvidence.HasLongTerminationGrace) that hangs, or had already failed.
 func (v *Verdict) applyExemption(e *ServerEvidence, prevState, last State) {
 	if !v.State.IsFailed() {
 		return

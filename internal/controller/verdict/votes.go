@@ -52,8 +52,8 @@ type voteTally struct {
 
 	queueDelay time.Duration // the longest delay that the server has reported about its work queue
 
-	// recheckAt is when the next report becomes usable, if some reports are still too recent to be used.
-	// Zero: there is no such report.
+	// recheckAt is when to judge the server again because time alone can change the verdict, for example when a report
+	// becomes old enough to be used. Zero: there is no such time.
 	recheckAt time.Time
 }
 
@@ -85,7 +85,8 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, excused excu
 			o = nil
 		}
 		if e.isLocalAgent(observer) && !v.localAgentIsOnlyObserver && (o == nil || e.NodeState == Dead) {
-			// Leave out the agent on the server's own node. It fails with the node, and could then prevent a majority.
+			// Don't count the agent on the server's own node as an observer. That agent fails together with the node,
+			// and its missing vote could keep the other observers from reaching a majority.
 			v.assignedObserverCount--
 			continue
 		}

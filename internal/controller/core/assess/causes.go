@@ -64,7 +64,7 @@ func (g *MemberGroup) findHangs(explain func(server string) Hang) {
 // explainHang returns what the severer has found out about a pod that hangs.
 func (j *podJudge) explainHang(name string) Hang {
 	g, kernel := j.group, j.group.Evidence[name].Kernel
-	if cause := causeIfNoSevererLooks(&kernel); cause != nil {
+	if cause := unknownCauseIfUninspectable(&kernel); cause != nil {
 		return Hang{Cause: cause}
 	}
 	h := j.hangFromFindings(j.input, name, kernel.Hang)
@@ -72,9 +72,9 @@ func (j *podJudge) explainHang(name string) Hang {
 	return h
 }
 
-// causeIfNoSevererLooks returns the cause Unknown if no severer can look for the cause of a pod's hang. The message
-// says why. It returns nil if a severer can look.
-func causeIfNoSevererLooks(k *verdict.KernelObservation) *v1alpha1.HangCause {
+// unknownCauseIfUninspectable returns the cause Unknown if no severer can look for the cause of a pod's hang. The
+// message says why. It returns nil if a severer can look.
+func unknownCauseIfUninspectable(k *verdict.KernelObservation) *v1alpha1.HangCause {
 	switch {
 	case !k.ObserverOnline || k.Result == "":
 		return unknownCause("no severer reports from the pod's node")

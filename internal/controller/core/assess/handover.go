@@ -115,12 +115,13 @@ func (g *MemberGroup) mayHandOver(fo *v1alpha1.Failover) bool {
 	case fo.Spec.Reason != v1alpha1.FailoverDrain && g.Presence.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
 		return false
 	case g.Diversion.AffinityService != "":
-		// A handover separates a client from its session, so it must wait for the deadline. Only a Failover with
-		// the reason Overloaded has waited for it: see keepsSessionsUntil.
+		// With sessionAffinity, a handover sends a request to a pod that lacks the client's session. So it must wait
+		// for the deadline, servers.failover.sever.after. Only a Failover with the reason Overloaded has already waited
+		// that long: see keepsSessionsUntil.
 		return fo.Spec.Reason == v1alpha1.FailoverOverloaded
 	case g.serviceWithAffinity() != "":
-		// The pod has a Service with sessionAffinity that it wouldn't leave. No Failover waits for the deadline in
-		// that case, so none may hand requests over.
+		// The pod has a Service with sessionAffinity that keeps routing to it during a Failover. In that case,
+		// Failovers start without waiting for the deadline, so none may hand requests over.
 		return false
 	}
 	return failover.IsForHang(fo) || g.Judgement.Verdicts[fo.Namespace+"/"+fo.Spec.Server].State == verdict.Overloaded
@@ -129,8 +130,8 @@ func (g *MemberGroup) mayHandOver(fo *v1alpha1.Failover) bool {
 // mayDrain reports whether a Failover may drain HTTP connections, which tells their clients to send the next
 // requests elsewhere. Each Failover that may hand requests over may also do this.
 //
-// So may a rebalance or a user's drain if the Presence asks for handovers, unless a Service has sessionAffinity.
-// The clients of such a Service have their sessions in the pod, and would lose them.
+// A rebalance or a user's drain may drain connections too, if the Presence asks for handovers and no Service has
+// sessionAffinity. The clients of such a Service have their sessions in the pod, and would lose them.
 func (g *MemberGroup) mayDrain(fo *v1alpha1.Failover) bool {
 	return g.mayHandOver(fo) || g.HandsOver() && g.serviceWithAffinity() == "" && (fo.Trims() || fo.Spec.Reason == v1alpha1.FailoverDrain)
 }

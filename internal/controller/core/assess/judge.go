@@ -190,7 +190,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 		case v1alpha1.SubjectClients:
 			group.ClientCounts, group.AdvisedHeartbeatIntervals = countClients(r, key.String()), advisedHeartbeatIntervals(r, key.String())
 		case v1alpha1.SubjectNodes:
-			group.ImpairedSeverers = group.onSelectedNodes(j.shortcuts.impairedSeverers)
+			group.ImpairedSeverers = group.reportsFromSelectedNodes(j.shortcuts.impairedSeverers)
 		}
 	}
 	j.pruneDeleted(r)

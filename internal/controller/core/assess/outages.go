@@ -54,8 +54,9 @@ func (j *Judge) judgeOutages(r *Result, judged []verdict.NodeEvidence) {
 	}
 }
 
-// hasLostMinority reports whether the brake of the nodes holds only because a minority of the nodes is really off,
-// such as one zone of three. Rollcall then still moves the clients of Services. See verdict.NodeLoss.
+// hasLostMinority reports whether the only reason why the brake of the nodes stops failover is that a minority of the
+// nodes is really off, such as one zone of three. Rollcall then still moves the clients of Services. See
+// verdict.NodeLoss.
 func (j *Judge) hasLostMinority(r *Result) bool {
 	if !r.NodeJudgement.Brake.FailoverStopped {
 		return false
@@ -128,8 +129,8 @@ func (j *Judge) SevererReports(r *Result, subjectNode string, nodesWithSeverer m
 	return all
 }
 
-// onSelectedNodes returns the reports of the severers on the nodes that the group selects.
-func (g *MemberGroup) onSelectedNodes(all []failover.SevererReport) (selected []failover.SevererReport) {
+// reportsFromSelectedNodes returns the reports of the severers on the nodes that the group selects.
+func (g *MemberGroup) reportsFromSelectedNodes(all []failover.SevererReport) (selected []failover.SevererReport) {
 	for _, s := range all {
 		if g.SelectsNode(s.Node) {
 			selected = append(selected, s)

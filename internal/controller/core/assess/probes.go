@@ -9,9 +9,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// markProbeLimits records in each pod's evidence which kind of probe the Presence uses. Package verdict needs this
+// recordProbeSettings records in each pod's evidence which kind of probe the Presence uses. Package verdict needs this
 // to know what the probe can and can't show.
-func (j *podJudge) markProbeLimits(all []verdict.ServerEvidence) {
+func (j *podJudge) recordProbeSettings(all []verdict.ServerEvidence) {
 	spec := j.spec
 	// Gauges that the user has named in probe.progress.waiting may count the jobs of a queue. The pod may then have
 	// work to do without any client connection. MayWorkWithoutClients assumes so only if the Presence has no health

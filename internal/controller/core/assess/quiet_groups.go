@@ -117,8 +117,9 @@ func (j *Judge) rememberIfQuiet(r *Result, group *MemberGroup, failovers []*v1al
 
 // isGroupQuiet reports whether judging a group again would only repeat this judgement.
 //
-// The checks clear the fields of verdicts and plans that are known to be harmless, and require all other fields to
-// be zero. A newly added field is therefore safe: while it is set, the group isn't quiet.
+// isPlanIdle and isPlainlyAlive work on copies of the plan and the verdicts. They clear the fields that are known to be
+// harmless, and require all other fields to be zero. If you add a field, the group therefore isn't reused while that
+// field is set.
 //
 // Heartbeat servers and groups that rebalance are never quiet, because their plans depend on the time.
 func (j *Judge) isGroupQuiet(r *Result, group *MemberGroup, failovers []*v1alpha1.Failover) bool {

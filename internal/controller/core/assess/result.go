@@ -34,8 +34,8 @@ type Result struct {
 	// determines whether failover is currently stopped for the clients of these nodes.
 	OutagesByNode     map[string]verdict.Outage
 	NodeFailoverBrake verdict.Brake
-	// HasLostMinority is true if the brake in NodeJudgement holds only because a minority of the nodes is really
-	// off. Rollcall then still moves the clients of Services. See verdict.NodeLoss.
+	// HasLostMinority is true if the only reason why the brake in NodeJudgement stops failover is that a minority of
+	// the nodes is really off. Rollcall then still moves the clients of Services. See verdict.NodeLoss.
 	HasLostMinority bool
 	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
 	Failovers     []*v1alpha1.Failover

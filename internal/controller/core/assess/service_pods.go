@@ -55,7 +55,7 @@ func (j *podJudge) gatherAllEvidence(failovers []*v1alpha1.Failover) []verdict.S
 		j.markHiddenSockets(r.Controller.Now, j.spec, *p, e)
 		r.Servers[p.Name] = serverInfoFromConnections(presence, *p, e.Kernel)
 	}
-	j.markProbeLimits(all)
+	j.recordProbeSettings(all)
 	return all
 }
 
@@ -103,7 +103,7 @@ func (j *podJudge) describeAllForPlan(all []verdict.ServerEvidence, failovers []
 		p, e := &group.Pods[i], &all[i]
 		server := j.describeForPlan(p, e, failovers)
 		server.KeepsSessionsUntil = group.keepsSessionsUntil(&server.Verdict, e)
-		if group.Hangs[p.Name].holdsClients() {
+		if group.Hangs[p.Name].blocksFailover() {
 			// Package plan acts only on proven failures, so this keeps it from moving the clients or restarting the
 			// pod.
 			server.Verdict.FailureProven = false

@@ -46,12 +46,12 @@ func (g *MemberGroup) hangsAlone(server string) bool {
 	return true
 }
 
-// countDependencyUsers counts the peers of a hung server. A peer is inspectable if it runs, and a severer can look at
-// it. The peer is inspected once that severer has listed its connections. An inspected peer is a user if it uses the
-// dependency of the hang.
+// countDependencyUsers returns three counts of the peers of a hung server. inspectable counts the running peers whose
+// connections a severer can list. inspected counts those of them whose connections the severer has listed. users counts
+// the inspected peers that use the dependency that the server waits for.
 func (g *MemberGroup) countDependencyUsers(server string, h *Hang) (users, inspected, inspectable int) {
 	for name, e := range g.Evidence {
-		if name == server || e.Starting || e.Terminating || causeIfNoSevererLooks(&e.Kernel) != nil {
+		if name == server || e.Starting || e.Terminating || unknownCauseIfUninspectable(&e.Kernel) != nil {
 			continue
 		}
 		inspectable++
@@ -66,8 +66,8 @@ func (g *MemberGroup) countDependencyUsers(server string, h *Hang) (users, inspe
 	return users, inspected, inspectable
 }
 
-// holdsClients reports whether the clients of a hung server must stay, and the server must not be restarted.
-func (h Hang) holdsClients() bool { return h.IsDependencyShared || h.IsUndecided }
+// blocksFailover reports whether the clients of a hung server must stay, and the server must not be restarted.
+func (h Hang) blocksFailover() bool { return h.IsDependencyShared || h.IsUndecided }
 
 // sharedDependencyProblem explains why the clients of a server that waits for a shared dependency stay.
 func (g *MemberGroup) sharedDependencyProblem(server string) problem.Problem {

@@ -99,8 +99,9 @@ func (s SeverInput) pod() policy.FailedPod {
 	return policy.FailedPod{Limits: limits, StalledSince: s.StalledSince, MetricsShowStall: s.MetricsShowStall}
 }
 
-// handoverOrder returns the order for handovers, if they are allowed. SeverOrder.HandoversPerSecond must stay zero,
-// because an older severer would send the requests to all pods.
+// handoverOrder returns the order to hand unread requests over to the chosen receiver. The order is empty if there is
+// no receiver, or if something blocks handovers. Don't also set the older field SeverOrder.HandoversPerSecond. A
+// severer of an older release would act on it, and send the requests to all pods instead of the receiver.
 func (s SeverInput) handoverOrder(rate int32) v1alpha1.HandoverOrder {
 	if s.Handover.ReceiverUID == "" || s.Handover.Message != "" {
 		return v1alpha1.HandoverOrder{}

@@ -375,7 +375,8 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.Progress.SlowestMoveRate > 0 {
 		rate = min(rate, s.Progress.SlowestMoveRate)
 	}
-	// A deadline is needed, because a hung server doesn't report that a client has ended.
+	// The Failover needs a deadline, because a hung server doesn't report that a client has gone offline. Such a client
+	// would count as pending forever.
 	deadline := timing.Earliest(s.Progress.StartedAt.Add(MoveTimeout(s.Progress.ClientsToMove, rate)), timing.Latest(s.Progress.StartedAt, s.Progress.LastClientMovedAt).Add(MoveTimeout(pending, rate))).Add(s.Progress.TotalPausedTime)
 	if !in.Now.Before(deadline) {
 		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Clients that haven't reached another server in time: %d.", pending))

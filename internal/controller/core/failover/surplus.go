@@ -19,8 +19,9 @@ const (
 	// server.
 	minTimeWithoutSurplus = 5 * time.Second
 	// minTimeWithoutSurplusFewConns replaces minTimeWithoutSurplus if the server has at most wire.MaxFewConnections. It
-	// is longer, because a severer needs two counts to see that a new connection is busy. These counts must happen
-	// before the Failover ends, because the severers count often only while a Failover runs.
+	// is longer, because a severer must inspect a new connection twice to see that it carries requests all the time.
+	// Both inspections must happen before the Failover ends, because severers inspect connections frequently only while
+	// a Failover runs.
 	minTimeWithoutSurplusFewConns = 8 * time.Second
 	// These constants detect clients that keep reconnecting to the same server during a rebalance. The check
 	// runs after affinityCheckDelay, so that clients have time to reconnect and be counted. It compares the

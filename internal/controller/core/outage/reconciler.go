@@ -73,7 +73,8 @@ func (rec *Reconciler) Decide(in Input) Decision {
 	for node, failovers := range open {
 		canCreate := d.canCreateFailover(in, node)
 		if len(failovers) == 0 && !canCreate && !optOuts.needsSurvey(in, rec.podsByNode[node]) {
-			// Skip the survey, because nothing would use it. A failed zone can have thousands of such nodes.
+			// Don't examine the node's pods and Services, because nothing would use the result. A failed zone can have
+			// thousands of such nodes.
 			continue
 		}
 		survey := rec.surveyNode(in, node, services)

@@ -183,9 +183,9 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 // clients elsewhere. It can't if it still routes to one of the chosen pods, or has no other pod. Connections
 // through such a Service stay open, because reconnecting wouldn't help, and they work again if the node returns.
 //
-// Admission never removes the last ready endpoints of an EndpointSlice, so a chosen pod stays ready if its slice
-// has no other ready pod. Such a pod doesn't count as still routed to, because most clients that reconnect reach
-// the pods of other slices.
+// Rollcall's admission policy or webhook never removes the last ready endpoints of an EndpointSlice. So a chosen pod
+// stays ready if its slice has no other ready pod. That alone doesn't keep the Service from routing clients elsewhere,
+// because most clients that reconnect reach the pods of other slices.
 func (n *failedNodeSurvey) addService(in Input, service *corev1.Service, chosen map[types.UID]*failedPod, routed map[types.UID]podRouting) {
 	var members []types.UID
 	stillRoutes, hasOthers, headless := false, false, service.Spec.ClusterIP == corev1.ClusterIPNone
