@@ -16,8 +16,8 @@ type heartbeatTracker struct {
 	// silenceLimit.
 	stayUntil    time.Time
 	silenceLimit time.Duration
-	// suspendedInterval is the interval that the server expects, while the client searches for another
-	// server. It is zero otherwise.
+	// suspendedInterval is nonzero only while the client searches for another server. It is the heartbeat interval that
+	// the current, late server expects.
 	suspendedInterval time.Duration
 
 	nextSendAt time.Time
@@ -29,8 +29,8 @@ type heartbeatTracker struct {
 	// answerDeadline is the time after which the awaited answer counts as late. It is zero if no answer is
 	// pending.
 	answerDeadline time.Time
-	// recheckAt postpones an overdue answerDeadline, while the answer may be waiting unread. recheckCount
-	// counts how often that has happened since the last answer or miss.
+	// recheckAt replaces an answerDeadline that has passed, if the answer may have arrived but this process hasn't read
+	// it yet. recheckCount counts these postponements since the last answer or missed deadline.
 	recheckAt    time.Time
 	recheckCount int
 	// consecutiveMisses counts late answers since the last answer in time.
@@ -118,8 +118,8 @@ func (t *heartbeatTracker) recordSend(now time.Time, rnd *rand.Rand, isPing bool
 	}
 }
 
-// recordDelayedSend records that this process has only now written the heartbeat that was due at dueAt. If
-// the server owes no older answer, its time starts now.
+// recordDelayedSend records that this process has only now written the heartbeat that was due at dueAt. If no older
+// heartbeat is unanswered, the answer timeout restarts now, because the delay isn't the server's fault.
 func (t *heartbeatTracker) recordDelayedSend(now, dueAt time.Time) {
 	if len(t.unansweredHeartbeats) > 0 && t.unansweredHeartbeats[0].sentAt.Equal(dueAt) {
 		t.unansweredHeartbeats[0].sentAt, t.answerDeadline = now, now.Add(t.rtt.timeout())
@@ -132,7 +132,8 @@ func (t *heartbeatTracker) suspend(serverInterval time.Duration) {
 	t.suspendedInterval = serverInterval
 }
 
-// resume counts late answers again, from zero.
+// resume undoes suspend when the client stays on its server. It resets the count of late answers, and restarts the
+// timeout for pending answers.
 func (t *heartbeatTracker) resume(now time.Time) {
 	t.suspendedInterval, t.consecutiveMisses, t.answerDeadline = 0, 0, time.Time{}
 	if len(t.unansweredHeartbeats) > 0 {
@@ -140,7 +141,8 @@ func (t *heartbeatTracker) resume(now time.Time) {
 	}
 }
 
-// silentSince returns since when the server has owed an answer and has sent nothing.
+// silentSince returns when the server's silence began: when its last packet arrived, or when the oldest unanswered
+// heartbeat was sent, whichever is later.
 func (t *heartbeatTracker) silentSince() time.Time {
 	if len(t.unansweredHeartbeats) > 0 && t.unansweredHeartbeats[0].sentAt.After(t.lastReceivedAt) {
 		return t.unansweredHeartbeats[0].sentAt
@@ -204,14 +206,16 @@ func (t *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *ra
 }
 
 const (
-	// schedulingSlack is how long a goroutine may take to run in a process that has enough CPU.
+	// schedulingSlack is how long a goroutine may have to wait to be scheduled, in a process that has enough CPU.
 	schedulingSlack = 10 * time.Millisecond
-	// maxRechecks limits how often unread data postpones one miss, because the data may never become a packet.
+	// maxRechecks limits how often unread data postpones one answer deadline, because the data may never become a
+	// complete packet.
 	maxRechecks = 100
 )
 
-// missAt returns when the awaited answer counts as a miss, or the zero time if no answer is pending.
-func (t *heartbeatTracker) missAt() time.Time {
+// effectiveAnswerDeadline returns answerDeadline, or recheckAt if the deadline was postponed. It returns the zero time
+// if no answer is pending.
+func (t *heartbeatTracker) effectiveAnswerDeadline() time.Time {
 	if !t.answerDeadline.IsZero() && t.recheckAt.After(t.answerDeadline) {
 		return t.recheckAt
 	}
@@ -219,12 +223,13 @@ func (t *heartbeatTracker) missAt() time.Time {
 }
 
 func (t *heartbeatTracker) isAnswerOverdue(now time.Time) bool {
-	return !t.answerDeadline.IsZero() && !now.Before(t.missAt())
+	return !t.answerDeadline.IsZero() && !now.Before(t.effectiveAnswerDeadline())
 }
 
-// waitForUnreadAnswers postpones a miss if the answer may have arrived, and this process hasn't read it. Not
-// every kind of connection can show unread data, so a timer that fired late also postpones the miss, once.
-func (t *heartbeatTracker) waitForUnreadAnswers(now time.Time, hasUnreadData bool) {
+// postponeDeadlineIfUnread briefly postpones an expired answer deadline if the answer may have arrived, but this
+// process hasn't read it yet. Not every kind of connection can report unread data, so a timer that fired late also
+// postpones the deadline, once.
+func (t *heartbeatTracker) postponeDeadlineIfUnread(now time.Time, hasUnreadData bool) {
 	if !t.isAnswerOverdue(now) {
 		return
 	}
@@ -309,5 +314,5 @@ func (t *heartbeatTracker) rescheduleNextHeartbeat(rnd *rand.Rand) {
 
 // nextWakeup returns when to call tick next.
 func (t *heartbeatTracker) nextWakeup() time.Time {
-	return earlier(t.missAt(), t.nextSendAt)
+	return earlier(t.effectiveAnswerDeadline(), t.nextSendAt)
 }

@@ -2,13 +2,13 @@ package client
 
 import "time"
 
-// moveMemory is how long a change of server, or a slow answer, counts as recent.
-const moveMemory = 2 * time.Minute
+// recentMoveWindow is how long a change of server, or a slow answer, counts as recent.
+const recentMoveWindow = 2 * time.Minute
 
 // moveHistory keeps a client from changing its server again and again while servers are overloaded.
 //
-// The limit on searches isn't enough for that. It doesn't count redirects, and an overloaded server can answer
-// just in time for long enough to reset it.
+// maxQuickSearches alone doesn't prevent that. Redirects don't count as searches, and an overloaded server can answer
+// just in time for long enough to reset the count of searches.
 type moveHistory struct {
 	// movedAt holds the times of the last two changes of server, for whatever reason. The newer one is first.
 	movedAt [2]time.Time
@@ -23,18 +23,18 @@ func (h *moveHistory) recordMove(now time.Time) { h.movedAt = [2]time.Time{now, 
 func (h *moveHistory) recentCount(now time.Time) int {
 	count := 0
 	for _, at := range h.movedAt {
-		if now.Before(at.Add(moveMemory)) {
+		if now.Before(at.Add(recentMoveWindow)) {
 			count++
 		}
 	}
 	return count
 }
 
-// stayUntil returns until when two moves and a slow answer are all recent. Until then, the client stays on a
-// server that still answers.
+// stayUntil returns the time until which the client stays on a server that still answers. The client stays as long as
+// it has both moved twice and seen a slow answer within the last recentMoveWindow.
 func (h *moveHistory) stayUntil() time.Time {
 	if h.movedAt[1].IsZero() || h.lastSlowAnswerAt.IsZero() {
 		return time.Time{}
 	}
-	return earlier(h.movedAt[1], h.lastSlowAnswerAt).Add(moveMemory)
+	return earlier(h.movedAt[1], h.lastSlowAnswerAt).Add(recentMoveWindow)
 }

@@ -40,6 +40,6 @@ func (r *rttEstimator) timeout() time.Duration {
 	return min(max(r.smoothedRTT+max(rttGranularity, 4*r.rttVariation), r.minTimeout), r.maxTimeout)
 }
 
-// wasLastAnswerSlow reports whether the last answer has waited somewhere for more than a quarter of the
-// shortest timeout. The fastest answer shows how much of the time is only distance.
+// wasLastAnswerSlow reports whether the last answer took longer than the fastest one by more than a quarter of
+// minTimeout. The fastest answer approximates the network's latency, so the difference is time spent waiting.
 func (r *rttEstimator) wasLastAnswerSlow() bool { return r.lastRTT-r.fastestRTT > r.minTimeout/4 }

@@ -239,7 +239,7 @@ func (m *stateMachine) tickWhileOnline(now time.Time, e tickEvent) []any {
 		m.consecutiveSlowServers, m.heartbeats.maxMisses = 0, m.cfg.Misses
 	}
 	m.heartbeats.stayUntil = later(m.nextSearchAt, m.moves.stayUntil())
-	m.heartbeats.waitForUnreadAnswers(now, e.hasUnreadData)
+	m.heartbeats.postponeDeadlineIfUnread(now, e.hasUnreadData)
 	decision := m.heartbeats.tick(now, m.rnd, e.ackState)
 	switch decision {
 	case decisionWait:
@@ -293,7 +293,7 @@ func (m *stateMachine) resetDialRound() {
 func (m *stateMachine) dialNextServer(now time.Time) []any {
 	m.nextAttemptAt = time.Time{}
 	if m.lateConn != nil && m.lateConn.isStaying {
-		return m.stay(now)
+		return m.stayOnLateServer(now)
 	}
 	if len(m.addressByAttemptID) >= maxParallelDials {
 		return nil
@@ -314,7 +314,7 @@ func (m *stateMachine) dialNextServer(now time.Time) []any {
 	}
 	d := dialAction{attemptID: m.lastAttemptID, address: address, timeout: maxParallelDials * stagger, keepAliveSeconds: m.intervalPolicy.chooseConnectKeepAlive()}
 	d.recentMoves = m.moves.recentCount(now)
-	if m.canWaitFor(address) {
+	if m.canWaitLongForConnack(address) {
 		d.minTimeoutAfterHandshake = m.silenceLimit()
 	}
 	if shouldSendLeaveReason(m.disconnectReason) {

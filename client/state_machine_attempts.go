@@ -16,9 +16,9 @@ func (m *stateMachine) dialStagger() time.Duration {
 	return min(parallelDialDelay, max(2*m.cfg.AckTimeout, time.Second)) << doublings
 }
 
-// handleConnectSending records that an attempt sends its CONNECT. If that server has finished a TLS
-// handshake, it is running, and the slower attempts end. Each of their CONNECTs could take the session away
-// from the server that the client ends up on.
+// handleConnectSending records that an attempt sends its CONNECT. If the attempt has finished a TLS handshake, its
+// server is running, so the client cancels the attempts that haven't sent a CONNECT yet. Each further CONNECT could
+// take the session away from the server that the client ends up on.
 func (m *stateMachine) handleConnectSending(now time.Time, e connectSendingEvent) []any {
 	if _, ok := m.addressByAttemptID[e.attemptID]; !ok {
 		return nil
@@ -28,16 +28,16 @@ func (m *stateMachine) handleConnectSending(now time.Time, e connectSendingEvent
 		return nil
 	}
 	m.nextAttemptAt = now.Add(m.dialStagger())
-	if m.canWaitFor(m.addressByAttemptID[e.attemptID]) {
+	if m.canWaitLongForConnack(m.addressByAttemptID[e.attemptID]) {
 		m.nextAttemptAt = time.Time{}
 	}
 	return m.cancelAttemptsBeforeConnect(now)
 }
 
-// canWaitFor reports whether a running server at address may take as long for its CONNACK as any late
-// server. The late connection renews the lease meanwhile. The late server's own address doesn't count,
-// because it may belong to a proxy that finishes handshakes for a hung server.
-func (m *stateMachine) canWaitFor(address string) bool {
+// canWaitLongForConnack reports whether the client can wait for silenceLimit for a CONNACK from address, after the TLS
+// handshake. It can while it is still connected to a late server, because that connection renews the lease. The late
+// server's own address is excluded, because it may belong to a proxy that finishes handshakes for a hung server.
+func (m *stateMachine) canWaitLongForConnack(address string) bool {
 	return m.lateConn != nil && address != m.address
 }
 
@@ -68,7 +68,8 @@ func (m *stateMachine) forgetAttempt(id int) {
 	delete(m.hasSentConnect, id)
 }
 
-// expectOwnTakeover records that a server may yet read old packets of this client, and take the session over.
+// expectOwnTakeover records that a server may still read old packets of this client, and take the session over. Until
+// the given time, the client reconnects at once after a takeover, and doesn't assume a duplicate client ID.
 func (m *stateMachine) expectOwnTakeover(until time.Time) {
 	m.duplicateConnectWindowEnd = later(m.duplicateConnectWindowEnd, until)
 }

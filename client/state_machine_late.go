@@ -18,8 +18,8 @@ const (
 	maxQuickSearches = 2
 	// minSearchBackoff is the shortest wait before each further search. The longest is twice as long.
 	minSearchBackoff = 2 * time.Minute
-	// maxSilence is the longest time without any answer in which a server can count as late, and not as hung.
-	// It is shorter for an AckTimeout below one second.
+	// A server that sends no answer for maxSilence counts as hung, and no longer as late. silenceLimit scales this time
+	// down if Config.AckTimeout is below one second.
 	maxSilence = 12 * time.Second
 	// maxUnansweredHeartbeats limits the memory that the connection to a hung server can take.
 	maxUnansweredHeartbeats = 1000
@@ -27,10 +27,11 @@ const (
 
 // lateConn is the connection that the client keeps while it searches for another server.
 type lateConn struct {
-	// headStartEnd is when late answers begin to end the search. A healthy server accepts the client before
-	// that, so the client can leave a single server that is always late.
+	// Before headStartEnd, only a timely answer from the current server ends the search. Afterwards, a late answer ends
+	// it too. This gives a healthy server time to accept the client, so that the client can leave a single server that
+	// is always late.
 	headStartEnd time.Time
-	// stayAt is when the search ends. It is zero until the server answers.
+	// stayAt is when the client gives up the search and stays on the late server. It is zero until that server answers.
 	stayAt time.Time
 	// isStaying is true if the search has ended, and the client only waits for the answers to its CONNECTs.
 	isStaying bool
@@ -64,16 +65,16 @@ func (m *stateMachine) startSearch(now time.Time, ackState tcpAckState) []any {
 	return append([]any{keepLateConnAction{}}, m.dialOrBackOff(now, err)...)
 }
 
-// postponeOfflineReport is called when heartbeats are known to reach the late server. They keep the client
-// online, unless the server turns out to be hung.
+// postponeOfflineReport delays the Offline event until the late server would count as hung. Call it when heartbeats are
+// known to reach that server, because they keep the client online unless the server is hung.
 func (m *stateMachine) postponeOfflineReport(silentSince time.Time) {
 	if at := silentSince.Add(m.silenceLimit()); !m.reportOfflineAt.IsZero() && at.After(m.reportOfflineAt) {
 		m.reportOfflineAt = at
 	}
 }
 
-// handleLateConnEvent handles the events of the late connection. Whatever ends that connection, the search
-// goes on, and the next server learns the original reason.
+// handleLateConnEvent handles the events of the connection to the late server. If that connection ends, the search
+// continues. The client still tells the next server why it began the search, and not why the connection ended.
 func (m *stateMachine) handleLateConnEvent(now time.Time, event any) []any {
 	switch e := event.(type) {
 	case packetReceivedEvent:
@@ -102,7 +103,7 @@ func (m *stateMachine) handleAnswerOnLateConn(now time.Time, e packetReceivedEve
 	}
 	m.postponeOfflineReport(now)
 	if isTimely := m.recordAnswer(now, e); isTimely || !now.Before(m.lateConn.headStartEnd) {
-		return m.stay(now)
+		return m.stayOnLateServer(now)
 	}
 	m.lateConn.stayAt = m.lateConn.headStartEnd
 	return nil
@@ -119,14 +120,15 @@ func (m *stateMachine) tickLateConn(now time.Time) []any {
 		out = append(out, pingAction{})
 	}
 	if at := m.lateConn.stayAt; !at.IsZero() && !now.Before(at) {
-		out = append(out, m.stay(now)...)
+		out = append(out, m.stayOnLateServer(now)...)
 	}
 	return out
 }
 
-// stay ends the search, because the late server has answered. An attempt that has sent its CONNECT goes on:
-// its server may take the session over at any moment, and would report an absent client as offline.
-func (m *stateMachine) stay(now time.Time) []any {
+// stayOnLateServer ends the search, because the late server has answered. It doesn't cancel attempts that have already
+// sent their CONNECT, and the client waits for their results first. The server of such an attempt may take the session
+// over at any moment. If the client had hung up, that server would report it as offline.
+func (m *stateMachine) stayOnLateServer(now time.Time) []any {
 	out := m.cancelAttemptsBeforeConnect(now)
 	if len(m.addressByAttemptID) > 0 {
 		m.lateConn.stayAt, m.lateConn.isStaying, m.nextAttemptAt = time.Time{}, true, time.Time{}

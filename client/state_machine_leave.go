@@ -74,7 +74,8 @@ func (m *stateMachine) recordDisconnected(now time.Time, reason string, err erro
 	m.resetDialRound()
 }
 
-// leaseAtRiskAt returns from when watchers may see the client as offline, if it sends no more heartbeats.
+// leaseAtRiskAt returns the earliest time at which watchers may see the client as offline, if the client sends no more
+// heartbeats.
 func (m *stateMachine) leaseAtRiskAt() time.Time {
 	return m.heartbeats.lastSentAt.Add(m.keepAliveInterval + m.keepAliveInterval/2)
 }

@@ -8,10 +8,11 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// latenessTracker remembers when this server and other servers were last late. A client can't be blamed for
-// its silence then. Only the goroutine that runs runSessionExpiry uses it.
+// latenessTracker remembers when this server and other servers were last late, which means that they made clients wait.
+// A running client may look silent during that time, so its session expires later. Only the goroutine that runs
+// runSessionExpiry uses the tracker.
 type latenessTracker struct {
-	// threshold is the wait from which a server counts as late.
+	// A server counts as late if it makes clients wait for threshold or longer.
 	threshold time.Duration
 	lastCheck session.Tick
 	excuses   session.Excuses
@@ -21,13 +22,14 @@ func newLatenessTracker(gapAfter time.Duration, now session.Tick) *latenessTrack
 	return &latenessTracker{threshold: latenessThreshold(gapAfter), lastCheck: now}
 }
 
-// latenessThreshold returns half of Config.GapAfter. By default that is 500 ms, half of the time after which
-// the most impatient SDK clients leave.
+// latenessThreshold returns half of Config.GapAfter, or 500 ms by default. SDK clients with the shortest timeouts leave
+// a server after twice that default.
 func latenessThreshold(gapAfter time.Duration) time.Duration {
 	return cmp.Or(gapAfter, session.GapAfter) / 2
 }
 
-// excusesAt returns what excuses the silence of clients. Call it every tick.
+// excusesAt updates l, and returns when this process was last paused and when servers were last late. Session expiry
+// uses these times to give silent clients more time (see session.Excuses). Call it every tick.
 func (s *Server) excusesAt(now session.Tick, l *latenessTracker) session.Excuses {
 	tickDelay := time.Duration(now-l.lastCheck)*session.TickLength - session.TickLength
 	l.lastCheck = now
@@ -45,13 +47,14 @@ func (s *Server) excusesAt(now session.Tick, l *latenessTracker) session.Excuses
 	return l.excuses
 }
 
-// doNewClientsWait reports whether clients may have come to this server that etcd doesn't know of yet.
-func (s *Server) doNewClientsWait(now time.Time) bool {
+// mayHaveUnrecordedClients reports whether this server may have new clients that aren't recorded in etcd yet, because
+// TLS handshakes wait too long or session writes fail.
+func (s *Server) mayHaveUnrecordedClients(now time.Time) bool {
 	return s.listeners.HandshakeWait(now) >= latenessThreshold(s.cfg.GapAfter) || s.sessionRecorder.DoWritesFail(now)
 }
 
-// isExcusable reports whether the client's session may last longer while servers are late. Those of node agents
-// and probes may not, because the controller needs their end as evidence.
+// isExcusable reports whether the client's session may expire later than usual while servers are late. Sessions of node
+// agents and probes may not, because the controller uses their expiry as evidence of a failure.
 func (p *clientPeer) isExcusable() bool {
 	return p.presenceRules.Kind == presences.Clients
 }

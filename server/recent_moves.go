@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// moveMemory is how long a client's arrival, or this server's lateness, counts as recent.
-	moveMemory = 2 * time.Minute
-	// manyMoves is the highest count of moves that the server tells apart.
-	manyMoves = 2
+	// recentMoveWindow is how long a client's arrival, or this server's lateness, counts as recent.
+	recentMoveWindow = 2 * time.Minute
+	// maxCountedMoves caps a client's count of moves. The server treats higher counts like this one.
+	maxCountedMoves = 2
 	// maxRecentArrivals limits the list of arrivals to 4 MiB.
 	maxRecentArrivals = 1 << 18
 )
 
-// recentMoves remembers which clients have changed their server lately, so that other clients move when the
-// controller evens the load. It keeps its own list, because a field in each session would cost memory for all
-// clients, all the time. The zero value is ready, and safe for concurrent use.
+// recentMoves remembers which clients have recently changed servers. When the controller rebalances the load, this
+// server redirects the other clients first. recentMoves is a separate list, because a field in each session would cost
+// memory for all clients, all the time. The zero value is ready, and safe for concurrent use.
 type recentMoves struct {
 	mu       sync.Mutex
 	arrivals []movedClient // the oldest first
@@ -38,7 +38,7 @@ type movedClient struct {
 }
 
 // moveCountFromProperties returns how often a connecting client has moved lately, including its move to this
-// server. It returns at most manyMoves.
+// server. It returns at most maxCountedMoves.
 func moveCountFromProperties(users []mqtt.UserProperty) uint8 {
 	var count uint64
 	if value := userProperty(users, wire.PropRecentMoves); value != "" {
@@ -47,7 +47,7 @@ func moveCountFromProperties(users []mqtt.UserProperty) uint8 {
 	if leaveReasonFromProperties(users) != "" {
 		count++
 	}
-	return uint8(min(count, manyMoves))
+	return uint8(min(count, maxCountedMoves))
 }
 
 func (r *recentMoves) recordArrival(now session.Tick, arrival uint64, moveCount uint8) {
@@ -68,11 +68,11 @@ func (r *recentMoves) recordLateness(now session.Tick) {
 	r.lateAt = now
 }
 
-// forgetOld drops everything that is older than moveMemory.
+// forgetOld drops everything that is older than recentMoveWindow.
 func (r *recentMoves) forgetOld(now session.Tick) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	isOld := func(at session.Tick) bool { return time.Duration(int32(now-at))*session.TickLength >= moveMemory }
+	isOld := func(at session.Tick) bool { return time.Duration(int32(now-at))*session.TickLength >= recentMoveWindow }
 	for len(r.arrivals) > 0 && isOld(r.arrivals[0].arrivedAt) {
 		r.arrivals = r.arrivals[1:]
 	}
@@ -86,8 +86,9 @@ func (r *recentMoves) forgetOld(now session.Tick) {
 
 // leastMovedFirst orders clients by how often they have moved lately.
 //
-// If this server has been late too, it leaves out the clients with manyMoves. They have then fled from overload
-// on all servers, which may return. After a rollout, or the failure of other servers, an even load matters more.
+// If this server has recently been late, the result omits the clients that have reached maxCountedMoves. They probably
+// moved because all servers were overloaded, and the overload may return. Otherwise they probably moved because of a
+// rollout or failed servers. The result then includes them, because an even load matters more.
 func (r *recentMoves) leastMovedFirst(clients []drain.Client) []drain.Client {
 	r.mu.Lock()
 	arrivals, wasLate := r.arrivals, r.lateAt != 0 // no copy is needed, because entries never change
@@ -99,13 +100,13 @@ func (r *recentMoves) leastMovedFirst(clients []drain.Client) []drain.Client {
 	for _, a := range arrivals {
 		moveCounts[a.arrival] = a.moveCount
 	}
-	var byCount [manyMoves + 1][]drain.Client
+	var byCount [maxCountedMoves + 1][]drain.Client
 	for _, c := range clients {
 		count := moveCounts[c.Arrival]
 		byCount[count] = append(byCount[count], c)
 	}
 	if wasLate {
-		byCount[manyMoves] = nil
+		byCount[maxCountedMoves] = nil
 	}
 	return slices.Concat(byCount[:]...)
 }

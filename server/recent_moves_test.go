@@ -19,9 +19,9 @@ func TestClientsThatMovedLeastMoveFirst(t *testing.T) {
 		want        []string
 	}{
 		{"a healthy server can move all clients", 0, arrivedAt, []string{"never", "once", "twice"}},
-		{"a server that was late spares clients that moved twice", arrivedAt, arrivedAt + session.Ticks(moveMemory) - 1, []string{"never", "once"}},
-		{"old lateness doesn't count", arrivedAt - session.Ticks(moveMemory), arrivedAt, []string{"never", "once", "twice"}},
-		{"old moves don't count", arrivedAt + 1, arrivedAt + session.Ticks(moveMemory), []string{"twice", "once", "never"}},
+		{"a server that was late spares clients that moved twice", arrivedAt, arrivedAt + session.Ticks(recentMoveWindow) - 1, []string{"never", "once"}},
+		{"old lateness doesn't count", arrivedAt - session.Ticks(recentMoveWindow), arrivedAt, []string{"never", "once", "twice"}},
+		{"old moves don't count", arrivedAt + 1, arrivedAt + session.Ticks(recentMoveWindow), []string{"twice", "once", "never"}},
 		{"a move counts if it is newer than the caller's clock", 0, arrivedAt - 1, []string{"never", "once", "twice"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestMoveCountFromProperties(t *testing.T) {
 		{"leaving a server is a move", "a:8883 late", "", 1},
 		{"earlier moves add to it", "a:8883 directed", "1", 2},
 		{"earlier moves count without it", "", "1", 1},
-		{"a huge number is limited", "a:8883 late", "99999999999999999999", manyMoves},
+		{"a huge number is limited", "a:8883 late", "99999999999999999999", maxCountedMoves},
 		{"a negative number is ignored", "a:8883 late", "-1", 1},
 	} {
 		users := []mqtt.UserProperty{{Name: wire.PropPreviousServer, Value: c.left}, {Name: wire.PropRecentMoves, Value: c.moves}}

@@ -61,7 +61,7 @@ func (s *Server) runDrain(ctx context.Context) error {
 	var tick timing.Ticker
 	var pause pauseGuard
 	for {
-		interval := session.TickLength // the server wakes then anyway
+		interval := session.TickLength // the server wakes every tick anyway
 		if s.drain.MovesClients() {
 			interval = drain.MoveEvery
 		}
@@ -69,7 +69,7 @@ func (s *Server) runDrain(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-s.drain.Wake:
-			pause = pauseGuard{} // the directive is fresh
+			pause = pauseGuard{} // the directive was just read, so the watch needn't catch up
 		case <-tick.Next(interval):
 			s.recentMoves.forgetOld(s.clock.Stamp().Tick)
 		}
@@ -79,8 +79,9 @@ func (s *Server) runDrain(ctx context.Context) error {
 	}
 }
 
-// minRedirectPause is the shortest time between two batches of redirects that counts as a pause of the process.
-const minRedirectPause = 10 * drain.MoveEvery
+// If at least processPauseThreshold passes between two batches of redirects, pauseGuard assumes that this process was
+// paused.
+const processPauseThreshold = 10 * drain.MoveEvery
 
 // pauseGuard delays the first redirects after a pause of this process, so that the watch can catch up. The
 // controller may have stopped the move meanwhile, for example because the other servers are late too. The
@@ -90,7 +91,7 @@ type pauseGuard struct{ lastCallAt, waitUntil time.Time }
 // shouldWait reports whether the next batch must wait. It never waits twice in a row, so that a server that
 // keeps pausing still sends its clients away.
 func (g *pauseGuard) shouldWait(now time.Time) bool {
-	if g.waitUntil.IsZero() && !g.lastCallAt.IsZero() && now.Sub(g.lastCallAt) >= minRedirectPause {
+	if g.waitUntil.IsZero() && !g.lastCallAt.IsZero() && now.Sub(g.lastCallAt) >= processPauseThreshold {
 		g.waitUntil = now.Add(drain.MoveEvery)
 	}
 	g.lastCallAt = now

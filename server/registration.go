@@ -93,7 +93,7 @@ func (s *Server) buildServerRecord() record.Server {
 	tick := s.clock.Stamp().Tick
 	r := record.Server{
 		Incarnation: s.cfg.Incarnation, Address: s.cfg.Advertise, Zone: s.cfg.Zone, Node: s.cfg.Node, Capacity: s.cfg.Capacity,
-		QueueDelayMillis: s.queueDelayLatencyBucket.Update(s.queueDelay(), tick), NewClientsWait: s.doNewClientsWait(time.Now()),
+		QueueDelayMillis: s.queueDelayLatencyBucket.Update(s.queueDelay(), tick), NewClientsWait: s.mayHaveUnrecordedClients(time.Now()),
 		Takeovers: s.sessionRecorder.TakeoverCounts(), Drain: s.drain.Progress(), ShuttingDown: s.isShuttingDown.Load(), CatchingUpWithEtcd: s.sessionRecorder.IsCatchingUp(),
 		EndedSessions: int(s.endedSessionCount.Load()), ObserverBootTime: s.cfg.Observes, AdvisedHeartbeatIntervals: s.intervalAdvisor.advisedIntervals(), DuplicateClientIDs: s.duplicateIDDetector.currentDuplicates(time.Now()),
 	}

@@ -10,9 +10,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// memberKeepAlive ends a connection within 2 s if the member's machine has lost its power. A watch sends nothing, so
-// it would otherwise miss the reports about that very machine. The kernel's keepalives wake no process. One that
-// is lost costs a new connection, on which the watches resume.
+// memberKeepAlive closes a connection within 2 s if the etcd member's machine has lost power. A watch sends nothing, so
+// it wouldn't notice the dead connection, and would miss the reports that this machine has failed. The kernel handles
+// TCP keepalive probes without waking a process. A single lost probe also closes the connection, and the watches then
+// resume on a new one.
 var memberKeepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 1}
 
 // handshaker prepares each new connection to etcd. It gets the current TLS settings each time, so a renewed

@@ -42,7 +42,7 @@ func (s *Store) requestOnce(ctx context.Context, op string, f func(context.Conte
 	defer s.etcdElections.cancelAfterElection(rctx, cancel)()
 	startedAt := time.Now()
 	err := f(rctx)
-	if err != nil && grpcCode(err) == codes.DeadlineExceeded && len(s.endpoints) > 2 { // only a majority can show that one hangs
+	if err != nil && grpcCode(err) == codes.DeadlineExceeded && len(s.endpoints) > 2 { // the check avoids a hung member only if a majority answers
 		s.triggerMemberCheck()
 	}
 	outcome := outcomeOK

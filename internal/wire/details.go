@@ -7,7 +7,8 @@ const (
 	DetailClosedUnanswered = "it closes connections before it answers"
 	// DetailOnlyNewConnections is the Detail of ProbeUnreachable if an older connection still works.
 	DetailOnlyNewConnections = "new connections get no answer, although an existing one still works"
-	// These begin the reason why an observer has no metrics. The address follows.
+	// The next two are prefixes of the Detail that explains why an observer can't read a server's metrics. The metrics
+	// address follows the prefix.
 	DetailMetricsUnreachable = "agents can't reach "
 	DetailMetricsRefused     = "nothing listens on "
 )

@@ -11,11 +11,11 @@ const MaxPeers = 32
 
 // HangFindings is what a severer has found out about a pod while a server of its Presence may hang.
 type HangFindings struct {
-	// CanLook is true in every report of a severer that looks for causes. Older severers don't.
+	// CanLook is true in every report of a severer that can diagnose the cause of a hang. Older severers can't.
 	CanLook bool `json:"canLook,omitempty"`
 	// HasLooked is true once the severer has listed the pod's connections. It is false while no server is suspect.
 	HasLooked bool `json:"looked,omitempty"`
-	// Peers are the servers that the pod connects to, as a result of JoinPeers.
+	// Peers holds the addresses that the pod connects to (its dependencies), encoded by JoinPeers.
 	Peers string `json:"peers,omitempty"`
 	// Reason is a CauseReason of the API, and Message one sentence for users. Both are empty while the severer
 	// can't tell yet, and after the signs of the cause have gone.

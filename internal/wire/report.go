@@ -177,7 +177,8 @@ type StuckConnections struct {
 	Count int `json:"stuckCount"`
 	// CanClose is false if the process runs and has read the requests, so that it may still work on them.
 	CanClose bool `json:"canClose,omitempty"`
-	// Process is a sentence without a capital and a full stop, such as: process 7 ("node") is stopped.
+	// Process describes the hung process, in a sentence without an initial capital or a final period. Example: process
+	// 7 ("node") is stopped.
 	Process string `json:"process"`
 }
 

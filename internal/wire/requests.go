@@ -10,20 +10,23 @@ const RequestWindow = 10 * time.Second
 type RequestCounts struct {
 	// Ended counts all requests. The next four count those that have failed.
 	Ended int `json:"requestsEnded"`
-	// Abandoned requests were given up by their client. The server has closed the connection of a dropped one.
+	// Abandoned counts the requests that the client gave up on. Dropped counts the requests whose connection the server
+	// closed.
 	Abandoned int `json:"abandoned,omitempty"`
 	Dropped   int `json:"dropped,omitempty"`
 	// Shed counts the status 503 and refused HTTP/2 streams. Errors counts the other 5xx.
 	Errors int `json:"errors,omitempty"`
 	Shed   int `json:"shed,omitempty"`
-	// AbandonedAfter is the mean wait of the abandoned requests. AnsweredAsLate counts the answers that took about as
-	// long or longer, in the window of the last minute or two that had the most.
+	// AbandonedAfter is how long clients waited on average before they abandoned a request. AnsweredAsLate counts the
+	// answers that took about that long or longer. For each latency bucket, it uses the highest count of any window
+	// in the last minute or two.
 	AbandonedAfter time.Duration `json:"abandonedAfter,omitempty"`
 	AnsweredAsLate int           `json:"answeredAsLate,omitempty"`
-	// UsualWait is the time within which nine of ten answers came, rounded up. It is zero up to half a second.
+	// UsualWait is the 90th percentile of the response time, rounded up. It is zero if that percentile is half a second
+	// or less.
 	UsualWait time.Duration `json:"usualWait,omitempty"`
-	// OthersEnded and OthersFailed leave out the client with the most failures. They count 5xx answers as failed
-	// only with failover.onErrors.
+	// OthersEnded and OthersFailed count the ended and the failed requests of all clients except the one with the most
+	// failures. A 5xx answer counts as failed here only if failover.onErrors is set.
 	OthersEnded  int `json:"othersEnded,omitempty"`
 	OthersFailed int `json:"othersFailed,omitempty"`
 	// LastFailureMillis dates the last failure, in Unix time by the severer's clock.

@@ -198,8 +198,8 @@ func (r *Recorder) noteBatchFailure(now time.Time) {
 	r.lastBatchFailedAt = now
 }
 
-// DoWritesFail reports whether a batch has just failed. An etcd member without a leader lets the writes of one
-// server time out, while those of the others succeed.
+// DoWritesFail reports whether a batch has failed within the last two request timeouts. This can affect a single
+// heartbeat server: if its etcd member has no leader, its writes time out while those of other servers succeed.
 func (r *Recorder) DoWritesFail(now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -2,12 +2,13 @@ package session
 
 import "time"
 
-// MaxPostponement limits how much later than its lease an excusable session ends. Without a limit, a server
-// that stays late would never report a dead client.
+// MaxPostponement limits how long late servers can delay the expiry of a session (see Arrival.Excusable). Without a
+// limit, a server that stays late would never report a dead client.
 const MaxPostponement = time.Minute
 
-// Excuses are the ends of the last periods in which a running client may have been silent through no fault of
-// its own. The client's lease starts again at the end of such a period. Zero means that there was none.
+// Excuses describes periods in which a running client may have looked silent because a server was paused or slow. Each
+// field is the end of the latest period of one kind, or zero if there was none. The client's lease starts again at that
+// time.
 type Excuses struct {
 	// GapUntil is Clock.LastGapEnd. It is the only excuse for sessions that aren't Arrival.Excusable.
 	// MaxPostponement doesn't limit it, because a server that keeps pausing can't tell which clients run.
@@ -30,7 +31,8 @@ func (e Excuses) leaseStart(lastHeartbeat Tick, isConnected bool) Tick {
 	return maxTick(lastHeartbeat, maxTick(excusedUntil, e.GapUntil))
 }
 
-// coverSilenceSince reports whether any excuse has ended after a heartbeat.
+// coverSilenceSince reports whether any of the periods in e ended after lastHeartbeat, and so may explain the client's
+// silence.
 func (e Excuses) coverSilenceSince(lastHeartbeat Tick) bool {
 	return isTickBefore(lastHeartbeat, maxTick(e.GapUntil, maxTick(e.LateUntil, e.OthersLateUntil)))
 }

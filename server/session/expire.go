@@ -17,7 +17,8 @@ func (t *Table[L]) ExpireSilent(now, notBefore Tick, into []View[L]) []View[L] {
 	return t.ExpireUnexcused(now, Excuses{GapUntil: notBefore}, into)
 }
 
-// ExpireUnexcused is like ExpireSilent, but knows more reasons why silence doesn't count.
+// ExpireUnexcused is like ExpireSilent, but also delays the expiry of excusable sessions after this server or another
+// one has made clients wait (see Excuses).
 func (t *Table[L]) ExpireUnexcused(now Tick, excuses Excuses, into []View[L]) []View[L] {
 	into = into[:0]
 	for i := range t.shards {

@@ -65,7 +65,7 @@ func (h *handshakeState) releaseSlot() {
 
 // markNeedsNoMoreSlots records that the handshake needs no more slots. It is called for every write.
 func (h *handshakeState) markNeedsNoMoreSlots() {
-	if !h.needsNoMoreSlots { // set done only once, because other goroutines read it afterwards without a lock
+	if !h.needsNoMoreSlots { // set the field only once, because other goroutines read it afterwards without a lock
 		h.needsNoMoreSlots = true
 	}
 }

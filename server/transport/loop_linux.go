@@ -251,7 +251,7 @@ func (l *eventLoop) checkDeadlines(now time.Time) (done bool) {
 	}
 	l.cfg.Observe(now.Sub(l.nextDeadlineCheck)) // the lateness of this check shows how long events have waited
 	l.nextDeadlineCheck = timing.NextTick(now, deadlineCheckInterval)
-	l.quiet.endInterval(l.epollFD)
+	l.quiet.usePollerIfQuiet(l.epollFD)
 	if l.quiet.file != nil && len(l.connectDeadlines)+len(l.closeDeadlines) == 0 {
 		l.nextDeadlineCheck = timing.NextTick(now, quietCheckInterval)
 	}

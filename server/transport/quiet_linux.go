@@ -8,17 +8,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxQuietBatches is the most batches of events that a quiet loop handles between two checks of its deadlines.
+// An event loop counts as quiet while it handles at most maxQuietBatches batches of events between two deadline checks.
+// Otherwise it counts as busy.
 const maxQuietBatches = 16
 
-// quietCheckInterval is the time between those checks, while a quiet loop has no deadlines.
+// quietCheckInterval replaces deadlineCheckInterval while a loop is quiet and none of its connections has a deadline.
 const quietCheckInterval = 4 * deadlineCheckInterval
 
 // quietWaiter lets an event loop with little work wait in Go's network poller.
 //
-// A thread that blocks in epoll_wait keeps its processor. The runtime's monitor thread then wakes dozens of times to
-// take it away, which is most of an idle server's CPU time. A busy loop leaves the poller, which would wake a second
-// thread for each event.
+// A thread that blocks in epoll_wait keeps its processor (a P of the Go scheduler). The runtime's monitor thread then
+// wakes dozens of times to take the processor away, which is most of an idle server's CPU time. A busy loop blocks in
+// epoll_wait anyway, because the poller would wake a second thread for each event.
 type quietWaiter struct {
 	// file is a copy of the loop's epoll descriptor. It is nil while the loop is busy.
 	file    *os.File
@@ -26,8 +27,9 @@ type quietWaiter struct {
 	batches int
 }
 
-// endInterval chooses how the loop waits from now on. After an error, it goes on blocking.
-func (w *quietWaiter) endInterval(epollFD int) {
+// usePollerIfQuiet switches the loop to Go's network poller if the loop has been quiet since the last call, and resets
+// the count of batches. If the switch fails, the loop keeps blocking in epoll_wait.
+func (w *quietWaiter) usePollerIfQuiet(epollFD int) {
 	if w.file == nil && w.batches <= maxQuietBatches {
 		if fd, err := unix.FcntlInt(uintptr(epollFD), unix.F_DUPFD_CLOEXEC, 0); err == nil {
 			_ = unix.SetNonblock(fd, true) // otherwise the file takes no deadline
@@ -45,7 +47,8 @@ func (w *quietWaiter) countBatch() {
 	}
 }
 
-// wait returns when there are events, or at the deadline. It returns false at once if the loop has to wait itself.
+// wait blocks until there are events or the deadline passes, and returns true. It returns false at once if the poller
+// can't be used. The caller must then block in epoll_wait.
 func (w *quietWaiter) wait(deadline time.Time) bool {
 	if w.file == nil || w.file.SetReadDeadline(deadline) != nil {
 		w.close()

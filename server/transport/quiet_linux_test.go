@@ -22,7 +22,7 @@ func TestOnlyAQuietLoopWaitsInThePoller(t *testing.T) {
 		batches   int
 		wantQuiet bool
 	}{{maxQuietBatches, true}, {maxQuietBatches + 1, false}, {1, false}, {1, true}} {
-		l.quiet.endInterval(l.epollFD)
+		l.quiet.usePollerIfQuiet(l.epollFD)
 		for range c.batches {
 			go unix.Write(l.wakeFD, []byte{1, 7: 0})
 			for n := 0; n < 1; { // a signal can end the wait

@@ -74,7 +74,8 @@ func parseSockaddr(a *unix.RawSockaddrAny) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// isReadable is also true after an error, so that the caller's read finds it.
+// isReadable reports whether fd has data to read, without blocking. It also returns true after an error, so that the
+// caller's next read reports the error.
 func isReadable(fd uintptr) bool {
 	request := unix.PollFd{Fd: int32(fd), Events: unix.POLLIN}
 	var noWait unix.Timespec
