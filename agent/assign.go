@@ -31,8 +31,8 @@ type nodeAssignment struct {
 	gossipPeers []gossip.Peer
 	pool        *verdict.ObserverPool
 
-	// nodes, agents and isRemembered are the inputs. isRemembered says, for each node without an agent, whether
-	// gossip still knew of one.
+	// The fields above were computed from nodes, agents and isRemembered. isRemembered has an entry for each node that
+	// is missing from agents. The entry is true if gossip still remembered an agent on that node.
 	nodes        []Node
 	agents       []Peer
 	isRemembered map[string]bool
@@ -71,7 +71,8 @@ func (r *assigner) compute(c Cluster) observerAssignment {
 	return a
 }
 
-// turnFor returns the agent's place among the observers of a server. The index is negative if it has none.
+// turnFor returns the agent's position among the observers of a server. The index is negative if the agent doesn't
+// observe the server.
 func (r *assigner) turnFor(s *Target, pool *verdict.ObserverPool) metricsScrapeTurn {
 	if s.assignedTurn.observerCount > 0 {
 		return s.assignedTurn

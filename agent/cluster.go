@@ -168,7 +168,8 @@ func (k *KubeCluster) setProbeList(list *corev1.ConfigMap) {
 			return
 		}
 	}
-	// Servers in the installation's namespace receive the agent's credential, so no list may name them.
+	// Ignore listed pods in the installation's namespace. Servers there receive the agent's credential, so a ConfigMap
+	// must not be able to add one.
 	listed = slices.DeleteFunc(listed, func(p probelist.Pod) bool { return p.Namespace == k.installation.Namespace })
 	presences := map[types.NamespacedName]bool{}
 	for i := range listed {

@@ -52,9 +52,9 @@ func withProbePortAdvice(t prober.Target, o wire.Observation) wire.Observation {
 	return o
 }
 
-// withPodUID returns the observation with the UID of the probed pod, unless that is a heartbeat server, which
-// names its incarnation itself. The agent's list may be out of date, and the controller must not hold the result
-// against a newer pod with the same name.
+// withPodUID sets the observation's Incarnation to the UID of the probed pod. The agent's list of pods may be out of
+// date, and the controller must not apply the result to a newer pod with the same name. The observation of a heartbeat
+// server stays unchanged, because that server reports its own incarnation.
 func withPodUID(t prober.Target, o wire.Observation) wire.Observation {
 	if t.Question != "" {
 		o.Incarnation = t.PodUID

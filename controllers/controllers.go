@@ -323,7 +323,7 @@ func (c *Controllers) Changed(t *lead.Term) {
 	}
 	c.loop.Enqueue(core.LeadershipChange{Term: t.Term()})
 	for _, task := range c.leaderTasks {
-		task.begin(t)
+		task.notifyNewTerm(t)
 	}
 }
 

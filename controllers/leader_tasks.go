@@ -25,8 +25,8 @@ func (c *Controllers) newLeaderTasks() (tasks []leaderTask) {
 	return tasks
 }
 
-// begin announces a term. It doesn't block.
-func (l leaderTask) begin(t *lead.Term) {
+// notifyNewTerm tells run that this replica has become the leader. It doesn't block.
+func (l leaderTask) notifyNewTerm(t *lead.Term) {
 	select {
 	case <-l.newTerms: // discard an unread earlier term, because it has already ended
 	default:

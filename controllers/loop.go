@@ -65,9 +65,10 @@ func (l *controlLoop) Enqueue(in core.Input) {
 // loadLatestJudgement returns the core's latest verdicts and plans, or nil before its first decision.
 func (l *controlLoop) loadLatestJudgement() *assess.Result { return l.latestJudgement.Load() }
 
-// While a zone is down, each decision judges thousands of members, and the brake lets it move none. The loop then
-// rests restRatio times as long as a decision took.
-const restRatio, maxRest = 4, time.Second
+// While failover is stopped for nodes, the loop sleeps after each decision. It sleeps sleepToDecisionRatio times as
+// long as the decision took, up to maxSleepAfterDecision. This saves CPU time while a zone is down: each decision then
+// evaluates thousands of nodes and pods, but can't move any client.
+const sleepToDecisionRatio, maxSleepAfterDecision = 4, time.Second
 
 // run asks the core for a decision soon after each input, and whenever the passing of time could change a
 // decision.
@@ -85,7 +86,7 @@ func (l *controlLoop) run(ctx context.Context) error {
 		if now := l.clock.now(); !now.Before(l.core.NextDecisionAt()) {
 			l.decideAndExecute(ctx, now)
 			if l.loadLatestJudgement().NodeJudgement.Brake.FailoverStopped {
-				_ = timing.Sleep(ctx, min(restRatio*time.Since(now), maxRest))
+				_ = timing.Sleep(ctx, min(sleepToDecisionRatio*time.Since(now), maxSleepAfterDecision))
 			}
 		}
 		timer.Reset(time.Until(l.core.NextDecisionAt()))

@@ -53,8 +53,9 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	return m, nil
 }
 
-// onlyObserves reports whether a Presence is derived and doesn't act. A stop of its failover changes nothing,
-// and is normal for some Services, such as one with standby pods. So it must not raise an alert.
+// onlyObserves reports whether a Presence is derived and its failover mode isn't Automatic. Such a Presence must not
+// raise an alert when its failover is stopped. It wouldn't move clients anyway, and a stopped failover is normal for
+// some Services, such as a Service with standby pods.
 func onlyObserves(p *v1alpha1.Presence) bool {
 	return p != nil && p.IsDerived() && p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic
 }

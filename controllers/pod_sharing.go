@@ -12,8 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 )
 
-// maxSharedTemplates limits the workloads that a podSlimmer remembers. It then forgets all, which only makes
-// later pods share less.
+// maxSharedTemplates limits the number of workloads that a podSlimmer remembers. At the limit, the podSlimmer forgets
+// all of them. The only cost is that later pods share less memory.
 const maxSharedTemplates = 10_000
 
 // podSlimmer is cluster.StripUnusedFields for a cache of pods. It also lets the pods of a workload share their labels,
@@ -24,7 +24,8 @@ type podSlimmer struct {
 	templates map[types.UID]podTemplate // by workload
 }
 
-// podTemplate has the fields of the last pod of a workload that its other pods usually have too.
+// podTemplate holds the fields that are usually equal in all pods of a workload. The values come from the pod that was
+// transformed last.
 type podTemplate struct {
 	labels     map[string]string
 	owners     []metav1.OwnerReference
@@ -35,12 +36,12 @@ type podTemplate struct {
 func (s *podSlimmer) Transform(object any) (any, error) {
 	slim, err := cluster.StripUnusedFields(object)
 	if pod, isPod := slim.(*corev1.Pod); isPod && len(pod.OwnerReferences) > 0 {
-		s.share(pod)
+		s.shareWorkloadFields(pod)
 	}
 	return slim, err
 }
 
-func (s *podSlimmer) share(pod *corev1.Pod) {
+func (s *podSlimmer) shareWorkloadFields(pod *corev1.Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	workload := pod.OwnerReferences[0].UID

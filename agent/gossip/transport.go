@@ -47,14 +47,14 @@ func listen(address string) (*transport, error) {
 // because the channels have no buffer.
 func (t *transport) start() {
 	buf := make([]byte, math.MaxUint16)
-	t.repeat(func() error {
+	t.startReadLoop(func() error {
 		n, from, err := t.udp.ReadFrom(buf)
 		if n > 0 {
 			t.packets <- &memberlist.Packet{Buf: bytes.Clone(buf[:n]), From: from, Timestamp: time.Now()}
 		}
 		return err
 	})
-	t.repeat(func() error {
+	t.startReadLoop(func() error {
 		conn, err := t.tcp.Accept()
 		if err == nil {
 			t.streams <- conn
@@ -63,7 +63,7 @@ func (t *transport) start() {
 	})
 }
 
-func (t *transport) repeat(read func() error) {
+func (t *transport) startReadLoop(read func() error) {
 	t.readers.Go(func() {
 		for err := read(); !errors.Is(err, net.ErrClosed); err = read() {
 			if err != nil {

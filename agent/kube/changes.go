@@ -46,7 +46,7 @@ func OnChange[T any, P interface {
 // Freshness tracks whether a value that is computed from caches is up to date. The zero value is stale.
 type Freshness struct{ isFresh atomic.Bool }
 
-// Renew reports whether the value is stale. The caller must then compute it again.
+// Renew marks the value as up to date, and reports whether it was stale. If it was, the caller must compute it again.
 func (f *Freshness) Renew() bool { return !f.isFresh.Swap(true) }
 
 // Invalidate marks values as stale, and signals Follow.

@@ -14,7 +14,8 @@ import (
 // created before this field existed.
 const DefaultWindow = time.Second
 
-// Older compares Presences, for sorting first the one that wins if several select a pod.
+// Older is a comparison function for sorting Presences. If several Presences select the same pod, the Presence that
+// takes precedence sorts first.
 func Older(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) }
 
 // HasServers reports whether a Presence selects servers for this installation.

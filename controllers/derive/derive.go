@@ -62,7 +62,8 @@ func Run(ctx context.Context, cfg Config) error {
 	if cfg.WatchServices {
 		kinds = append(kinds, &corev1.Namespace{})
 	}
-	// A plan from a part of the objects would delete Presences, and with them their history.
+	// Wait until the planner has all objects. If some were missing, the plan would delete Presences, and their history
+	// would be lost.
 	for _, kind := range kinds {
 		stop, err := d.watch(ctx, kind)
 		if err != nil {
@@ -94,7 +95,7 @@ func (d *deriver) watch(ctx context.Context, kind client.Object) (stop func(), e
 	if err != nil {
 		return nil, err
 	}
-	put := func(o any) { d.update(func(p *derive.Planner) { p.Put(o.(client.Object)) }) }
+	put := func(o any) { d.withPlanner(func(p *derive.Planner) { p.Put(o.(client.Object)) }) }
 	handler, err := informer.AddEventHandler(toolscache.ResourceEventHandlerFuncs{
 		AddFunc:    put,
 		UpdateFunc: func(_, o any) { put(o) },
@@ -103,7 +104,7 @@ func (d *deriver) watch(ctx context.Context, kind client.Object) (stop func(), e
 				o = tombstone.Obj
 			}
 			if o, ok := o.(client.Object); ok {
-				d.update(func(p *derive.Planner) { p.Delete(o) })
+				d.withPlanner(func(p *derive.Planner) { p.Delete(o) })
 			}
 		},
 	})
@@ -118,8 +119,8 @@ func (d *deriver) watch(ctx context.Context, kind client.Object) (stop func(), e
 	return stop, nil
 }
 
-// update uses the planner, and queues the namespaces that have changed.
-func (d *deriver) update(use func(*derive.Planner)) {
+// withPlanner calls use with the planner while it holds d.mu. Then it queues the namespaces that have changed.
+func (d *deriver) withPlanner(use func(*derive.Planner)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	use(d.planner)

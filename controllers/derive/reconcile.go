@@ -33,8 +33,9 @@ const (
 // errPodsUnread means that pods came or went during a reconciliation. That is normal in a rollout.
 var errPodsUnread = errors.New("some pods aren't read yet")
 
-// reconcile carries out the plan for a namespace. New Presences need pods to be read, and statuses need those
-// pods, so it plans again after each of these steps. An error doesn't stop the other changes.
+// reconcile carries out the plan for a namespace. It plans again after it has created Presences, because their pods
+// must then be read. It also plans again after it has read pods, because the statuses depend on them. An error doesn't
+// stop the other changes.
 func (d *deriver) reconcile(ctx context.Context, namespace string) error {
 	plan := d.plan(namespace)
 	errs := []error{forEach(ctx, plan.Delete, d.deletePresence), forEach(ctx, plan.Update, d.updatePresence)}
@@ -55,9 +56,10 @@ func (d *deriver) reconcile(ctx context.Context, namespace string) error {
 	return err
 }
 
-// plan returns the plan for a namespace, and announces its notices.
+// plan returns the plan for a namespace. It also logs each of the plan's notices, and records it as an Event of the
+// Service.
 func (d *deriver) plan(namespace string) (plan derive.Plan) {
-	d.update(func(p *derive.Planner) { plan = p.Plan(namespace) })
+	d.withPlanner(func(p *derive.Planner) { plan = p.Plan(namespace) })
 	for _, n := range plan.Notices {
 		d.Logger.Warn("A Service isn't watched as its labels ask", "service", namespace+"/"+n.Service.Name, "reason", n.Reason, "message", n.Message)
 		d.Recorder.Eventf(n.Service, nil, corev1.EventTypeWarning, n.Reason, "Derive", "%s", n.Message)
@@ -85,7 +87,7 @@ func (d *deriver) createPresence(ctx context.Context, p *v1alpha1.Presence) erro
 	case err != nil:
 		return fmt.Errorf("creating Presence %s: %w", p.Name, err)
 	}
-	d.update(func(planner *derive.Planner) { planner.Put(p) }) // it counts toward the limit before the watch shows it
+	d.withPlanner(func(planner *derive.Planner) { planner.Put(p) }) // it counts toward the limit before the watch shows it
 	d.Logger.Info("Presence derived", "presence", p.Namespace+"/"+p.Name, "mode", string(p.Spec.Servers.Failover.Mode))
 	return nil
 }
@@ -159,7 +161,7 @@ func (d *deriver) readPod(ctx context.Context, key client.ObjectKey) error {
 	case err != nil:
 		return fmt.Errorf("reading pod %s: %w", key.Name, err)
 	}
-	d.update(func(p *derive.Planner) { p.PutSpec(&pod) })
+	d.withPlanner(func(p *derive.Planner) { p.PutSpec(&pod) })
 	return nil
 }
 
@@ -176,11 +178,11 @@ func (d *deriver) writeStatus(ctx context.Context, s derive.Status) error {
 	}
 	switch {
 	case apierrors.IsNotFound(err):
-		d.update(func(p *derive.Planner) { p.Delete(s.Presence) })
+		d.withPlanner(func(p *derive.Planner) { p.Delete(s.Presence) })
 	case err != nil:
 		return fmt.Errorf("writing the status of Presence %s: %w", s.Presence.Name, err)
 	default:
-		d.update(func(p *derive.Planner) { p.MarkWritten(s) })
+		d.withPlanner(func(p *derive.Planner) { p.MarkWritten(s) })
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ func presenceStatusConfig(s v1alpha1.PresenceStatus) (*ac.PresenceStatusApplyCon
 	s.FromService = nil // package derive owns it
 	config := ac.PresenceStatus()
 	// JSON leaves the counts out if all are zero, but kubectl must print them.
-	return config, errors.Join(convert(s, config), convert(s.Counts, &config.Counts))
+	return config, errors.Join(copyViaJSON(s, config), copyViaJSON(s.Counts, &config.Counts))
 }
 
 // failoverStatusConfig returns the fields of a status that the controller owns, for a server-side apply.
@@ -25,12 +25,12 @@ func failoverStatusConfig(s v1alpha1.FailoverStatus) (*ac.FailoverStatusApplyCon
 	s.Severed = nil
 	s.Conditions = slices.DeleteFunc(slices.Clone(s.Conditions), func(c metav1.Condition) bool { return c.Type == v1alpha1.ConditionSevering })
 	config := ac.FailoverStatus()
-	return config, errors.Join(convert(s, config), convert(s.MovedBy, &config.MovedBy))
+	return config, errors.Join(copyViaJSON(s, config), copyViaJSON(s.MovedBy, &config.MovedBy))
 }
 
-// convert copies a value through JSON, so that a new field of the API can't be forgotten. The copy shares no memory
+// copyViaJSON copies a value through JSON, so that a new field of the API can't be forgotten. The copy shares no memory
 // with the value. That matters, because Apply decodes its response into the copy.
-func convert(from, into any) error {
+func copyViaJSON(from, into any) error {
 	text, err := json.Marshal(from)
 	if err != nil {
 		return err

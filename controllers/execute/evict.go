@@ -35,7 +35,8 @@ func (x *Executor) evictPod(ctx context.Context, e effect.EvictPod) (r effect.Re
 func (x *Executor) testEviction(ctx context.Context, e effect.TestEviction) (r effect.Result, err error) {
 	key := parseObjectKey(e.Server)
 	pod := metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}
-	// The API server accepts the option in either place, but admission webhooks see only that of the request.
+	// Set DryRun both in the DeleteOptions and on the request. The API server accepts either, but admission webhooks
+	// see only the option of the request.
 	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: metav1.NewUIDPreconditions(string(e.UID))}
 	err = x.cfg.Client.SubResource("eviction").Create(ctx, &corev1.Pod{ObjectMeta: pod}, &policyv1.Eviction{ObjectMeta: pod, DeleteOptions: options}, client.DryRunAll)
 	r.Refusal = evictionRefusal(err)

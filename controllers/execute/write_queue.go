@@ -14,8 +14,8 @@ import (
 // take seconds, including those that move clients.
 const maxStatusWrites = 16
 
-// statusRank returns the rank of a status in the writeQueue. The status of nodes comes first, because it shows a
-// common cause. The others follow by their number of members.
+// statusRank returns the priority of a status in the writeQueue. A Presence that tracks nodes comes first, because
+// failed nodes explain why many other Presences change. Among the others, Presences with more members come first.
 func statusRank(s v1alpha1.PresenceStatus) int32 {
 	if s.Subject == v1alpha1.SubjectNodes {
 		return math.MaxInt32

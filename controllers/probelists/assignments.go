@@ -66,7 +66,7 @@ func (a *assignments) update(r *assess.Result) {
 	for key, g := range a.groups {
 		if !a.needsLists(r.Groups[key]) {
 			for _, pod := range g.pods {
-				a.replace(pod, nil)
+				a.replaceInLists(pod, nil)
 			}
 			delete(a.groups, key)
 		}
@@ -101,7 +101,7 @@ func (a *assignments) updateGroup(g *assignedGroup, judged *assess.MemberGroup) 
 		old, observers := g.pods[pod.Name], judged.Evidence[pod.Name].AssignedObservers
 		if old == nil || old.identity != identityOf(pod) || !slices.Equal(old.observers, observers) {
 			g.pods[pod.Name] = a.assign(pod, judged.Presence.Name, observers)
-			a.replace(old, g.pods[pod.Name])
+			a.replaceInLists(old, g.pods[pod.Name])
 		}
 	}
 	if len(g.pods) == len(judged.Pods) {
@@ -109,7 +109,7 @@ func (a *assignments) updateGroup(g *assignedGroup, judged *assess.MemberGroup) 
 	}
 	for server, pod := range g.pods {
 		if _, exists := judged.Evidence[server]; !exists {
-			a.replace(pod, nil)
+			a.replaceInLists(pod, nil)
 			delete(g.pods, server)
 		}
 	}
@@ -118,8 +118,8 @@ func (a *assignments) updateGroup(g *assignedGroup, judged *assess.MemberGroup) 
 // assign returns the assignment of a pod. A pod that can't be reached is in no list.
 func (a *assignments) assign(pod *cluster.Pod, presence string, observers []verdict.Observer) *assignedPod {
 	assigned := &assignedPod{identity: identityOf(pod), observers: observers}
-	// A judgement doesn't have the names of ports. If the cache has another pod of this name, a newer judgement
-	// is about to follow.
+	// Read the pod from the cache, because the judgement lacks the names of its ports. If the pod was deleted or
+	// recreated in the meantime, skip it: a newer judgement is about to follow.
 	cached := a.findPod(pod.Name)
 	if cached == nil || cached.UID != pod.UID {
 		return assigned
@@ -138,8 +138,9 @@ func (a *assignments) assign(pod *cluster.Pod, presence string, observers []verd
 	return assigned
 }
 
-// replace takes one assignment of a pod out of its lists, and adds the next one. Each may be nil.
-func (a *assignments) replace(old, next *assignedPod) {
+// replaceInLists removes a pod's old assignment from the agents' lists, and adds its next assignment. Either may be
+// nil.
+func (a *assignments) replaceInLists(old, next *assignedPod) {
 	old, next = cmp.Or(old, &assignedPod{}), cmp.Or(next, &assignedPod{})
 	for _, name := range old.lists {
 		delete(a.lists[name], old)

@@ -83,7 +83,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	t.wanted = newAssignments(p.cfg.Namespace, func(server string) *corev1.Pod { return p.cfg.FindPod(ctx, server) }, t.enqueue)
 	for {
 		pause := roundPause
-		if r := p.cfg.Judgement(); r != nil && isReliable(r.Controller) {
+		if r := p.cfg.Judgement(); r != nil && knowsAllAgents(r.Controller) {
 			pause = t.runRound(ctx, r)
 			if len(t.pending) > 0 || !stored.hasSynced() {
 				p.Notify()
@@ -100,9 +100,9 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 }
 
-// isReliable reports whether a judgement knows all agents. The core learns of them from etcd, so it may miss
+// knowsAllAgents reports whether a judgement knows all agents. The core learns of them from etcd, so it may miss
 // some while it warms up, while etcd is down, and until the servers have written their records again.
-func isReliable(s verdict.ControllerState) bool {
+func knowsAllAgents(s verdict.ControllerState) bool {
 	return s.WarmedUp && s.StoreUnavailableFor < verdict.StoreOutageLimit && !s.Now.Before(s.StoreRecoveredAt.Add(verdict.StoreOutageLimit))
 }
 
@@ -125,7 +125,8 @@ type pendingList struct {
 	data      string
 	digest    digest
 	isEncoded bool
-	// A write of attempted isn't repeated before retryAt.
+	// attempted is the digest of the content that the last write sent. The same content isn't written again before
+	// retryAt.
 	attempted digest
 	retryAt   time.Time
 }
@@ -159,8 +160,8 @@ func (t *term) runRound(ctx context.Context, r *assess.Result) time.Duration {
 	if len(due) == 0 {
 		return roundPause
 	}
-	// The owner is read again before each round that writes. So it is known before the first write, and
-	// Rollcall doesn't recreate the lists that Kubernetes deletes together with their owner.
+	// Read the ConfigMap that owns the lists before each round of writes. The first write needs its UID for the owner
+	// reference. If the owner is gone later, Kubernetes deletes the lists too, and Rollcall must not recreate them.
 	hasChanged, err := t.stored.refreshOwner(ctx)
 	if err != nil {
 		t.reportFailure(ctx, err)

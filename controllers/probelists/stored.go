@@ -155,7 +155,8 @@ func (s *storedLists) write(ctx context.Context, name, data string) error {
 			return err
 		}
 	}
-	// The update has no resourceVersion, because the judgement wins over all other changes.
+	// The update has no resourceVersion, because the controller's list must overwrite any other change of the
+	// ConfigMap.
 	_, err := s.configMaps.Update(ctx, c, metav1.UpdateOptions{})
 	if apierrors.HasStatusCause(err, metav1.CauseTypeForbidden) { // the ConfigMap was made immutable
 		return errors.Join(err, s.delete(ctx, name))

@@ -13,7 +13,7 @@ import (
 // it.
 type recordingSegment struct {
 	startedAt, lastEntryAt time.Time
-	// compressedSnapshot is the segment's first line, and lines holds the remaining ones. Both are compressed.
+	// compressedSnapshot is the segment's first line, and compressedLines holds the remaining lines.
 	compressedSnapshot []byte
 	compressedLines    bytes.Buffer
 	recorder           *core.Recorder // writes to compressedLines

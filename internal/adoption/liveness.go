@@ -154,8 +154,8 @@ func (p *planner) planLivenessProbeRemoval() error {
 	return nil
 }
 
-// errDerivedPresence refuses to let restarts depend on a derived Presence. A label or a Helm value can delete
-// it, and nothing would then restart a hung pod.
+// errDerivedPresence returns the error for an attempt to replace a liveness probe with a derived Presence. Changing a
+// label or a Helm value can delete such a Presence, and nothing would then restart a hung pod.
 func errDerivedPresence(presence *v1alpha1.Presence) error {
 	return fmt.Errorf("presence/%s is derived and may disappear, so it can't replace a liveness probe. "+
 		"Create a Presence with servers.service: %s, and run this command again",

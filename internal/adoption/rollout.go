@@ -24,8 +24,8 @@ const rolloutHashLabel = "rollouts-pod-template-hash"
 // keeps their hashes, and then the Rollout. In between, Argo must have seen the ReplicaSets, but no
 // status shows that.
 //
-// There is no way back without a restart, because afterwards only the templates match, and not the
-// hashes.
+// The change can't be undone without restarting the pods. After the change, the Rollout matches its ReplicaSet only by
+// the template, and no longer by the hash.
 func (p *planner) planArgoRollout(pod *corev1.Pod, current *appsv1.ReplicaSet, r *unstructured.Unstructured) error {
 	rollout := workloadRef(RolloutKind.Kind, r)
 	object, template, err := p.rolloutTemplate(r, rollout)

@@ -98,8 +98,8 @@ func NextTurnAt(now time.Time, interval, offset time.Duration, index, total int)
 	return now.Add(round - (sinceTurn+round)%round)
 }
 
-// RecordBreak records that the observer sends a request after a long break. If the server has answered in time
-// so far, the break doesn't count as a time of late answers.
+// RecordBreak records that the observer is about to send a request after it has sent none for a long time. If the last
+// answer was in time, Judge doesn't count that gap towards Limits.Window, the time for which answers must be late.
 func (e *Evidence) RecordBreak(now time.Time) {
 	if e.consecutiveLateAnswers == 0 {
 		e.probeStartedAt = now

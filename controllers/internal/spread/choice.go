@@ -49,8 +49,8 @@ func hasVolumeClaim(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
 }
 
-// admits reports whether the labels and taints of a node allow a pod.
-func admits(node *corev1.Node, pod *corev1.Pod) bool {
+// nodeAllowsPod reports whether the labels and taints of a node allow a pod.
+func nodeAllowsPod(node *corev1.Node, pod *corev1.Pod) bool {
 	matches, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node)
 	_, isRepelled := scheduling.FindMatchingUntoleratedTaint(logr.Discard(), node.Spec.Taints, pod.Spec.Tolerations,
 		func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }, false)

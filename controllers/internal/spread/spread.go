@@ -100,7 +100,7 @@ func (s *spreader) step(ctx context.Context, now time.Time) error {
 	if pod == nil || slices.ContainsFunc(replicas.Items, func(p corev1.Pod) bool { return mayBeFailing(r, &p) }) {
 		return nil
 	}
-	target, err := s.findTarget(ctx, r, pod, replicas.Items, now)
+	target, err := s.findTargetNode(ctx, r, pod, replicas.Items, now)
 	if target == "" {
 		return err
 	}
@@ -129,8 +129,8 @@ func mayBeFailing(r *assess.Result, p *corev1.Pod) bool {
 	return r.NodeJudgement.Verdicts[p.Spec.NodeName].State != verdict.Alive || server != verdict.Alive && server != verdict.Unknown
 }
 
-// findTarget returns a node without a replica that could take the pod, or "".
-func (s *spreader) findTarget(ctx context.Context, r *assess.Result, pod *corev1.Pod, replicas []corev1.Pod, now time.Time) (string, error) {
+// findTargetNode returns a node without a replica that could take the pod, or "".
+func (s *spreader) findTargetNode(ctx context.Context, r *assess.Result, pod *corev1.Pod, replicas []corev1.Pod, now time.Time) (string, error) {
 	tried := 0
 	for _, c := range r.Inventory.ObserverCandidates {
 		v := r.NodeJudgement.Verdicts[c.Name]
@@ -139,7 +139,7 @@ func (s *spreader) findTarget(ctx context.Context, r *assess.Result, pod *corev1
 			continue
 		}
 		var node corev1.Node
-		if err := s.API.Get(ctx, client.ObjectKey{Name: c.Name}, &node); err != nil || !admits(&node, pod) {
+		if err := s.API.Get(ctx, client.ObjectKey{Name: c.Name}, &node); err != nil || !nodeAllowsPod(&node, pod) {
 			// The cache has the labels and taints of all nodes, so an error means that the node is gone.
 			continue
 		}
@@ -154,7 +154,7 @@ func (s *spreader) findTarget(ctx context.Context, r *assess.Result, pod *corev1
 		if err := s.Live.List(ctx, &podsOnNode, client.MatchingFields{"spec.nodeName": c.Name}); err != nil {
 			return "", fmt.Errorf("listing the pods of node %s: %w", c.Name, err)
 		}
-		if admits(&node, pod) && hasRoom(&node, podsOnNode.Items, pod) {
+		if nodeAllowsPod(&node, pod) && hasRoom(&node, podsOnNode.Items, pod) {
 			return c.Name, nil
 		}
 	}

@@ -96,8 +96,9 @@ func newReportSession(cfg Config, n int, exclude func(address string) bool) (*re
 	return s, nil
 }
 
-// heartbeatPhase is the same for the four sessions of a node's agent and severer, so that the node wakes up once for
-// them. It is one of the ticks at which the servers are awake anyway.
+// heartbeatPhase returns the time to which an observer's sessions align their heartbeats. A node's agent and severer
+// have two sessions each. All four get the same time, so that the node wakes up only once for them. The time is a
+// multiple of 100 ms, when the heartbeat servers are awake anyway.
 func heartbeatPhase(observer string) time.Time {
 	node := strings.TrimPrefix(observer, wire.KernelObserverName(""))
 	return time.UnixMilli(100 * int64(crc32.ChecksumIEEE([]byte(node))))

@@ -17,7 +17,8 @@ const (
 	// pings, so a shorter interval costs noticeably more.
 	PingInterval     = 800 * time.Millisecond
 	FastPingInterval = 80 * time.Millisecond
-	// gossipAckWait lets a probe of memberlist replace a ping that is due at the same moment.
+	// gossipAckWait delays the next ping slightly. If memberlist probes the same agent at that moment, the answer can
+	// arrive first and make the ping unnecessary.
 	gossipAckWait = 10 * time.Millisecond
 	// MissedPingsBeforeSuspect is how many pings in a row must stay unanswered before the node is suspect. If 30 %
 	// of packets are lost, half of the pings fail, and 8 in a row fail by chance once in 250 times.
@@ -249,8 +250,9 @@ func (s *NodeTracker) isFailureKindKnown() bool {
 	return false
 }
 
-// updateState derives the node's state from unanswered pings and dials. A goodbye explains why the agent is
-// silent, but not why the machine is: agents also say goodbye when their node shuts down.
+// updateState derives the node's state from unanswered pings and dials. A node can count as dead even if its agent has
+// left gossip gracefully, because agents also leave when their node shuts down. Leaving explains the unanswered pings,
+// but not the unanswered dials.
 func (s *NodeTracker) updateState(now time.Time) {
 	detail := fmt.Sprintf("%d pings unanswered in %.2fs", s.unansweredPings, now.Sub(s.pingsUnansweredSince).Seconds())
 	if s.unansweredPings >= MissedPingsBeforeFailure {

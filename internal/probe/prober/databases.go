@@ -168,8 +168,8 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 	}
 }
 
-// mayBeGaleraNode reports whether the version in a greeting has a suffix, as with MariaDB and Percona XtraDB
-// Cluster. Servers without one get no statement, which a proxy would pass on to a server behind it.
+// mayBeGaleraNode reports whether the version in a greeting has a suffix, as with MariaDB and Percona XtraDB Cluster.
+// The probe sends no SQL statement to other servers, because a proxy would forward the statement to a server behind it.
 func mayBeGaleraNode(greeting []byte) bool {
 	version, _, _ := bytes.Cut(greeting, []byte{0})
 	return bytes.Contains(version, []byte("-"))

@@ -36,8 +36,9 @@ type Target struct {
 	// RareInterval is the time between two health checks of a healthy server, by all observers together. Zero:
 	// they always probe quickly.
 	RareInterval time.Duration
-	// Suspicion names the server's state and its start, if the controller has it as Suspect or worse. A change
-	// raises the pace of a rare probe, and doesn't restart it.
+	// Suspicion holds the server's state and the time at which that state began, if the controller reports the server
+	// as Suspect or worse. A new value makes a prober with a RareInterval probe quickly. Unlike a change of the other
+	// fields, it doesn't restart the prober.
 	Suspicion string
 }
 

@@ -49,15 +49,17 @@ type Config struct {
 	// SessionLifetime defaults to probe.SessionLifetime. Only tests set it.
 	SessionLifetime time.Duration
 
-	// IntervalOffset is the offset of the requests within each Interval. Each observer of a server should have
-	// its own. Heartbeat servers have none: they wake up once for all observers, at timing.NextTick.
+	// IntervalOffset is the offset of the requests within each Interval. Each observer of a server should have a
+	// different offset. Probes of heartbeat servers use no offset: all observers send at timing.NextTick, so that the
+	// server wakes up only once for them.
 	IntervalOffset time.Duration
 	// NextRequestAt returns when to send the next request, for observers that must take turns. If it is set,
 	// it overrides Interval and IntervalOffset.
 	NextRequestAt func(now time.Time) time.Time
 
-	// OnObservation is called with the current probe result whenever a request is due (with Rare: has
-	// ended), and immediately when the result changes. All calls come from one goroutine. It must not block.
+	// OnObservation is called with the current probe result whenever a request is due. If Rare is set, it is called
+	// when a request has ended instead. It is also called immediately when the result changes. All calls come from one
+	// goroutine. It must not block.
 	OnObservation func(wire.Observation)
 	// PauseDetector is shared by all loops of the process.
 	PauseDetector *pausedetector.Detector

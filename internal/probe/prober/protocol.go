@@ -150,8 +150,7 @@ func quotePrintable(b []byte) string {
 	return strconv.Quote(text)
 }
 
-// Unescape decodes the escape sequences \r,
-// , \t, \\ and \xNN in the fields "send" and "expect" of a TCP probe.
+// Unescape decodes the escape sequences \r, \n, \t, \\ and \xNN in the fields "send" and "expect" of a TCP probe.
 func Unescape(s string) ([]byte, error) {
 	out := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {

@@ -9,15 +9,16 @@ import (
 )
 
 const (
-	// rareLatencyRounds is how many of an observer's rare answers its median answer time covers.
+	// rareLatencyRounds is the number of answers over which an observer with a RareSchedule computes the median answer
+	// time.
 	rareLatencyRounds = 3
 	// rareBatchInterval is the time between two batches of rare requests. Waking up for each request would cost
 	// an agent more CPU time than the request itself.
 	rareBatchInterval = time.Second
 )
 
-// RareSchedule makes a Prober probe a healthy server rarely. It uses Config.Interval only while it has a doubt:
-// see probe.Pace.
+// RareSchedule makes a Prober probe a healthy server rarely. The Prober switches to the shorter Config.Interval only
+// while the server may have failed: see probe.Pace.
 type RareSchedule struct {
 	// Interval is the time between two requests of all observers together. Zero: the Prober always uses
 	// Config.Interval.
@@ -70,7 +71,8 @@ func (p *Prober) nextTurnAt(after time.Time) time.Time {
 	return probe.NextTurnAt(after, p.cfg.Rare.Interval, offset+p.cfg.Rare.BatchOffset, index, total)
 }
 
-// adjustPace moves the next request if the prober has begun or ceased to hurry.
+// adjustPace reschedules the next request if the prober has switched between rare and quick probing, or if the
+// controller has just marked the server as Suspect or worse.
 func (d *serviceProbeDriver) adjustPace(now time.Time) {
 	if !d.probesRarely() {
 		return
@@ -85,7 +87,8 @@ func (d *serviceProbeDriver) adjustPace(now time.Time) {
 	}
 }
 
-// isResting reports whether the driver sends requests only in its turns.
+// isResting reports whether the driver currently follows its RareSchedule, and so sends a request only when it is this
+// observer's turn.
 func (d *serviceProbeDriver) isResting() bool { return d.probesRarely() && !d.isHurried }
 
 // recordOutcome tells the pace how a request has ended. hasServerAnswered is false for errors of the server.

@@ -46,8 +46,8 @@ func (d *StallDetector) JudgeQueues(readings map[string]MetricsReading, startedA
 	return worst, nil
 }
 
-// precedence says which state of a queue decides the state of the server: the highest. An unknown queue may
-// have stalled, so it outweighs a busy one.
+// precedence ranks the states of queues. The state with the highest rank becomes the state of the server. WorkUnknown
+// ranks above WorkBusy, because a queue in an unknown state may have stalled.
 func (s WorkState) precedence() int {
 	return slices.Index([]WorkState{WorkIdle, WorkBusy, WorkUnknown, WorkStalled}, s)
 }

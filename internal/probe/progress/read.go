@@ -178,19 +178,19 @@ func (s *metricsPageParser) parseSample(f *selectedMetric, line []byte) {
 		return
 	}
 	f.hasMatchingSeries = true
-	s.MetricsReading = s.with(v, f.isGauge)
+	s.MetricsReading = s.withSeries(v, f.isGauge)
 	if s.queues == nil {
 		return
 	}
 	if name := queueName(line, s.queueLabels); name != "" && len(s.queues) < maxQueues {
-		s.queues[name] = s.queues[name].with(v, f.isGauge)
+		s.queues[name] = s.queues[name].withSeries(v, f.isGauge)
 	} else {
 		s.queues = nil
 	}
 }
 
-// with returns the reading with one more series.
-func (r MetricsReading) with(value float64, isGauge bool) MetricsReading {
+// withSeries returns a copy of the reading to which the value of one series is added.
+func (r MetricsReading) withSeries(value float64, isGauge bool) MetricsReading {
 	switch {
 	case math.IsNaN(value):
 	case isGauge:

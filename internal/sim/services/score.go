@@ -121,7 +121,8 @@ func (c *client) servedAgainAt() (at time.Duration, wasHeldUp bool) {
 	return at, heldUntil > 0
 }
 
-// countHarmed returns how many requests and streams fail or never end in a run, but finish in its twin.
+// countHarmed returns how many requests and streams fail or never end in the run with Rollcall, but finish in its twin,
+// the same run without Rollcall.
 func countHarmed(with, twin *simulation) (harmed int) {
 	for i, c := range with.clients {
 		for _, r := range c.sent {
