@@ -28,6 +28,25 @@ func TestSkippedJudgementsEqualFullOnes(t *testing.T) {
 	}
 }
 
+func TestAPresenceIsSkippedAgainAfterAPause(t *testing.T) {
+	w := newRestartCluster(t, restartSetup{pods: 3})
+	w.report(w.running[0], wire.ProbeHung)
+	w.runFor(5 * time.Second)
+	w.report(w.running[0], wire.ProbeOK)
+	w.runFor(time.Minute)
+	w.apply(core.DirectiveUpdate{Deleted: []string{"shop/app-0"}}) // the pod is back in service
+	w.runFor(time.Minute)
+
+	before := w.core.Decide(w.now, 0).JudgeResult
+	v := before.ServerVerdict("shop/app-0")
+	if v.PauseEndedAt.IsZero() {
+		t.Fatalf("the verdict doesn't remember a pause: %+v", v)
+	}
+	if after := w.core.Decide(w.now.Add(time.Second), 0).JudgeResult; reusedGroups(before, after) != 1 {
+		t.Errorf("the Presence was judged again without new input. The verdict is %+v", v)
+	}
+}
+
 // compareWithFullJudgement gives one random history to two cores, of which one skips nothing.
 func compareWithFullJudgement(t *testing.T, seed uint64) {
 	const steps, maxFaults = 1000, 3

@@ -157,7 +157,7 @@ func isPlanIdle(d plan.Decision) bool {
 	return reflect.ValueOf(&d).Elem().IsZero()
 }
 
-// isPlainlyAlive reports whether a verdict is Alive, and has no sign of a problem apart from the penalty for past
+// isPlainlyAlive reports whether a verdict is Alive, and has no sign of a problem apart from its memory of past
 // failures. It clears fields of v, so pass a copy.
 func isPlainlyAlive(v *verdict.Verdict) bool {
 	if v.State != verdict.Alive {
@@ -165,6 +165,7 @@ func isPlainlyAlive(v *verdict.Verdict) bool {
 	}
 	v.State, v.Since, v.Reason, v.Message, v.Incarnation, v.HasAnsweredProbe = "", time.Time{}, "", "", "", false
 	v.FlapPenalty, v.PenaltyUpdatedAt = 0, time.Time{}
+	v.PauseEndedAt = time.Time{} // it matters only once a pod is late, and that takes a new report
 	return reflect.ValueOf(v).Elem().IsZero()
 }
 
