@@ -151,7 +151,8 @@ func Of(x Explanation) Judgement {
 		Changes: describeWhatWouldChangeState(x),
 	}
 	if x.Brake.FailoverStopped {
-		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: problem.New(x.Brake.Reason, x.Brake.Message).Message(), Since: x.Brake.ChangedAt}
+		stopped := problem.New(x.Brake.Reason, x.Brake.Message).WithFirstFix(x.Brake.Fix)
+		j.Frozen = &Frozen{Reason: stopped.Reason, Message: stopped.Message(), Since: x.Brake.ChangedAt}
 	}
 	for _, a := range e.AssignedObservers {
 		o := findObservation(a.Name, &e)

@@ -53,6 +53,11 @@ func (p Problem) WithFix(fix string) Problem {
 	return p
 }
 
+// WithFirstFix puts a fix before the one that p already has. An empty fix changes nothing.
+func (p Problem) WithFirstFix(fix string) Problem {
+	return p.WithFix(strings.TrimSpace(fix + " " + p.Fix))
+}
+
 // Exists reports whether p is more than the zero value.
 func (p Problem) Exists() bool { return p.Reason != "" }
 

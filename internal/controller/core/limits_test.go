@@ -14,6 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -84,6 +85,10 @@ func TestStatusSaysHowToLiftALimitSoonAfterSlowPodsHang(t *testing.T) {
 	}
 	w.runFor(2 * time.Second)
 	w.wantLeaving("", verdict.LiftLimitsAdvice)
+	stopped := problem.OfReason(&w.presence.Status, v1alpha1.ReasonTooManyLost)
+	if !strings.HasPrefix(stopped.Fix, verdict.LiftLimitsAdvice) || strings.Contains(stopped.Cause, verdict.LiftLimitsAdvice) {
+		t.Errorf("got %+v, want the advice in the fix alone", stopped)
+	}
 }
 
 func TestHungProcessesInHalfOfThePodsLoseTheirConnections(t *testing.T) {

@@ -27,13 +27,13 @@ func (v Verdict) isOnlySlow() bool {
 }
 
 // applyToUnresponsive exempts the unresponsive servers from a stop for too many failed or too few healthy servers. Half
-// of the servers must answer for that. If the Presence sets its own limits, the stop still applies, and the message
+// of the servers must answer for that. If the Presence sets its own limits, the stop still applies, and Brake.Fix
 // says how to remove them.
 func (b *Brake) applyToUnresponsive(p ServerPolicy, doHalfAnswer bool) {
 	switch {
 	case !b.IsStoppedByLimit() || !doHalfAnswer:
 	case p.MaxFailed != nil || p.MinHealthy != nil:
-		b.Message += " " + LiftLimitsAdvice + "."
+		b.Fix = LiftLimitsAdvice + "."
 	default:
 		b.ExemptsUnresponsive = true
 		b.Message += " Pods that answer no client still leave."

@@ -442,6 +442,8 @@ type Brake struct {
 	FailoverStopped bool   `json:"Frozen"`
 	Reason          string `json:"Reason"` // why failover is stopped; used as the reason of the API's condition Frozen
 	Message         string `json:"Message"`
+	// Fix says how a user can lift this stop, in addition to the usual fix for Reason. It may be empty.
+	Fix string `json:"Fix,omitempty"`
 	// ExemptsUnresponsive is true if the stop doesn't apply to servers that answer no client.
 	ExemptsUnresponsive bool `json:"ExemptsUnresponsive,omitempty"`
 	// ChangedAt is when FailoverStopped last changed, or zero if it never has.

@@ -137,9 +137,10 @@ func (s statusEditor) setFrozenCondition(group *assess.MemberGroup, brake verdic
 			"The Presence of their servers says whether clients are moved.")
 	case shared.Exists() && (!brake.FailoverStopped || brake.IsStoppedByLimit()):
 		shared.Cause = strings.TrimSpace(brake.Message + " " + shared.Cause) // the dependency explains why many servers have failed
-		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, shared)
+		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, shared.WithFirstFix(brake.Fix))
 	case brake.FailoverStopped:
-		s.set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)
+		stopped := problem.New(brake.Reason, "Failover is stopped. "+brake.Message)
+		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, stopped.WithFirstFix(brake.Fix))
 	case group.PlanDecision.BlockedByCapacity:
 		s.set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, group.PlanDecision.BlockedMessage)
 	default:
