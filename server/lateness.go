@@ -53,8 +53,8 @@ func (s *Server) mayHaveUnrecordedClients(now time.Time) bool {
 	return s.listeners.HandshakeWait(now) >= latenessThreshold(s.cfg.GapAfter) || s.sessionRecorder.DoWritesFail(now)
 }
 
-// isExcusable reports whether the client's session may expire later than usual while servers are late. Sessions of node
-// agents and probes may not, because the controller uses their expiry as evidence of a failure.
+// isExcusable reports whether the client's session may expire later than usual while servers are late. Only sessions of
+// a Presence of clients may. The controller uses the expiry of the agents' sessions as evidence of a failure.
 func (p *clientPeer) isExcusable() bool {
 	return p.presenceRules.Kind == presences.Clients
 }
