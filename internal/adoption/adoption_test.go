@@ -337,6 +337,24 @@ func TestManifestOfRolloutKeepsItsContainers(t *testing.T) {
 	}
 }
 
+func TestManifestsThatRestoreOnlyTheProbeKeepTheLabelAndTheGate(t *testing.T) {
+	for _, mode := range []v1alpha1.DivertMode{v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate} {
+		s := withPresence(afterAdoption(deploymentState()), mode, 0)
+		s.Deployments[0].Spec.Template.Annotations = map[string]string{
+			SavedLivenessProbeAnnotation: `{"container":"main","probe":{"tcpSocket":{"port":80}}}`,
+		}
+		all, _, err := ManifestPatches(s, Options{Undo: true, ReplaceLivenessProbe: true})
+		if err != nil || len(all) != 1 {
+			t.Fatalf("%s: got %v and the error %v, want one patch", mode, all, err)
+		}
+		container := map[string]any{"name": "main", "livenessProbe": map[string]any{"tcpSocket": map[string]any{"port": int64(80)}}}
+		want := map[string]any{"spec": map[string]any{"containers": []any{container}}}
+		if diff := cmp.Diff(want, nestedField(all[0].Patch, "spec", "template")); diff != "" {
+			t.Errorf("%s: the patch of the pod template differs:\n%s", mode, diff)
+		}
+	}
+}
+
 func TestManifestsReturnsObjectsToChange(t *testing.T) {
 	for name, tt := range map[string]struct {
 		s    State

@@ -29,6 +29,13 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 		return nil, nil, fmt.Errorf("service/%s selects no running pod, so its workload isn't known: start its pods, and run this command again",
 			s.Service.Name)
 	}
+	if o.Undo && o.ReplaceLivenessProbe { // only the probe returns, as in NewPlan
+		patches, err = p.addLivenessProbePatches(nil)
+		if len(patches)+len(p.plan.Notes) == 0 {
+			p.addNote("Rollcall has found no replaced liveness probe for service/%s, so there is no patch.", s.Service.Name)
+		}
+		return patches, p.plan.Notes, err
+	}
 	path, value := []string{"spec", "template", "metadata", "labels", acceptingLabelKey}, nilIfEmpty(p.desiredLabelValue)
 	presence := p.findPresence()
 	usesGate := presence != nil && presence.Spec.Servers.Failover.Divert == v1alpha1.DivertReadinessGate
