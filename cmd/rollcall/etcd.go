@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// etcdLauncher is the file name under which this program only starts etcdProgram, with less exact timers.
+	// If a copy of this program is named etcdLauncher, it only starts etcdProgram. It first allows the kernel to fire
+	// etcd's timers slightly late, which saves CPU time.
 	etcdLauncher = "start-etcd"
 	// etcdProgram is a path in etcd's image.
 	etcdProgram = "/usr/local/bin/etcd"

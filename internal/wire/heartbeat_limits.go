@@ -60,7 +60,8 @@ const (
 	MaxReportedIdlePeriods = 256 // most idle periods in one heartbeat, counting Survived and Lost of all entries
 )
 
-// CheckIdleSurvivalCounts returns an error if a server would reject these outcomes.
+// CheckIdleSurvivalCounts returns an error if a server would reject a client's counts of the idle periods that
+// its connections have survived or lost.
 func CheckIdleSurvivalCounts(outcomes []IdleSurvivalCounts) error {
 	if len(outcomes) > MaxIdleSurvivalEntries {
 		return fmt.Errorf("%d outcomes are too many: at most %d are allowed", len(outcomes), MaxIdleSurvivalEntries)

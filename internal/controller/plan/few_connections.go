@@ -39,9 +39,9 @@ type RebalanceRounds struct {
 	ClosesWithoutEffect int
 }
 
-// busyLoad is how the busy connections are spread over the available servers. It is zero if the servers have
+// busyConnSpread is how the busy connections are spread over the available servers. It is zero if the servers have
 // more than wire.MaxFewConnections in all.
-type busyLoad struct {
+type busyConnSpread struct {
 	byServer     map[string]int
 	busiest      *ServerState
 	total, least int
@@ -49,15 +49,15 @@ type busyLoad struct {
 	meanOfAll    float64 // includes the connections that aren't busy
 }
 
-func busyLoadOf(available []*ServerState) busyLoad {
+func busyConnSpreadOf(available []*ServerState) busyConnSpread {
 	connections := 0
 	for _, s := range available {
 		connections += s.Sessions
 	}
 	if len(available) == 0 || connections > wire.MaxFewConnections {
-		return busyLoad{}
+		return busyConnSpread{}
 	}
-	l := busyLoad{byServer: map[string]int{}, busiest: available[0], least: math.MaxInt}
+	l := busyConnSpread{byServer: map[string]int{}, busiest: available[0], least: math.MaxInt}
 	for _, s := range available {
 		l.byServer[s.Name], l.total, l.least = s.BusyConnections, l.total+s.BusyConnections, min(l.least, s.BusyConnections)
 		if s.BusyConnections > l.busiest.BusyConnections {
@@ -68,15 +68,15 @@ func busyLoadOf(available []*ServerState) busyLoad {
 	return l
 }
 
-func (l busyLoad) hasFewConnections() bool { return l.busiest != nil }
+func (l busyConnSpread) hasFewConnections() bool { return l.busiest != nil }
 
-func (l busyLoad) isUneven() bool { return l.hasFewConnections() && l.hasSurplus(l.busiest) }
+func (l busyConnSpread) isUneven() bool { return l.hasFewConnections() && l.hasSurplus(l.busiest) }
 
 // share is how many busy connections a server keeps.
-func (l busyLoad) share() int { return int(math.Ceil(l.mean)) }
+func (l busyConnSpread) share() int { return int(math.Ceil(l.mean)) }
 
 // hasSurplus reports whether a server has so many busy connections that closing some is worth it.
-func (l busyLoad) hasSurplus(s *ServerState) bool {
+func (l busyConnSpread) hasSurplus(s *ServerState) bool {
 	n := s.BusyConnections
 	// A server with a fair share of all connections can have more busy ones by chance, because more of its clients
 	// happen to be active. Such a server has a surplus only if its busy connections exceed the mean by more than
@@ -88,7 +88,7 @@ func (l busyLoad) hasSurplus(s *ServerState) bool {
 // trackBusySurplus notes which server has too many busy connections. It returns true if the surplus has moved to
 // another server. The caller then starts RebalanceDelay again, because a surplus that wanders among the servers goes
 // away by itself.
-func (d *Decision) trackBusySurplus(p Policy, l busyLoad, available []*ServerState) (hasChanged bool) {
+func (d *Decision) trackBusySurplus(p Policy, l busyConnSpread, available []*ServerState) (hasChanged bool) {
 	last := p.History.ServerWithSurplus
 	if slices.ContainsFunc(available, func(s *ServerState) bool { return s.Name == last && l.hasSurplus(s) }) {
 		d.History.ServerWithSurplus = last
@@ -99,14 +99,16 @@ func (d *Decision) trackBusySurplus(p Policy, l busyLoad, available []*ServerSta
 }
 
 // imbalance is the gap between the busiest and the emptiest server, as a fraction of the mean.
-func (l busyLoad) imbalance() float64 { return float64(l.busiest.BusyConnections-l.least) / l.mean }
+func (l busyConnSpread) imbalance() float64 {
+	return float64(l.busiest.BusyConnections-l.least) / l.mean
+}
 
-func (l busyLoad) String() string {
+func (l busyConnSpread) String() string {
 	return fmt.Sprintf("%s has %d busy connections, and the mean is %.1f.", l.busiest.Name, l.busiest.BusyConnections, l.mean)
 }
 
 // moves plans one round, in which each server with a surplus loses exactly that surplus.
-func (l busyLoad) moves(available []*ServerState) (moves []ClientMove) {
+func (l busyConnSpread) moves(available []*ServerState) (moves []ClientMove) {
 	var targets []MoveTarget
 	for _, s := range available {
 		if s.BusyConnections < l.share() && len(targets) < MaxTargetsPerMove {
@@ -126,7 +128,7 @@ func (l busyLoad) moves(available []*ServerState) (moves []ClientMove) {
 }
 
 // areClientsMissing reports whether fewer busy connections are counted than before the last round.
-func (r RebalanceRounds) areClientsMissing(l busyLoad) bool {
+func (r RebalanceRounds) areClientsMissing(l busyConnSpread) bool {
 	before := 0
 	for _, n := range r.BusyBefore {
 		before += n
@@ -135,13 +137,13 @@ func (r RebalanceRounds) areClientsMissing(l busyLoad) bool {
 }
 
 // allowsAnotherRound reports whether the attempt goes on with another round.
-func (r RebalanceRounds) allowsAnotherRound(l busyLoad) bool {
+func (r RebalanceRounds) allowsAnotherRound(l busyConnSpread) bool {
 	doClientsReturn := r.ClosesWithoutEffect >= maxClosesWithoutEffect && maps.Equal(r.BusyBefore, l.byServer)
 	return r.Count > 0 && r.Count < MaxRebalanceRounds && l.isUneven() && !doClientsReturn
 }
 
 // afterRound returns the state after a round with these moves has started.
-func (r RebalanceRounds) afterRound(l busyLoad, moves []ClientMove) RebalanceRounds {
+func (r RebalanceRounds) afterRound(l busyConnSpread, moves []ClientMove) RebalanceRounds {
 	if l.total == 0 {
 		return RebalanceRounds{}
 	}

@@ -93,7 +93,7 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 			busiest = s
 		}
 	}
-	busy := busyLoadOf(available)
+	busy := busyConnSpreadOf(available)
 	if until := d.History.LastRebalanceAt.Add(maxReconnectWait); !inProgress && busy.hasFewConnections() && d.History.Rounds.areClientsMissing(busy) && now.Before(until) {
 		d.Balance = BalanceStatus{ReasonRebalancing, "Rollcall has closed surplus connections, and waits for the clients to reconnect."}
 		d.recheckAt(until)
@@ -178,7 +178,7 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 }
 
 // startRound starts the moves of one round of closing.
-func (d *Decision) startRound(now time.Time, p Policy, busy busyLoad, moves []ClientMove) {
+func (d *Decision) startRound(now time.Time, p Policy, busy busyConnSpread, moves []ClientMove) {
 	d.Moves = moves
 	d.divideRateAmongMoves(p.ConnectionRebalance.Rate, MaxServersRebalancedAtOnce)
 	d.History.LoadUnevenSince, d.History.LastRebalanceAt, d.History.Rounds = time.Time{}, now, d.History.Rounds.afterRound(busy, d.Moves)
@@ -192,7 +192,7 @@ func clientsToMove(moves []ClientMove) (n int) {
 }
 
 // balancedMessage says why Rollcall closes no connections. most is the number that the fullest server has.
-func balancedMessage(most int, mean float64, busy busyLoad) string {
+func balancedMessage(most int, mean float64, busy busyConnSpread) string {
 	switch {
 	case float64(most) <= max(math.Ceil(mean), MaxLoadRatioAfterFailure*mean):
 		return "No server has more than its share of connections."

@@ -5,7 +5,7 @@
 //
 // An observer is an agent that probes a server. A reporter is an agent that exchanges gossip with a
 // node. An incarnation is one start of a server's process. A vote is an observer's report that counts
-// toward a verdict. A service is the server of an application, as opposed to a heartbeat server.
+// toward a verdict. A server is either a heartbeat server, or the pod of an application's Service.
 //
 // heartbeat_servers.go and service_pods.go each have the steps for one kind of server. These are their rules:
 //
@@ -15,18 +15,19 @@
 //     failure domains. If all observers of a server are in one zone, the failure domains are their
 //     machines.
 //   - If observers are refused a connection, the process is gone. If all of them are in one failure
-//     domain, another kind of evidence must confirm it. If a service's kernel shows that it listens and
+//     domain, another kind of evidence must confirm it. If the kernel shows that a Service's pod listens and
 //     reads, the refusals prove nothing (see blocked.go).
-//   - A server that observers can't reach is Dead only if its lease or its node is gone, too, and no
-//     observer gets any answer. An application's server is also Dead if the observers reach its peers.
+//   - A server that observers can't reach needs more evidence to be Dead: its lease or its node is gone, and no
+//     observer gets any answer. For a Service's pod, it is also enough that the observers reach its peers.
 //   - A server is Overloaded only after its present incarnation has answered an observer. A
 //     controller that has just started assumes that it has.
-//   - If a service has never answered an observer, missing answers to this observer aren't evidence.
-//     The probe may be wrong for this service.
-//   - If a severer measures how long clients wait, package policy can excuse or overrule the probes.
-//   - The agent on a service's own node observes it only if fewer than two agents on other nodes can.
-//   - A server that fails again and again stays out of service for some time (see penalty.go). A
-//     service's short pauses don't count.
+//   - If a Service's pod has never answered an observer, missing answers to this observer aren't evidence.
+//     The probe may be wrong for this application.
+//   - If a severer measures how long clients wait, package policy can overrule the probes. It can keep a pod
+//     with late probes in service, and detect a failure although the probes pass.
+//   - The agent on the node of a Service's pod observes it only if fewer than two agents on other nodes can.
+//   - A server that fails again and again stays out of service for some time (see penalty.go). Short
+//     pauses of a Service's pod don't count.
 //   - If a server gets no probes, its kernel alone decides (see kernel_only.go).
 //
 // Some evidence proves nothing alone, but confirms what observers in one failure domain report:

@@ -61,7 +61,7 @@ type Stepper interface {
 	Step(ctx context.Context) time.Time
 }
 
-// Sampler is the sampler of a Host.
+// Sampler is the part of the severer that scans the sockets of a Host's pods, and reports how long clients wait.
 type Sampler interface {
 	Stepper
 	// ReadAPI reads the objects of the Kubernetes API again.

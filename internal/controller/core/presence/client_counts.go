@@ -31,9 +31,9 @@ type clientCountState struct {
 	statusOutdatedSince time.Time
 }
 
-// observeCounts records the current client counts of a Presence. differ is true if the current status differs
+// recordCounts records the current client counts of a Presence. isOutdated is true if the current status differs
 // from the written status.
-func (c *clientCountState) observeCounts(now time.Time, group *assess.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
+func (c *clientCountState) recordCounts(now time.Time, group *assess.MemberGroup, counts v1alpha1.PresenceCounts, isOutdated bool) {
 	if group.MemberKind != v1alpha1.SubjectClients {
 		return
 	}
@@ -41,7 +41,7 @@ func (c *clientCountState) observeCounts(now time.Time, group *assess.MemberGrou
 		c.lastStableClientCount = counts.Members
 	}
 	switch {
-	case !differ:
+	case !isOutdated:
 		c.statusOutdatedSince = time.Time{}
 	case c.statusOutdatedSince.IsZero():
 		c.statusOutdatedSince = now

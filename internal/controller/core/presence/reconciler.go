@@ -166,7 +166,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 	status := sw.desiredStatus(in, key, last, group)
 	status.Hangs = sw.hangLog.Update(hangs.Input{Result: in.Result, Group: group, Presence: object, LeaderTerm: in.LeaderTerm, Conditions: status.Conditions})
 	after, unchanged := writeDelay(last, status)
-	sw.observeCounts(now, group, status.Counts, !unchanged)
+	sw.recordCounts(now, group, status.Counts, !unchanged)
 	if sw.inflightStatus != nil {
 		if !unchanged && after == 0 { // a state or a condition has changed
 			sw.inflightStatus = &status
