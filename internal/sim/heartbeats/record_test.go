@@ -42,7 +42,11 @@ func TestARestoredCoreDecidesLikeTheOriginal(t *testing.T) {
 			}
 		}
 	})
-	if effects < 1000 {
+	minEffects := 1000
+	if testing.Short() {
+		minEffects = 100 // rapid draws only the first ten scenarios
+	}
+	if effects < minEffects {
 		t.Errorf("there were only %d effects to compare", effects)
 	}
 }
