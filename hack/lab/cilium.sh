@@ -9,7 +9,7 @@ cilium_source() { go list -C "$cilium_build" -m -f '{{.Dir}}' $cilium_module; }
 
 # build_cilium needs a module of its own, because `go install` refuses one that replaces a dependency.
 build_cilium() {
-	install_packages clang-19:clang-19 llc-19:llvm-19 bpftool:bpftool ipset:ipset
+	install_packages clang-19:clang-19 llc-19:llvm-19 ipset:ipset
 	if [ ! -x "$cilium_build/daemon" ]; then
 		say "building Cilium, which takes about 15 minutes"
 		mkdir -p "$cilium_build"
