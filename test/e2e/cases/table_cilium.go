@@ -13,30 +13,36 @@ var (
 	failoverNames     = []string{"hang", "lossless-hang", "lossless-grpc-pause", "short-timeouts-traefik", "errors", "dead-node", "dead-node-protocols"}
 )
 
-// lookupsCase has the DNS clients of dead-node-protocols. Cilium remembers the pod of each UDP port, even after the
-// pod has left its Service. So a new socket with an old port can lose a lookup at any time, and no limit for "served
-// again" holds: see docs/limits.md.
-var lookupsCase = testCase{
-	name: "dead-node-lookups", server: coreDNS, presence: noPresence, clients: []clients{dns(30)},
-	fault: poweredOff, watch: 20 * time.Second, want: []expectation{halvesWaiting, harmless, bites(5 * time.Second), leavesService},
-}
-
 // ciliumCases are the cases of `hack/e2e cases -cilium`.
 func ciliumCases() []testCase {
-	failovers := casesNamed(failoverNames)
-	for i := range failovers {
-		failovers[i].removeServer("dns")
-	}
-	failovers = slices.Concat(failovers, []testCase{lookupsCase}, policyCases)
-	for i := range failovers {
-		failovers[i].needs = withExtras // each installation of the full profile uses up three of the lab's volumes
-	}
-	all := slices.Concat(casesNamed(installationNames), failovers)
+	// Beside kube-proxy, Cilium remembers the pod of each UDP port, even after the pod has left its Service. A new socket
+	// with an old port can then lose a lookup at any time, so no limit for "served again" holds: see docs/limits.md.
+	besideProxy := slices.Concat(casesNamed(installationNames), ciliumFailoverCases(halvesWaiting))
+	withoutProxy := ciliumFailoverCases(halvesWaiting, rescued(lookupLimit))
 	return slices.Concat(
-		variants(all, "small", "cilium", small),
-		variants(all, "full", "cilium", full),
-		variants(failovers, "without-proxy", "cilium-without-proxy", small),
+		variants(besideProxy, "small", "cilium", small),
+		variants(besideProxy, "full", "cilium", full),
+		variants(withoutProxy, "without-proxy", "cilium-without-proxy", small),
 	)
+}
+
+// ciliumFailoverCases returns the cases that need an installed Rollcall. The DNS clients of dead-node-protocols get a
+// case of their own, with the given expectations.
+func ciliumFailoverCases(wantOfLookups ...expectation) []testCase {
+	cases := casesNamed(failoverNames)
+	for i := range cases {
+		cases[i].removeServer("dns")
+	}
+	lookups := testCase{
+		name: "dead-node-lookups", server: coreDNS, presence: noPresence, clients: []clients{dns(30)},
+		fault: poweredOff, watch: 20 * time.Second,
+		want: append([]expectation{harmless, bites(5 * time.Second), leavesService}, wantOfLookups...),
+	}
+	cases = slices.Concat(cases, []testCase{lookups}, policyCases)
+	for i := range cases {
+		cases[i].needs = withExtras // each installation of the full profile uses up three of the lab's volumes
+	}
+	return cases
 }
 
 // removeServer removes one of the case's other servers, and its clients.

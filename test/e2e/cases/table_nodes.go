@@ -11,6 +11,9 @@ const clientsPerLibrary = 15
 const (
 	// unwatchedLimit is hangLimit for pods without a Presence, which get 10 s instead of 4.
 	unwatchedLimit = hangLimit + 6*time.Second
+	// lookupLimit is unwatchedLimit for DNS clients. Until the sweep, a new socket can get the port of an old conntrack
+	// entry. The resolver then waits for 5 s.
+	lookupLimit = unwatchedLimit + 4*time.Second
 	// nodeWatch is long enough for the Failover of a node to end.
 	nodeWatch = hangWatch + 7*time.Second
 )
@@ -29,8 +32,7 @@ var (
 	otherServers   = []server{redis.named("redis"), postgres.named("postgres"), coreDNS.named("dns")}
 	otherLibraries = []clients{
 		grpcGo(clientsPerLibrary), python("redis", clientsPerLibrary).of("redis"), python("psycopg", clientsPerLibrary).of("postgres"),
-		// Until the sweep, a new socket can get the port of an old conntrack entry. The resolver then waits for 5 s.
-		dns(clientsPerLibrary).of("dns").within(unwatchedLimit + 4*time.Second), dnsSocket(clientsPerLibrary).of("dns"),
+		dns(clientsPerLibrary).of("dns").within(lookupLimit), dnsSocket(clientsPerLibrary).of("dns"),
 	}
 )
 

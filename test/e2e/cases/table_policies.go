@@ -8,6 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
@@ -90,12 +93,33 @@ func tryToReachEtcd(ctx context.Context, s *side) error {
 // random, and then for 5 s.
 const identityDelay = 37 * time.Second
 
+// waitForIdentitiesWith fails unless Cilium gives all of the side's pods an identity with the label.
+func waitForIdentitiesWith(label string) step {
+	return func(ctx context.Context, s *side) error {
+		return await(ctx, "Cilium to change the identities", identityDelay, func() error {
+			var endpoints unstructured.UnstructuredList
+			endpoints.SetAPIVersion("cilium.io/v2")
+			endpoints.SetKind("CiliumEndpointList")
+			if err := s.api.List(ctx, &endpoints, client.InNamespace(s.namespace)); err != nil {
+				return err
+			}
+			errs := []error{unless(len(endpoints.Items) > 0, "the namespace has no CiliumEndpoints")}
+			for _, endpoint := range endpoints.Items {
+				labels, _, err := unstructured.NestedStringSlice(endpoint.Object, "status", "identity", "labels")
+				errs = append(errs, err, unless(slices.Contains(labels, "k8s:"+label), "pod %s has the identity %v", endpoint.GetName(), labels))
+			}
+			return errors.Join(errs...)
+		})
+	}
+}
+
 // relabelWithoutDrops fails if Cilium drops a packet because the label of the side's pods changes. In the end it tries
 // a forbidden connection, which proves that the case sees drops.
 func relabelWithoutDrops(ctx context.Context, s *side) error {
 	const nameServer = "10.77.0.1"
 	relabel := func(value string) step {
-		return inOrder(kubectl("label pods --all --overwrite "+v1alpha1.AcceptingLabel+"="+value), wait(identityDelay))
+		label := v1alpha1.AcceptingLabel + "=" + value
+		return inOrder(kubectl("label pods --all --overwrite "+label), wait(identityDelay), waitForIdentitiesWith(label))
 	}
 	tryForbiddenConnection := func(ctx context.Context, s *side) error {
 		err := s.run(ctx, "kubectl exec -n %s deployment/%s -- nc -w 1 %s 53 -e true", s.namespace, clientsPodName, nameServer)
