@@ -53,6 +53,10 @@ demo: ## Run Rollcall on this machine: a server hangs, and its clients move. ARG
 assets: ## Install etcd, kube-apiserver and kubectl for the demo and the tests, and print their directory.
 	@$(ASSETS)
 
+.PHONY: tidy
+tidy: ## Tidy the Go modules, and give them the same versions of their dependencies.
+	go run ./hack/align
+
 .PHONY: generate
 generate: $(TOOLS)/controller-gen ## Generate code and CRDs from api/v1alpha1, and the tables in docs/.
 	hack/generate .

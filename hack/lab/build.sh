@@ -3,8 +3,6 @@
 repository=$here/../..
 kube_version=$(sed -n 's|^\tk8s.io/kubernetes v||p' "$repository/hack/kube/go.mod")
 etcd_version=$(sed -n 's|^\tgo.etcd.io/etcd/server/v3 ||p' "$repository/go.mod")
-containerd_version=v2.4.2
-coredns_version=v1.15.0
 
 # install_packages PROGRAM:PACKAGE... installs the packages whose programs are missing.
 install_packages() {
@@ -26,13 +24,6 @@ compile() {
 	CGO_ENABLED=0 go build -C "$2" -o "$cache/bin/$1" -ldflags '-s -w' "${@:3}"
 }
 
-install_module() {
-	local name=${1%@*}
-	[ ! -x "$cache/bin/${name##*/}" ] || return 0
-	say "building ${name##*/}"
-	CGO_ENABLED=0 GOBIN=$cache/bin go install -ldflags '-s -w' "$1"
-}
-
 # make_image FILE NAME ENTRYPOINT SOURCE=DESTINATION...
 make_image() {
 	[ -s "$cache/$1" ] || "$cache/bin/mkimage" -o "$cache/$1" -t "$2" -entrypoint "$3" "${@:4}"
@@ -49,14 +40,14 @@ build() {
 		ln -sf "kube-$kube_version" "$cache/bin/$program"
 	done
 	compile etcd "$repository" go.etcd.io/etcd/server/v3
-	compile etcdctl "$here/etcdctl" go.etcd.io/etcd/etcdctl/v3
+	compile etcdctl "$here/programs" go.etcd.io/etcd/etcdctl/v3
 	compile helm "$repository/hack/helm" helm.sh/helm/v4/cmd/helm
 	compile pause "$here/pause"
 	compile mkimage "$here/mkimage"
 	for program in containerd containerd-shim-runc-v2 ctr; do
-		install_module "github.com/containerd/containerd/v2/cmd/$program@$containerd_version"
+		compile $program "$here/programs" github.com/containerd/containerd/v2/cmd/$program
 	done
-	install_module "github.com/coredns/coredns@$coredns_version"
+	compile coredns "$here/programs" ./coredns
 
 	mapfile -t busybox < <(/bin/busybox --list | sed 's|^|/bin/busybox=/bin/|')
 	make_image base.tar lab/pause:1 /pause "$cache/bin/pause=/pause"
