@@ -3,36 +3,37 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
-	"os"
-	"strconv"
-	"strings"
 	"time"
 	"unsafe"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
 // residentMemoryBytes returns the resident memory of a process in bytes. It excludes file-backed pages, which
 // are mostly the binary, because the kernel can evict and reload them at any time.
-func residentMemoryBytes(pid int) (int64, error) { return statusBytes(pid, "RssAnon") }
+func residentMemoryBytes(pid int) (int64, error) {
+	status, err := processStatus(pid)
+	return int64(status.RssAnon), err
+}
 
 // peakMemoryBytes returns the most resident memory that a process has had, with its file-backed pages.
-func peakMemoryBytes(pid int) (int64, error) { return statusBytes(pid, "VmHWM") }
+func peakMemoryBytes(pid int) (int64, error) {
+	status, err := processStatus(pid)
+	return int64(status.VmHWM), err
+}
 
-func statusBytes(pid int, field string) (int64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+func processStatus(pid int) (procfs.ProcStatus, error) {
+	process, err := procfs.NewProc(pid)
 	if err != nil {
-		return 0, err
+		return procfs.ProcStatus{}, err
 	}
-	for line := range bytes.Lines(b) {
-		if kb, ok := strings.CutPrefix(string(line), field+":"); ok {
-			n, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(kb), "kB")), 10, 64)
-			return n << 10, err
-		}
+	status, err := process.NewStatus()
+	if err == nil && status.VmHWM == 0 {
+		err = fmt.Errorf("process %d has ended", pid)
 	}
-	return 0, fmt.Errorf("process %d has no %s", pid, field)
+	return status, err
 }
 
 // processCPUTime returns the CPU time of all threads of a process.
@@ -57,17 +58,11 @@ func epollPwait2(ep int, events []unix.EpollEvent, timeout *unix.Timespec) (int,
 func describeMachine() string {
 	var u unix.Utsname
 	_ = unix.Uname(&u)
-	model, cpus := "", 0
-	if b, err := os.ReadFile("/proc/cpuinfo"); err == nil {
-		for line := range bytes.Lines(b) {
-			name, value, _ := strings.Cut(string(line), ":")
-			switch strings.TrimSpace(name) {
-			case "processor":
-				cpus++
-			case "model name":
-				model = strings.TrimSpace(value)
-			}
+	processors := "unknown processors"
+	if proc, err := procfs.NewDefaultFS(); err == nil {
+		if cpus, _ := proc.CPUInfo(); len(cpus) > 0 {
+			processors = fmt.Sprintf("%d × %s", len(cpus), cpus[0].ModelName)
 		}
 	}
-	return fmt.Sprintf("%d × %s, Linux %s", cpus, model, unix.ByteSliceToString(u.Release[:]))
+	return processors + ", Linux " + unix.ByteSliceToString(u.Release[:])
 }

@@ -3,11 +3,13 @@
 package process
 
 import (
-	"bytes"
+	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
+	"io/fs"
+	"strings"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 const (
@@ -36,20 +38,16 @@ func WaitUntilStopped(pid int) error {
 }
 
 func countRunningThreads(pid int) (int, error) {
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
-	if err != nil {
-		return 0, err
+	threads, err := procfs.AllThreads(pid)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
 	}
-	n := 0
-	for _, f := range files {
-		b, err := os.ReadFile(f)
-		if err != nil {
-			continue // the thread has ended
-		}
-		// The state follows the program's name, which is in brackets and may contain brackets.
-		if state := bytes.TrimLeft(b[bytes.LastIndexByte(b, ')')+1:], " "); len(state) > 0 && !bytes.ContainsAny(state[:1], "TtZX") {
-			n++
+	running := 0
+	for _, thread := range threads {
+		// An error means that the thread has ended.
+		if stat, err := thread.Stat(); err == nil && !strings.ContainsAny(stat.State, "TtZX") {
+			running++
 		}
 	}
-	return n, nil
+	return running, err
 }
