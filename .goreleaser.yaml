@@ -13,7 +13,7 @@ builds:
     main: ./cmd/rollcall
     targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64, windows_arm64]
     # With these settings, a commit gives the same files on every machine.
-    env: [CGO_ENABLED=0, GOFLAGS=-trimpath -buildvcs=auto, GOEXPERIMENT=]
+    env: [CGO_ENABLED=0, GOFLAGS=-trimpath -gcflags=all=-dwarf=false -buildvcs=auto, GOEXPERIMENT=]
     mod_timestamp: "{{ .CommitTimestamp }}"
     ldflags: -s -w -X github.com/rollcall-dev/rollcall/internal/version.number=v{{ .Version }}
   - {<<: *build, id: plugin, binary: kubectl-presence, main: ./cmd/kubectl-presence}

@@ -16,7 +16,7 @@ COPY . .
 # What `rollcall version` prints: Git isn't part of what is copied.
 ARG VERSION
 RUN CGO_ENABLED=0 GOOS=${TARGETOS} GOARCH=${TARGETARCH} \
-    go build -trimpath -ldflags="-s -w -X github.com/rollcall-dev/rollcall/internal/version.number=${VERSION}" \
+    go build -trimpath -gcflags=all=-dwarf=false -ldflags="-s -w -X github.com/rollcall-dev/rollcall/internal/version.number=${VERSION}" \
     -o /out/rollcall ./cmd/rollcall
 
 FROM ${BASE_RUN}

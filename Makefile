@@ -1,25 +1,20 @@
-# To build and try Rollcall, you need Go, make, git and a POSIX shell. `make test` also needs
-# a C compiler for the race detector, and Node.js. It writes into this directory, and into the
-# caches of Go, npm and micromamba. Only the commands that need root install Debian packages.
+# To build and try Rollcall, you need Go, make, git and Bash. `make test` also needs
+# Node.js. It writes into this directory, and into the caches of Go, npm and micromamba.
+# Only the commands that need root install Debian packages.
 
 ifeq ($(shell command -v go 2>/dev/null),)
 $(error Go isn't on the PATH. Install Go 1.26 or newer: https://go.dev/dl)
 endif
 
-# Only the race detector needs cgo. With the same setting everywhere else, Go compiles each
-# package once.
+# hack/go-env explains these settings.
 export CGO_ENABLED := 0
-# The images, the lab's programs and `make verify-api` need -trimpath. With the same flag,
-# everything else shares their packages in Go's cache.
-export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+export GOFLAGS := $(shell . hack/go-env && echo "$$GOFLAGS")
 
 BIN   := bin
 TOOLS := $(BIN)/tools
 # Prints the directory with etcd, kube-apiserver and kubectl. hack/assets installs them first
 # if they are missing.
 ASSETS = echo "Looking for etcd and kube-apiserver" >&2 && go run ./hack/assets
-# Runs `go build` and shows its progress.
-BUILD  = go run ./hack/build
 # Runs `go test`, and lists the skipped tests. With CI=true, they fail the run. Property tests
 # draw the same inputs in every run: `make explore` draws others. nft is in /usr/sbin.
 TEST   = dir=$$($(ASSETS)) && KUBEBUILDER_ASSETS="$$dir" RAPID_SEED=1 PATH="$$PATH:/usr/sbin" go run ./hack/testrun
@@ -27,12 +22,13 @@ TEST   = dir=$$($(ASSETS)) && KUBEBUILDER_ASSETS="$$dir" RAPID_SEED=1 PATH="$$PA
 ENGINE ?= docker
 # The image that the chart installs by default.
 IMAGE  ?= ghcr.io/rollcall-dev/rollcall:$(shell sed -n 's/^appVersion: //p' charts/rollcall/Chart.yaml)
-# Arguments for `make demo`, `make measure` and `make sim`.
+# Arguments for `make demo`, `make test`, `make measure` and `make sim`.
 ARGS   ?=
 # How long `make failstatic` stops each part.
 FOR    ?= 5m
 
 .DEFAULT_GOAL := help
+.DELETE_ON_ERROR:
 
 .PHONY: help
 help: ## Show this list.
@@ -40,13 +36,13 @@ help: ## Show this list.
 
 .PHONY: build
 build: ## Build bin/rollcall and bin/kubectl-presence.
-	@$(BUILD) -what Rollcall -o $(BIN)/ ./cmd/...
+	@hack/build Rollcall -o $(BIN)/ ./cmd/...
 
 .PHONY: demo
 demo: ## Run Rollcall on this machine: a server hangs, and its clients move. ARGS=--once ends by itself.
 	@# exec, so that the demo itself receives Ctrl-C and cleans up.
 	@dir=$$($(ASSETS)) && \
-		$(BUILD) -what "Rollcall and its demo" -o $(BIN)/ ./cmd/... ./hack/demo && \
+		hack/build "Rollcall and its demo" -o $(BIN)/ ./cmd/... ./hack/demo && \
 		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/demo $(ARGS)
 
 .PHONY: assets
@@ -94,7 +90,7 @@ verify-page: ## Check that `make page` changes nothing.
 
 .PHONY: lint
 lint: $(TOOLS)/golangci-lint $(TOOLS)/actionlint ## Run golangci-lint, and actionlint for .github/workflows.
-	$(TOOLS)/golangci-lint run
+	GOGC=400 GOMEMLIMIT=6GiB $(TOOLS)/golangci-lint run
 	$(TOOLS)/actionlint
 
 .PHONY: vulncheck
@@ -115,11 +111,6 @@ test-fast: ## Run the unit tests, go vet and gofmt. Needs only Go.
 	go vet ./...
 	go test -short ./...
 
-.PHONY: compiler
-compiler:
-	@command -v "$$(CGO_ENABLED=1 go env CC)" >/dev/null || \
-		{ echo "make test: the race detector needs a C compiler. Install gcc, or set CC." >&2; exit 1; }
-
 .PHONY: clients
 clients: ## Install MQTT.js for the tests, into bin/clients.
 	@hack/clients
@@ -129,15 +120,15 @@ databases: ## Install the databases that the tests probe, into bin/databases.
 	@hack/databases
 
 .PHONY: test-clients
-test-clients: compiler clients ## Test a heartbeat server with common MQTT and HTTP clients, and with those in the docs.
+test-clients: clients ## Test a heartbeat server with common MQTT and HTTP clients, and with those in the docs.
 	@$(TEST) ./test/clients
 
 .PHONY: verify
 verify: lint verify-generated verify-chart verify-api verify-page ## Run the linters, and check the generated files and the released API.
 
 .PHONY: test
-test: compiler clients databases verify ## Run all checks and tests, with a real etcd and kube-apiserver, and list what was left out.
-	@$(TEST)
+test: build clients databases $(TOOLS)/helm ## Run all tests, with a real etcd and kube-apiserver. ARGS='-race -full' runs them as CI does.
+	@$(TEST) $(ARGS)
 
 .PHONY: test-versions
 test-versions: $(TOOLS)/helm ## Install the chart on an API server of each Kubernetes version that it supports.
@@ -173,14 +164,11 @@ sim: ## Run the simulator's scenarios, and 1,000 random ones.
 	go test ./internal/sim/heartbeats -count 1 -timeout 1h -run TestProperties -rapid.checks 1000
 
 .PHONY: image
-image: ## Build the container image with docker (or ENGINE), or with ko, or else into bin/rollcall-image.tar.
+image: ## Build the container image with docker (or ENGINE), or else into bin/rollcall-image.tar.
 	@if $(ENGINE) info >/dev/null 2>&1; then set -x; \
 		$(ENGINE) build -t $(IMAGE) --build-arg VERSION="v$$(go run ./hack/version)" $(if $(BASE_BUILD),--build-arg BASE_BUILD=$(BASE_BUILD)) \
 			$(if $(BASE_RUN),--build-arg BASE_RUN=$(BASE_RUN)) . && \
 		$(ENGINE) image inspect --format '$(IMAGE): {{.Size}} bytes' $(IMAGE); \
-	elif command -v ko >/dev/null; then image='$(IMAGE)'; set -x; \
-		KO_DOCKER_REPO=$${image%:*} ko build --bare --tags $${image##*:} --tarball $(BIN)/rollcall-image.tar --push=false ./cmd/rollcall && \
-		ls -l $(BIN)/rollcall-image.tar; \
 	else \
 		go run ./hack/image -o $(BIN)/rollcall-image.tar -t $(IMAGE); \
 	fi
@@ -217,29 +205,29 @@ clean-all: ## Remove bin/ and dist/.
 
 # Modules of their own pin the tools, which keeps their dependencies out of Rollcall's go.mod.
 $(TOOLS)/controller-gen: hack/tools/go.mod hack/tools/go.sum
-	@$(BUILD) -what controller-gen -C hack/tools -o $@ sigs.k8s.io/controller-tools/cmd/controller-gen
+	@hack/install-tool $@ hack/tools sigs.k8s.io/controller-tools/cmd/controller-gen
 
 $(TOOLS)/apidiff: hack/tools/go.mod hack/tools/go.sum $(wildcard hack/tools/apidiff/*.go)
-	@$(BUILD) -what apidiff -C hack/tools -o $@ ./apidiff
+	@hack/build apidiff -C hack/tools -o "$(CURDIR)/$@" ./apidiff
 
 $(TOOLS)/helm: hack/helm/go.mod hack/helm/go.sum
-	@$(BUILD) -what Helm -C hack/helm -o $@ -ldflags '-s -w' helm.sh/helm/v4/cmd/helm
+	@hack/install-tool $@ hack/helm helm.sh/helm/v4/cmd/helm
 
 $(TOOLS)/golangci-lint: hack/tools/go.mod hack/tools/go.sum
-	@$(BUILD) -what golangci-lint -C hack/tools -o $@ -ldflags '-s -w' github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+	@hack/install-tool $@ hack/tools github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 $(TOOLS)/actionlint: hack/tools/go.mod hack/tools/go.sum
-	@$(BUILD) -what actionlint -C hack/tools -o $@ -ldflags '-s -w' github.com/rhysd/actionlint/cmd/actionlint
+	@hack/install-tool $@ hack/tools github.com/rhysd/actionlint/cmd/actionlint
 
 $(TOOLS)/crane: hack/release/tools/go.mod hack/release/tools/go.sum
-	@$(BUILD) -what crane -C hack/release/tools -o $@ -ldflags '-s -w' github.com/google/go-containerregistry/cmd/crane
+	@hack/install-tool $@ hack/release/tools github.com/google/go-containerregistry/cmd/crane
 
 $(TOOLS)/krew: hack/release/tools/go.mod hack/release/tools/go.sum
-	@$(BUILD) -what krew -C hack/release/tools -o $@ -ldflags '-s -w' sigs.k8s.io/krew/cmd/krew
+	@hack/install-tool $@ hack/release/tools sigs.k8s.io/krew/cmd/krew
 
 # The tool writes its own checksum into each SBOM, so its build must be reproducible.
 $(TOOLS)/cyclonedx-gomod: hack/release/tools/go.mod hack/release/tools/go.sum
-	@GOFLAGS='-trimpath -buildvcs=false' $(BUILD) -what cyclonedx-gomod -C hack/release/tools -o $@ -ldflags '-s -w' github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod
+	@GOFLAGS=-buildvcs=false hack/build cyclonedx-gomod -C hack/release/tools -o "$(CURDIR)/$@" github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod
 
 $(TOOLS)/goreleaser:
 	GOBIN=$(CURDIR)/$(TOOLS) go install -ldflags '-s -w' github.com/goreleaser/goreleaser/v2@v2.17.0

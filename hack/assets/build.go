@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 
-	"github.com/rollcall-dev/rollcall/hack/gobuild"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
@@ -17,13 +17,8 @@ func buildAPIServerAndKubectl(ctx context.Context, root, dir string) error {
 	const version = "k8s.io/component-base/version"
 	major, rest, _ := strings.Cut(assets.KubeVersion, ".")
 	minor, _, _ := strings.Cut(rest, ".")
-	kube := filepath.Join(dir, "kube")
-	if err := gobuild.Run(ctx, gobuild.Build{
-		Description: "kube-apiserver and kubectl " + assets.KubeVersion,
-		Dir:         filepath.Join(root, "hack", "kube"), Packages: []string{"."}, OutputPath: kube,
-		LDFlags: fmt.Sprintf("-s -w -X %[1]s.gitVersion=v%[2]s -X %[1]s.gitMajor=%[3]s -X %[1]s.gitMinor=%[4]s",
-			version, assets.KubeVersion, major, minor),
-	}); err != nil {
+	ldflags := fmt.Sprintf("-s -X %[1]s.gitVersion=v%[2]s -X %[1]s.gitMajor=%[3]s -X %[1]s.gitMinor=%[4]s", version, assets.KubeVersion, major, minor)
+	if err := build(ctx, root, "kube-apiserver and kubectl", "-C", "hack/kube", "-ldflags", ldflags, "-o", filepath.Join(dir, "kube")); err != nil {
 		return err
 	}
 	for _, name := range []string{"kube-apiserver", "kubectl"} {
@@ -40,8 +35,14 @@ func buildAPIServerAndKubectl(ctx context.Context, root, dir string) error {
 
 // buildEtcd builds the etcd that the root go.mod pins.
 func buildEtcd(ctx context.Context, root, dir string) error {
-	return gobuild.Run(ctx, gobuild.Build{
-		Description: "etcd", Dir: root, Packages: []string{"go.etcd.io/etcd/server/v3"},
-		OutputPath: filepath.Join(dir, "etcd"), LDFlags: "-s -w",
-	})
+	return build(ctx, root, "etcd", "-o", filepath.Join(dir, "etcd"), "go.etcd.io/etcd/server/v3")
+}
+
+func build(ctx context.Context, root, name string, args ...string) error {
+	cmd := exec.CommandContext(ctx, "hack/build", append([]string{name}, args...)...)
+	cmd.Dir, cmd.Stderr = root, os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("building %s: %w", name, err)
+	}
+	return nil
 }

@@ -1,103 +1,90 @@
 package main
 
 import (
+	"bytes"
 	"context"
-	"errors"
+	"crypto/sha512"
+	_ "embed"
 	"fmt"
+	"io"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/hack/gobuild"
-	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
 const (
-	// downloadConnectTimeout is how long to wait for the download server.
-	downloadConnectTimeout = 20 * time.Second
+	// answerTimeout is how long to wait for the download server.
+	answerTimeout = 20 * time.Second
 	// downloadTimeout cancels a download that would take longer than building the programs.
 	downloadTimeout = 4 * time.Minute
-	// releasesURL is the download server that setup-envtest uses.
-	releasesURL = "https://github.com/kubernetes-sigs/controller-tools/releases"
+	archiveURL      = "https://github.com/kubernetes-sigs/controller-tools/releases/download/envtest-v%[1]s/envtest-v%[1]s-%[2]s.tar.gz"
 )
 
-// downloadAssets runs setup-envtest, which downloads a release of a minor version such as 1.30 into
-// binDir/k8s, and returns its directory.
-func downloadAssets(ctx context.Context, root, minor, binDir string) (string, error) {
-	minor += ".x"
-	tool := filepath.Join(root, "bin", "tools", "setup-envtest")
+//go:embed archives.txt
+var pinnedArchives string
 
-	logf("asking whether Kubernetes %s can be downloaded (%s at most)", minor, downloadConnectTimeout)
-	connectCtx, cancel := context.WithTimeout(ctx, downloadConnectTimeout)
-	defer cancel()
-	if err := checkDownloadServer(connectCtx); err != nil {
-		return "", err
-	}
-	if err := gobuild.Run(ctx, gobuild.Build{
-		Description: "setup-envtest", Dir: filepath.Join(root, "hack", "tools"),
-		Packages: []string{"sigs.k8s.io/controller-runtime/tools/setup-envtest"}, OutputPath: tool,
-	}); err != nil {
-		return "", err
-	}
-	listCtx, cancel := context.WithTimeout(ctx, downloadConnectTimeout)
-	defer cancel()
-	if _, err := commandOutput(listCtx, tool, "list", "--bin-dir", binDir, minor); err != nil {
-		return "", err
-	}
+// An archive holds etcd, kube-apiserver and kubectl.
+type archive struct{ version, url, sha512 string }
 
-	logf("downloading Kubernetes %s", minor)
-	downloadCtx, cancel := context.WithTimeout(ctx, downloadTimeout)
-	defer cancel()
-	dir, err := commandOutput(downloadCtx, tool, "use", "--bin-dir", binDir, "-p", "path", minor)
-	if err != nil {
-		return "", err
+// findArchive returns the newest pinned archive of a series of versions, such as 1 or 1.30.
+func findArchive(series, platform string) (archive, error) {
+	var newest archive
+	for line := range strings.Lines(pinnedArchives) {
+		if f := strings.Fields(line); len(f) == 3 && strings.HasPrefix(f[0], series+".") && f[1] == platform {
+			newest = archive{version: f[0], url: fmt.Sprintf(archiveURL, f[0], platform), sha512: f[2]}
+		}
 	}
-	if missing := assets.MissingPrograms(dir); len(missing) > 0 {
-		return "", fmt.Errorf("the release in %s has no %s", dir, strings.Join(missing, " and no "))
+	if newest.version == "" {
+		return archive{}, fmt.Errorf("hack/assets/archives.txt has no Kubernetes %s.x for %s", series, platform)
 	}
-	return dir, nil
+	return newest, nil
 }
 
-// checkDownloadServer checks that the download server is reachable, so that no time is spent on building
-// setup-envtest if it isn't.
-func checkDownloadServer(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodHead, releasesURL, nil)
+// install replaces dir with the archive's programs. After an error, dir has none of them.
+func (a archive) install(ctx context.Context, dir string) error {
+	logf("downloading Kubernetes %s", a.version)
+	content, err := a.download(ctx)
 	if err != nil {
-		return fmt.Errorf("asking for the archives: %w", err)
+		return err
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("no answer within %s", downloadConnectTimeout)
+	if sum := fmt.Sprintf("%x", sha512.Sum512(content)); sum != a.sha512 {
+		return fmt.Errorf("%s has the checksum %.16s…, but hack/assets/archives.txt pins %.16s…", a.url, sum, a.sha512)
 	}
-	if err != nil {
-		return fmt.Errorf("asking for the archives: %w", err)
+	unpacked := dir + ".new"
+	if err := os.MkdirAll(unpacked, 0o755); err != nil {
+		return err
 	}
-	resp.Body.Close()
-	if resp.StatusCode >= http.StatusBadRequest {
-		return fmt.Errorf("asking for the archives: %s", resp.Status)
+	defer func() { _ = os.RemoveAll(unpacked) }()
+	tar := exec.CommandContext(ctx, "tar", "-xzf", "-", "-C", unpacked)
+	tar.Stdin, tar.Stderr = bytes.NewReader(content), os.Stderr
+	if err := tar.Run(); err != nil {
+		return fmt.Errorf("unpacking %s: %w", a.url, err)
 	}
-	return nil
+	if err := os.RemoveAll(dir); err != nil {
+		return err
+	}
+	return os.Rename(filepath.Join(unpacked, "controller-tools", "envtest"), dir)
 }
 
-// commandOutput runs a command and returns its output. Errors have the last line of stderr.
-func commandOutput(ctx context.Context, name string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, name, args...)
-	out, err := cmd.Output()
-	if ctx.Err() != nil {
-		return "", fmt.Errorf("%s %s: %w", filepath.Base(name), args[0], ctx.Err())
-	}
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
-		return "", fmt.Errorf("%s %s: %s", filepath.Base(name), args[0], lastLine(exit.Stderr))
-	}
+func (a archive) download(ctx context.Context) ([]byte, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.url, nil)
 	if err != nil {
-		return "", fmt.Errorf("running %s: %w", filepath.Base(name), err)
+		return nil, err
 	}
-	return strings.TrimSpace(string(out)), nil
-}
-
-func lastLine(b []byte) string {
-	lines := strings.Split(strings.TrimSpace(string(b)), "\n")
-	return lines[len(lines)-1]
+	unanswered := time.AfterFunc(answerTimeout, func() { cancel(fmt.Errorf("no answer within %s", answerTimeout)) })
+	resp, err := (&http.Client{Timeout: downloadTimeout}).Do(req)
+	unanswered.Stop()
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s answers %s", a.url, resp.Status)
+	}
+	return io.ReadAll(resp.Body)
 }

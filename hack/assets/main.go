@@ -1,6 +1,6 @@
 // Command assets provides etcd, kube-apiserver and kubectl for the demo and the tests, and prints
 // their directory. It uses the first that is possible: the directory in KUBEBUILDER_ASSETS, the result
-// of an earlier run in bin/k8s, a download with setup-envtest, or a build from Go modules.
+// of an earlier run in bin/k8s, a pinned archive, or a build from Go modules.
 //
 // With -older, it also provides kube-apiserver in each older version that the chart supports.
 package main
@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"strings"
 	"syscall"
 
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
@@ -65,11 +64,11 @@ func run(ctx context.Context, withOlder bool) (string, error) {
 		return "", err
 	}
 
-	// An earlier run may have been interrupted after it had built kube-apiserver.
-	if dir := findDirMissingOnlyEtcd(root); dir != "" {
-		return dir, buildEtcd(ctx, root, dir)
+	newest, err := findArchive("1", assets.Platform())
+	if err == nil {
+		dir = assets.Dir(root, newest.version)
+		err = newest.install(ctx, dir)
 	}
-	dir, err = downloadAssets(ctx, root, assets.MinorVersion(), filepath.Join(root, "bin"))
 	if err == nil {
 		logf("downloaded into %s", dir)
 		return dir, nil
@@ -77,29 +76,16 @@ func run(ctx context.Context, withOlder bool) (string, error) {
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
-	logf("no download (%v): building from Go modules instead, once, minutes", err)
+	logf("the download has failed: %v", err)
+	logf("building Kubernetes %s instead. That takes several minutes, but only once", assets.KubeVersion)
 	if err := checkDiskSpace(ctx); err != nil {
 		return "", err
 	}
-	dir = assets.BuiltDir(root)
+	dir = assets.Dir(root, assets.KubeVersion)
 	if err := buildAPIServerAndKubectl(ctx, root, dir); err != nil {
 		return "", err
 	}
 	return dir, buildEtcd(ctx, root, dir)
-}
-
-// findDirMissingOnlyEtcd returns a directory that has everything except etcd.
-func findDirMissingOnlyEtcd(root string) string {
-	dirs, err := assets.InstalledDirs(root)
-	if err != nil {
-		return ""
-	}
-	for _, dir := range dirs {
-		if strings.Join(assets.MissingPrograms(dir), " ") == "etcd" {
-			return dir
-		}
-	}
-	return ""
 }
 
 // lockAssetsDir locks the assets directory, so that concurrent runs of this command wait for each other. The

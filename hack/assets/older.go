@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -32,8 +34,8 @@ func installOlderAPIServers(ctx context.Context, root string) error {
 	return nil
 }
 
-// installOlderAPIServer takes kube-apiserver from conda-forge if micromamba is installed, and otherwise
-// downloads it with setup-envtest. It keeps none of the other programs.
+// installOlderAPIServer takes kube-apiserver from conda-forge, or else from a pinned archive. It keeps none of the
+// other programs.
 func installOlderAPIServer(ctx context.Context, root, version string) error {
 	path := assets.OlderAPIServerPath(root, version)
 	workDir := path + ".new"
@@ -44,22 +46,27 @@ func installOlderAPIServer(ctx context.Context, root, version string) error {
 	defer func() { _ = os.RemoveAll(workDir) }()
 
 	dir := filepath.Join(workDir, "bin")
-	micromamba, err := exec.LookPath("micromamba")
-	if err == nil {
-		logf("installing Kubernetes %s from conda-forge", version)
-		ctx, cancel := context.WithTimeout(ctx, downloadTimeout)
-		defer cancel()
-		// kube-apiserver is linked statically, and needs no other package.
-		if _, err := commandOutput(ctx, micromamba, "create", "--yes", "--no-deps", "--prefix", workDir,
-			"--override-channels", "--channel", "conda-forge", "kubernetes-server="+version); err != nil {
-			return fmt.Errorf("installing kubernetes-server from conda-forge: %w", err)
+	if condaErr := installFromCondaForge(ctx, version, workDir); condaErr != nil {
+		pinned, err := findArchive(version, assets.Platform())
+		if err == nil {
+			err = pinned.install(ctx, dir)
 		}
-	} else if dir, err = downloadAssets(ctx, root, version, workDir); err != nil {
-		return err
-	}
-	// setup-envtest makes its directory read-only.
-	if err := os.Chmod(dir, 0o755); err != nil {
-		return err
+		if err != nil {
+			return errors.Join(condaErr, err)
+		}
 	}
 	return os.Rename(filepath.Join(dir, "kube-apiserver"), path)
+}
+
+func installFromCondaForge(ctx context.Context, version, prefix string) error {
+	logf("looking for Kubernetes %s in conda-forge", version)
+	ctx, cancel := context.WithTimeout(ctx, downloadTimeout)
+	defer cancel()
+	// kube-apiserver is linked statically, and needs no other package.
+	out, err := exec.CommandContext(ctx, "micromamba", "create", "--yes", "--quiet", "--no-deps", "--prefix", prefix,
+		"--override-channels", "--channel", "conda-forge", "kubernetes-server="+version).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("installing kubernetes-server from conda-forge: %w\n%s", err, bytes.TrimSpace(out))
+	}
+	return nil
 }

@@ -114,7 +114,7 @@ func copyCRDsAndRoles(_ context.Context, t *generatedFiles) error {
 
 // generateKustomization renders the chart for use without Helm.
 func generateKustomization(ctx context.Context, t *generatedFiles) error {
-	h, err := helm.Find(ctx)
+	h, err := helm.Find()
 	if err != nil {
 		return err
 	}

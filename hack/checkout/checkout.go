@@ -14,7 +14,6 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/rollcall-dev/rollcall/hack/gobuild"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
@@ -105,10 +104,13 @@ func runGit(ctx context.Context, dir string, args ...string) (string, error) {
 // give the same file on every machine.
 func (c Checkout) Build(ctx context.Context, program, platform, out string) error {
 	goos, arch, _ := strings.Cut(platform, "/")
-	return gobuild.Run(ctx, gobuild.Build{
-		Description: program + " for " + platform, Dir: c.Root, OutputPath: out, Packages: []string{"./cmd/" + program},
-		LDFlags: "-s -w -X github.com/rollcall-dev/rollcall/internal/version.number=v" + c.Version,
-		// Set these variables, because the user's values would change the binary.
-		Env: []string{"GOOS=" + goos, "GOARCH=" + arch, "GOFLAGS=-trimpath -buildvcs=auto", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT="},
-	})
+	cmd := exec.CommandContext(ctx, "hack/build", program+" for "+platform, "-o", out,
+		"-ldflags", "-s -w -X github.com/rollcall-dev/rollcall/internal/version.number=v"+c.Version, "./cmd/"+program)
+	cmd.Dir, cmd.Stderr = c.Root, os.Stderr
+	// Set these variables, because the user's values would change the binary. hack/build adds its own flags.
+	cmd.Env = append(os.Environ(), "GOOS="+goos, "GOARCH="+arch, "GOFLAGS=-buildvcs=auto", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=")
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("building %s for %s: %w", program, platform, err)
+	}
+	return nil
 }

@@ -2,14 +2,12 @@ package main
 
 import (
 	"archive/tar"
-	"bytes"
 	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -17,31 +15,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
-	"github.com/google/go-containerregistry/pkg/v1/types"
 )
-
-// newImage builds an image that contains only the binary and the directory /tmp. It has the same user and
-// entry point as the Dockerfile.
-func newImage(binary []byte, arch string, created time.Time, labels map[string]string) (v1.Image, error) {
-	var files bytes.Buffer
-	w := tar.NewWriter(&files)
-	if err := errors.Join(addFileToTar(w, "tmp/", nil, 0o1777), addFileToTar(w, "rollcall", binary, 0o755), w.Close()); err != nil {
-		return nil, err
-	}
-	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(files.Bytes())), nil }
-	layer, err := tarball.LayerFromOpener(open, tarball.WithMediaType(types.OCILayer), tarball.WithCompressionLevel(6), tarball.WithCompressedCaching)
-	if err != nil {
-		return nil, err
-	}
-	base, err := mutate.ConfigFile(mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON), &v1.ConfigFile{
-		OS: "linux", Architecture: arch, Created: v1.Time{Time: created}, RootFS: v1.RootFS{Type: "layers"},
-		Config: v1.Config{Entrypoint: []string{"/rollcall"}, User: "65532:65532", Env: []string{"PATH=/"}, Labels: labels},
-	})
-	if err != nil {
-		return nil, err
-	}
-	return mutate.AppendLayers(base, layer)
-}
 
 // writeArchive writes the images, one per architecture, as a tar file with an OCI image layout. The same
 // images always give the same bytes.

@@ -31,7 +31,7 @@ func testArchive(t *testing.T) []byte {
 	t.Helper()
 	var images []v1.Image
 	for _, arch := range testArchs {
-		images = append(images, must(newImage([]byte("binary for "+arch), arch, time.Unix(1, 0), nil)))
+		images = append(images, must(newRollcallImage([]byte("binary for "+arch), arch, time.Unix(1, 0), nil)))
 	}
 	var archive bytes.Buffer
 	if err := writeArchive(&archive, must(name.NewTag(testImageName)), images); err != nil {

@@ -2,11 +2,16 @@
 // `docker load`, `ctr images import` or `kind load image-archive`:
 //
 //	go run ./hack/image -o bin/rollcall-image.tar -t registry.example/rollcall:dev -arch amd64
+//
+// With -entrypoint, it builds an image of other files, for the lab:
+//
+//	go run ./hack/image -o shell.tar -t shell:1 -entrypoint /bin/sh /bin/busybox=/bin/sh
 package main
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -24,14 +29,21 @@ func main() {
 	out := flag.String("o", "bin/rollcall-image.tar", "`file` to write")
 	imageName := flag.String("t", "", "`name` of the image. Default: the image that the chart installs")
 	archs := flag.String("arch", runtime.GOARCH, "processor `architectures`, separated by commas")
+	entrypoint := flag.String("entrypoint", "", "`path` of the program to run, in an image of other files")
 	flag.Parse()
-	if err := run(context.Background(), *out, *imageName, strings.Split(*archs, ",")); err != nil {
+	var err error
+	if *entrypoint == "" {
+		err = writeRollcallImage(context.Background(), *out, *imageName, strings.Split(*archs, ","))
+	} else {
+		err = writeLabImage(*out, *imageName, *entrypoint, flag.Args())
+	}
+	if err != nil {
 		fmt.Fprintf(os.Stderr, "image: %v\n", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, out, imageName string, archs []string) error {
+func writeRollcallImage(ctx context.Context, out, imageName string, archs []string) error {
 	c, err := checkout.Find(ctx)
 	if err != nil {
 		return err
@@ -46,20 +58,35 @@ func run(ctx context.Context, out, imageName string, archs []string) error {
 			return err
 		}
 	}
-	f, err := os.Create(out)
-	if err != nil {
+	if err := writeArchiveFile(out, tag, images...); err != nil {
 		return err
 	}
-	defer f.Close()
-	if err := writeArchive(f, tag, images); err != nil {
-		return err
-	}
-	info, err := f.Stat()
+	info, err := os.Stat(out)
 	if err != nil {
 		return err
 	}
 	fmt.Printf("%s: %s for %s, %.1f MB\n", out, fullImageName(tag), strings.Join(archs, " and "), float64(info.Size())/1e6)
-	return f.Close()
+	return nil
+}
+
+func writeLabImage(out, imageName, entrypoint string, files []string) error {
+	tag, err := name.NewTag(imageName)
+	if err != nil {
+		return fmt.Errorf("-t: %w", err)
+	}
+	image, err := newLabImage(entrypoint, files)
+	if err != nil {
+		return err
+	}
+	return writeArchiveFile(out, tag, image)
+}
+
+func writeArchiveFile(path string, tag name.Tag, images ...v1.Image) error {
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(writeArchive(f, tag, images), f.Close())
 }
 
 func buildImage(ctx context.Context, c checkout.Checkout, arch string) (v1.Image, error) {
@@ -71,7 +98,7 @@ func buildImage(ctx context.Context, c checkout.Checkout, arch string) (v1.Image
 	if err != nil {
 		return nil, err
 	}
-	return newImage(binary, arch, c.CommitTime, map[string]string{
+	return newRollcallImage(binary, arch, c.CommitTime, map[string]string{
 		"org.opencontainers.image.source":   "https://github.com/rollcall-dev/rollcall",
 		"org.opencontainers.image.version":  c.Version,
 		"org.opencontainers.image.revision": c.Commit,

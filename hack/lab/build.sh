@@ -16,12 +16,9 @@ install_packages() {
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${need[@]}" >/dev/null
 }
 
-# compile NAME DIRECTORY ARGUMENT... builds a program, unless it exists. It adds no flag that changes how packages
-# are compiled, so that it shares Go's cache with the API server, the etcd and the Helm of the tests.
+# compile NAME DIRECTORY ARGUMENT... builds a program, unless it exists.
 compile() {
-	[ ! -x "$cache/bin/$1" ] || return 0
-	say "building $1"
-	CGO_ENABLED=0 go build -C "$2" -o "$cache/bin/$1" -ldflags '-s -w' "${@:3}"
+	[ -x "$cache/bin/$1" ] || "$repository/hack/build" "$1" -C "$2" -o "$cache/bin/$1" "${@:3}"
 }
 
 # make_image FILE NAME ENTRYPOINT SOURCE=DESTINATION...
@@ -43,7 +40,7 @@ build() {
 	compile etcdctl "$here/programs" go.etcd.io/etcd/etcdctl/v3
 	compile helm "$repository/hack/helm" helm.sh/helm/v4/cmd/helm
 	compile pause "$here/pause"
-	compile mkimage "$here/mkimage"
+	compile mkimage "$repository" ./hack/image
 	for program in containerd containerd-shim-runc-v2 ctr; do
 		compile $program "$here/programs" github.com/containerd/containerd/v2/cmd/$program
 	done

@@ -15,7 +15,7 @@ build_cilium() {
 		mkdir -p "$cilium_build"
 		[ -f "$cilium_build/go.mod" ] || go -C "$cilium_build" mod init lab/cilium
 		go get -C "$cilium_build" "$cilium_module@v$cilium_version"
-		CGO_ENABLED=0 go build -C "$cilium_build" -mod=mod -tags osusergo,ipam_provider_operator -o . \
+		"$repository/hack/build" Cilium -C "$cilium_build" -mod=mod -tags osusergo,ipam_provider_operator -o . \
 			-ldflags "-s -w -X $cilium_module/pkg/version.ciliumVersion=$cilium_version" $cilium_module/{plugins/cilium-cni,operator,daemon}
 	fi
 	ln -sf "$cilium_build/daemon" "$bin/cilium-agent"

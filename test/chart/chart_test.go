@@ -1,9 +1,10 @@
 // Package chart tests charts/rollcall. A real API server checks the rendered objects. If the chart
 // refuses values, its message must name the value to change.
+//
+// Tests that only render run in parallel. Those with the API server don't, because admission policies affect them all.
 package chart
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"strconv"
@@ -20,9 +21,9 @@ import (
 // releaseNamespace is the namespace that helm.Template renders the chart for.
 const releaseNamespace = "rollcall-system"
 
-var findHelmOnce = sync.OnceValues(func() (*helm.Helm, error) { return helm.Find(context.Background()) })
+var findHelmOnce = sync.OnceValues(helm.Find)
 
-// requireHelm returns Helm, and skips the test with -short, because Helm may have to be built first.
+// requireHelm returns Helm, and skips the test with -short.
 func requireHelm(t *testing.T) *helm.Helm {
 	t.Helper()
 	if testing.Short() {

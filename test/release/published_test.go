@@ -53,8 +53,8 @@ func externalUserEnv(t *testing.T, r builtRelease) []string {
 		"HOME=" + home, "GOPATH=" + filepath.Join(home, "go"), "GOMODCACHE=" + filepath.Join(home, "go", "pkg", "mod"),
 		"GOCACHE=" + strings.TrimSpace(runCommand(t, r.Root, nil, "go", "env", "GOCACHE")),
 		"GOPRIVATE=github.com/rollcall-dev/*", "CGO_ENABLED=0",
-		// The release was compiled with -trimpath too, so Go finds all packages in its cache.
-		"GOFLAGS=-mod=mod -modcacherw -trimpath",
+		// The release was compiled with the same flags, so Go finds all packages in its cache.
+		"GOFLAGS=-mod=mod -modcacherw -trimpath -gcflags=all=-dwarf=false",
 	}
 }
 

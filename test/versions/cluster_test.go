@@ -37,7 +37,7 @@ func startCluster(t *testing.T, apiServerPath string) *cluster {
 	t.Cleanup(func() { cp.Stop() })
 	clientset, err := kubernetes.NewForConfig(cp.AdminConfig())
 	requireNoError(t, err)
-	h, err := helm.Find(t.Context())
+	h, err := helm.Find()
 	requireNoError(t, err)
 	return &cluster{cp, clientset, h}
 }

@@ -51,7 +51,8 @@ func TestChartInstallsOnEachVersion(t *testing.T) {
 			testProfiles(t, version, path)
 		})
 	}
-	t.Run(assets.MinorVersion(), func(t *testing.T) { testProfiles(t, assets.MinorVersion(), "") })
+	// The version of `make assets` depends on whether it could download one.
+	t.Run("assets", func(t *testing.T) { testProfiles(t, "1", "") })
 	if len(missing) > 0 {
 		t.Logf("NOT TESTED: KUBERNETES %s. `hack/assets -older` couldn't get its kube-apiserver.", strings.Join(missing, ", "))
 	}
@@ -63,8 +64,8 @@ func testProfiles(t *testing.T, version, apiServerPath string) {
 			c := startCluster(t, apiServerPath)
 			info, err := c.clientset.Discovery().ServerVersion()
 			requireNoError(t, err)
-			// KUBEBUILDER_ASSETS may name any version, but `make test-versions` must test what it says.
-			if *withOlder && !strings.HasPrefix(info.GitVersion, "v"+version+".") {
+			t.Logf("Kubernetes %s", info.GitVersion)
+			if !strings.HasPrefix(info.GitVersion, "v"+version+".") {
 				t.Fatalf("the API server has the version %s", info.GitVersion)
 			}
 			c.createDefaultStorageClass(t)

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/rollcall-dev/rollcall/hack/gobuild"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
@@ -21,9 +20,8 @@ const PathEnvVar = "HELM"
 // Helm runs the helm binary on Rollcall's chart.
 type Helm struct{ binaryPath, chartDir string }
 
-// Find looks for the helm binary at the path in PathEnvVar, then in bin/tools, then on the PATH. If there is
-// none, Find builds it, which takes minutes.
-func Find(ctx context.Context) (*Helm, error) {
+// Find looks for the helm binary at the path in PathEnvVar, then in bin/tools, then on the PATH.
+func Find() (*Helm, error) {
 	root, err := assets.RepoRoot()
 	if err != nil {
 		return nil, err
@@ -41,11 +39,7 @@ func Find(ctx context.Context) (*Helm, error) {
 			return nil, fmt.Errorf("%s names %s: %w", PathEnvVar, candidate, err)
 		}
 	}
-	h.binaryPath = pinnedPath
-	return h, gobuild.Run(ctx, gobuild.Build{
-		Description: "Helm", Dir: filepath.Join(root, "hack", "helm"), OutputPath: pinnedPath, LDFlags: "-s -w",
-		Packages: []string{"helm.sh/helm/v4/cmd/helm"},
-	})
+	return nil, errors.New("helm is missing: run `make bin/tools/helm`, or set " + PathEnvVar)
 }
 
 // WithBinary returns a Helm that runs another helm binary.

@@ -34,7 +34,7 @@ func Find(root string) (string, error) {
 		}
 		return dir, nil
 	}
-	dirs, err := InstalledDirs(root)
+	dirs, err := installedDirs(root)
 	if err != nil {
 		return "", err
 	}
@@ -46,10 +46,10 @@ func Find(root string) (string, error) {
 	return "", ErrNotInstalled
 }
 
-// InstalledDirs returns the directories in root/bin/k8s for this platform, the highest version
+// installedDirs returns the directories in root/bin/k8s for this platform, the highest version
 // first. Programs may be missing in them.
-func InstalledDirs(root string) ([]string, error) {
-	dirs, err := filepath.Glob(filepath.Join(root, "bin", "k8s", "*-"+platform()))
+func installedDirs(root string) ([]string, error) {
+	dirs, err := filepath.Glob(filepath.Join(root, "bin", "k8s", "*-"+Platform()))
 	if err != nil {
 		return nil, fmt.Errorf("looking for assets: %w", err)
 	}
@@ -76,9 +76,9 @@ func RepoRoot() (string, error) {
 	}
 }
 
-// BuiltDir is the directory for programs that hack/assets builds.
-func BuiltDir(root string) string {
-	return filepath.Join(root, "bin", "k8s", KubeVersion+"-"+platform())
+// Dir is the directory for the programs of one version of Kubernetes.
+func Dir(root, version string) string {
+	return filepath.Join(root, "bin", "k8s", version+"-"+Platform())
 }
 
 // MissingPrograms returns the programs that are missing in dir, or aren't executable.
@@ -93,4 +93,5 @@ func MissingPrograms(dir string) []string {
 	return missing
 }
 
-func platform() string { return runtime.GOOS + "-" + runtime.GOARCH }
+// Platform names this machine's system and processor, such as linux-amd64.
+func Platform() string { return runtime.GOOS + "-" + runtime.GOARCH }

@@ -22,7 +22,7 @@ func installFakePrograms(t *testing.T, dir string, names ...string) {
 
 func TestFindReturnsNewestCompleteAssets(t *testing.T) {
 	root := t.TempDir()
-	versionDir := func(version string) string { return filepath.Join(root, "bin", "k8s", version+"-"+platform()) }
+	versionDir := func(version string) string { return filepath.Join(root, "bin", "k8s", version+"-"+Platform()) }
 
 	t.Setenv(DirEnvVar, "")
 	if _, err := Find(root); !errors.Is(err, ErrNotInstalled) {

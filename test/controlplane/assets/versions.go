@@ -38,5 +38,5 @@ func OlderVersions(root string) ([]string, error) {
 // OlderAPIServerPath is where hack/assets puts the kube-apiserver of one of the OlderVersions. Find
 // doesn't look there.
 func OlderAPIServerPath(root, version string) string {
-	return filepath.Join(root, "bin", "k8s", "older", "kube-apiserver-"+version+"-"+platform())
+	return filepath.Join(root, "bin", "k8s", "older", "kube-apiserver-"+version+"-"+Platform())
 }
