@@ -1,9 +1,6 @@
 # golangci-lint v2; `make lint` builds the version that hack/tools/go.mod pins.
 version: "2"
 
-run:
-  timeout: 10m
-
 linters:
   default: none
   enable:

@@ -2,7 +2,8 @@ version: 2
 updates:
   - package-ecosystem: gomod
     # Not hack/kube: test/controlplane/assets must name the same version of Kubernetes.
-    directories: [/, /hack/tools, /hack/helm, /hack/release/tools, /hack/bench/mochi]
+    # Run `make tidy` on the branch of an update, so that all modules get the new version.
+    directories: [/, /hack/tools, /hack/helm, /hack/lab/programs, /hack/release/tools, /hack/bench/mochi]
     schedule: {interval: weekly}
     groups:
       kubernetes:

@@ -18,6 +18,8 @@ defaults:
   run:
     shell: bash # with pipefail, so that tee hides no failure
 
+# setup-go derives the key of its cache from cache-dependency-path, and only the first job with a key saves its
+# builds. So no two jobs may list the same files.
 jobs:
   # The checks that need neither root nor an API server, for an early answer.
   quick:
@@ -30,7 +32,11 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: "1.26"
-          cache-dependency-path: "**/go.sum"
+          cache-dependency-path: |
+            go.sum
+            hack/go-env
+            hack/helm/go.sum
+            hack/tools/go.sum
       - run: make verify
       - run: make test-fast
 
@@ -43,10 +49,17 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: "1.26"
-      - run: GOOS=windows go build ./cmd/...
-      - run: GOOS=darwin go build ./cmd/...
+          cache-dependency-path: |
+            go.sum
+            hack/go-env
+      - run: GOOS=windows hack/build Rollcall ./cmd/...
+      - run: GOOS=darwin hack/build Rollcall ./cmd/...
 
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [test, e2e] # of .ci/run. The job quick runs its third part
     runs-on: ubuntu-24.04
     timeout-minutes: 100
     steps:
@@ -56,7 +69,12 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: "1.26"
-          cache-dependency-path: "**/go.sum"
+          cache-dependency-path: |
+            go.sum
+            hack/go-env
+            hack/helm/go.sum
+            hack/kube/go.sum
+            ${{ matrix.part == 'e2e' && 'hack/lab/programs/go.sum' || '' }}
       - name: Install micromamba, for the databases and the older API servers
         uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
@@ -65,11 +83,11 @@ jobs:
       - name: Install the browser, the clients, MariaDB and nftables
         run: sudo hack/test-packages
       # Root, because the end-to-end suite starts a cluster on this machine.
-      - name: Run all tests
+      - name: Run the tests
         timeout-minutes: 90 # less than the job's limit, so that a run that hangs keeps its logs
         run: |
           mkdir -p bin
-          sudo --preserve-env env "PATH=$PATH" .ci/run 2>&1 | tee bin/ci.log
+          sudo --preserve-env env "PATH=$PATH" .ci/run ${{ matrix.part }} 2>&1 | tee bin/ci.log
       - name: Show the table of the cases
         if: always()
         run: if [ -f bin/e2e/cases/cases.md ]; then cat bin/e2e/cases/cases.md >>"$GITHUB_STEP_SUMMARY"; fi
@@ -79,6 +97,6 @@ jobs:
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: failure()
         with:
-          name: logs-${{ github.run_attempt }}
+          name: logs-${{ matrix.part }}-${{ github.run_attempt }}
           path: logs.tar.gz
           retention-days: 14

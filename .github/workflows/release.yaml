@@ -30,6 +30,7 @@ jobs:
         with:
           go-version: "1.26"
           check-latest: true
+          cache: false # a release uses nothing that another job has built
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
 
       - name: Take the notes from the changelog

@@ -5,20 +5,22 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 )
 
 const modulePrefix = "github.com/rollcall-dev/rollcall/"
 
-// solitaryPackages each run alone, before the other packages with time limits. Their tests run many servers and
-// clients in one process, which needs more than one processor to meet the product's timeouts.
+// solitaryPackages each run alone if they have the race detector. Their tests run many servers and clients in one
+// process, which then needs more than one processor to meet the product's timeouts.
 var solitaryPackages = []string{modulePrefix + "server", modulePrefix + "client"}
 
 // longestPackages start early. Otherwise the last of them would run alone at the end.
 var longestPackages = []string{
-	"./controllers", "./test/failstatic", "./test/chart", "./test/fewnodes",
-	"./cmd/internal/etcdpods", "./cmd/rollcall", "./internal/sim/heartbeats", "./internal/sim/services",
+	"./test/chart", "./controllers", "./test/failstatic", "./server", "./test/fewnodes", "./hack/demo",
+	"./cmd/internal/etcdpods", "./test/clients", "./test/engines", "./test/history", "./test/page", "./test/versions",
+	"./internal/sim/heartbeats", "./internal/sim/services",
 }
 
 // sequentialTrees hold simulations and decisions that start no goroutine, which a test checks. The race
@@ -36,13 +38,16 @@ var sequentialTrees = []string{
 type group struct {
 	packages     []string
 	detectsRaces bool
+	ignoresCache bool
+	// isSequential is true for the packages of sequentialTrees.
+	isSequential bool
 	// packagesAtOnce limits how many of the packages run at the same time. With 0, each processor runs one.
 	packagesAtOnce int
 }
 
-// groupPackages divides the packages into those that need the race detector, and the others. The groups with the
-// race detector must run in the returned order.
-func groupPackages(patterns []string) ([]group, error) {
+// groupPackages divides the packages by how they can share the machine. The groups with time limits must run in
+// the returned order.
+func groupPackages(patterns []string, o options) ([]group, error) {
 	cmd := exec.Command("go", append([]string{"list"}, patterns...)...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
@@ -52,12 +57,12 @@ func groupPackages(patterns []string) ([]group, error) {
 	if len(out) == 0 {
 		return nil, fmt.Errorf("no package matches %s", strings.Join(patterns, " "))
 	}
-	solitary := group{detectsRaces: true, packagesAtOnce: 1}
-	concurrent := group{detectsRaces: true, packagesAtOnce: 4} // these tests often wait, for leases and timers
-	sequential := group{}
+	solitary := group{detectsRaces: o.detectsRaces, ignoresCache: o.ignoresCache, packagesAtOnce: 1}
+	concurrent := group{detectsRaces: o.detectsRaces, ignoresCache: o.ignoresCache, packagesAtOnce: 4} // these tests often wait, for leases and timers
+	sequential := group{isSequential: true, ignoresCache: o.ignoresCache}
 	for _, name := range strings.Fields(string(out)) {
 		switch {
-		case slices.Contains(solitaryPackages, name):
+		case o.detectsRaces && slices.Contains(solitaryPackages, name):
 			solitary.packages = append(solitary.packages, name)
 		case slices.ContainsFunc(sequentialTrees, func(tree string) bool { return isWithin(name, tree) }):
 			sequential.packages = append(sequential.packages, name)
@@ -84,7 +89,7 @@ func (g group) compile() error {
 // test runs the tests, and adds their results to the report.
 func (g group) test(r *report) error {
 	const withoutCache = "-count=1"
-	if r.isCI {
+	if r.isCI || g.ignoresCache {
 		return g.runGoTest(r.add, withoutCache)
 	}
 	// Go's cache doesn't notice that you have installed a program, or have become root.
@@ -105,6 +110,10 @@ func (g group) test(r *report) error {
 
 func (g group) runGoTest(onResult func(*packageResult), flags ...string) error {
 	flags = append(flags, "-json", "-vet=off", "-timeout=45m") // `make lint` includes go vet
+	flags = append(flags, "-exec=env -u GOGC")                 // GOGC is meant for the linker
+	if !g.isSequential && !g.detectsRaces {
+		flags = append(flags, fmt.Sprint("-parallel=", max(4, runtime.GOMAXPROCS(0)))) // these tests often wait
+	}
 	if g.packagesAtOnce > 0 {
 		flags = append(flags, fmt.Sprint("-p=", g.packagesAtOnce))
 	}
@@ -126,13 +135,16 @@ func (g group) runGoTest(onResult func(*packageResult), flags ...string) error {
 
 // command returns a go command for the packages of the group.
 func (g group) command(verb string, flags ...string) *exec.Cmd {
-	// Sequential tests have no time limits. With nice, they use the processors while the others wait.
-	words, cgo := []string{"nice", "-n", "19", "go", verb}, "CGO_ENABLED=0"
+	words, cgo := []string{"go", verb}, "CGO_ENABLED=0"
+	if g.isSequential {
+		// These tests have no time limits. With nice, they use the processors while the others wait.
+		words = append([]string{"nice", "-n", "19"}, words...)
+	}
 	if g.detectsRaces {
-		words, cgo = []string{"go", verb, "-race"}, "CGO_ENABLED=1"
+		words, cgo = append(words, "-race"), "CGO_ENABLED=1"
 	}
 	cmd := exec.Command(words[0], slices.Concat(words[1:], flags, g.packages)...)
-	cmd.Env = append(os.Environ(), cgo)
+	cmd.Env = append(os.Environ(), cgo, "GOGC=400") // as in hack/build
 	cmd.Stderr = os.Stderr
 	return cmd
 }

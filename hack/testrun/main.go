@@ -1,6 +1,6 @@
 // Testrun runs the tests of `make test`, and lists those that were left out.
 //
-//	go run ./hack/testrun [PACKAGE...]
+//	go run ./hack/testrun [-race] [-full] [-fresh] [PACKAGE...]
 //
 // It prints the result of each package as `go test` does, and writes the output of all tests to bin/test.log.
 // With CI=true, a skipped test fails the run, unless another make target runs that test.
@@ -8,28 +8,46 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
 const logPath = "bin/test.log"
 
+// options are the flags, which apply to all packages.
+type options struct {
+	detectsRaces, isFullSize, ignoresCache bool
+}
+
 func main() {
-	if err := run(os.Args[1:]); err != nil {
+	var o options
+	flag.BoolVar(&o.detectsRaces, "race", false, "use the race detector for the packages that start goroutines. Needs a C compiler")
+	flag.BoolVar(&o.isFullSize, "full", false, "simulate all random worlds and scenarios, and not only the first ones")
+	flag.BoolVar(&o.ignoresCache, "fresh", false, "also run the tests whose results Go has cached")
+	flag.Parse()
+	if err := run(o, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "FAIL:", err)
 		os.Exit(1)
 	}
 }
 
-func run(patterns []string) error {
+func run(o options, patterns []string) error {
+	if o.isFullSize {
+		if err := os.Setenv(testsize.FullEnvVar, "1"); err != nil {
+			return err
+		}
+	}
 	if len(patterns) == 0 {
 		patterns = append(longestPackages, "./...")
 	}
-	groups, err := groupPackages(patterns)
+	groups, err := groupPackages(patterns, o)
 	if err != nil {
 		return err
 	}
@@ -57,17 +75,17 @@ func run(patterns []string) error {
 	return errors.Join(err, r.finish())
 }
 
-// testAll tests the groups with the race detector one after the other, and the remaining groups beside them.
+// testAll tests the groups with time limits one after the other, and the sequential packages beside them.
 func testAll(groups []group, r *report) error {
 	errs := make([]error, len(groups))
 	var background sync.WaitGroup
 	for i, g := range groups {
-		if !g.detectsRaces {
+		if g.isSequential {
 			background.Go(func() { errs[i] = g.test(r) })
 		}
 	}
 	for i, g := range groups {
-		if g.detectsRaces {
+		if !g.isSequential {
 			errs[i] = g.test(r)
 		}
 	}

@@ -52,6 +52,7 @@ func TestRunReportsFailuresAndSkips(t *testing.T) {
 		isCI, mustFail         bool
 	}{
 		{name: "a package that passes has the usual line", isCI: true, wantOutput: "ok  \t" + modulePrefix + "test/e2e\t"},
+		{name: "tests collect garbage as the product does", body: `if os.Getenv("GOGC") != "" { t.Fail() }`, wantOutput: "ok  "},
 		{name: "a skip is listed", body: `t.Log("looking"); t.Skip("no browser")`, wantOutput: leftOut},
 		{name: "a skip fails CI", body: `t.Skip("no browser")`, isCI: true, mustFail: true, wantOutput: leftOut},
 		{name: "a subtest's skip without a reason fails CI", body: `t.Run("a", (*testing.T).SkipNow)`, isCI: true, mustFail: true, wantOutput: "TestExample/a"},
@@ -86,19 +87,34 @@ func TestSkippedTestRunsOnceItsProgramIsInstalled(t *testing.T) {
 	}
 }
 
-func TestSolitaryPackagesFormTheFirstGroup(t *testing.T) {
-	others := []string{modulePrefix + "server/session", modulePrefix + "internal/policy"}
-	got, err := groupPackages(slices.Concat(others, solitaryPackages))
-	if err != nil {
-		t.Fatal(err)
+func TestOnlyConcurrentPackagesGetTheRaceDetector(t *testing.T) {
+	concurrent, sequential := []string{modulePrefix + "server/session"}, []string{modulePrefix + "internal/policy"}
+	for detectsRaces, want := range map[bool][]group{
+		true: {
+			{packages: solitaryPackages, detectsRaces: true, packagesAtOnce: 1},
+			{packages: concurrent, detectsRaces: true, packagesAtOnce: 4},
+			{packages: sequential, isSequential: true},
+		},
+		false: {
+			{packages: slices.Concat(concurrent, solitaryPackages), packagesAtOnce: 4},
+			{packages: sequential, isSequential: true},
+		},
+	} {
+		got, err := groupPackages(slices.Concat(concurrent, sequential, solitaryPackages), options{detectsRaces: detectsRaces})
+		if err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("-race=%t: got %+v and the error %v, want %+v", detectsRaces, got, err, want)
+		}
 	}
-	want := []group{
-		{packages: solitaryPackages, detectsRaces: true, packagesAtOnce: 1},
-		{packages: others[:1], detectsRaces: true, packagesAtOnce: 4},
-		{packages: others[1:]},
-	}
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, want %+v", got, want)
+}
+
+func TestGroupsWithTimeLimitsRunInOrder(t *testing.T) {
+	// The second package doesn't exist before the first one has run.
+	enterExampleModule(t, `os.Rename("../waiting", "../second")`)
+	writeFile(t, "test/waiting/second_test.go", "package second")
+	var console strings.Builder
+	groups := []group{{packages: []string{"./test/e2e"}}, {packages: []string{"./test/second"}}}
+	if err := testAll(groups, &report{console: &console, log: io.Discard, isCI: true}); err != nil {
+		t.Errorf("%v:\n%s", err, &console)
 	}
 }
 

@@ -2,6 +2,7 @@ package core_test
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -17,13 +18,14 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-var seeds = flag.Int("seeds", 3, "how many random histories TestSkippedJudgementsEqualFullOnes tries")
+var seeds = flag.Int("seeds", 0, "how many random histories TestSkippedJudgementsEqualFullOnes tries. 0: as in make test")
 
 func TestSkippedJudgementsEqualFullOnes(t *testing.T) {
-	for seed := range *seeds {
+	for seed := range cmp.Or(*seeds, testsize.Choose(1, 3)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { compareWithFullJudgement(t, uint64(seed)) })
 	}
 }

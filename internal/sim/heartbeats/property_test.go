@@ -17,6 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
 // drawScenario returns a small cluster with up to four random faults. They end three minutes before the run
@@ -108,12 +109,11 @@ func TestProperties(t *testing.T) {
 	}
 }
 
-// useFixedSeed draws the same 50 random scenarios each time, unless -rapid.checks or RAPID_CHECKS is set.
-// With the race detector, a scenario takes a second.
+// useFixedSeed draws the same random scenarios each time, unless -rapid.checks or RAPID_CHECKS is set.
 func useFixedSeed(t *testing.T) {
 	t.Helper()
 	if f := flag.Lookup("rapid.checks"); f.Value.String() == f.DefValue && os.Getenv("RAPID_CHECKS") == "" {
-		if err := errors.Join(flag.Set("rapid.checks", "50"), flag.Set("rapid.seed", "1")); err != nil {
+		if err := errors.Join(flag.Set("rapid.checks", testsize.Choose("10", "50")), flag.Set("rapid.seed", "1")); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -9,14 +9,16 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
 // TestARestoredCoreDecidesLikeTheOriginal takes a snapshot of each controller at a random moment of random scenarios. The
 // restored core must make all decisions that the original has made in the 20 seconds afterwards.
 func TestARestoredCoreDecidesLikeTheOriginal(t *testing.T) {
 	useFixedSeed(t)
-	effects := 0
+	scenarios, effects := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
+		scenarios++
 		sc := drawScenario(t)
 		cl := newSimCluster(sc.Cluster, rapid.Uint64().Draw(t, "seed"))
 		cl.scheduleSteps(sc.Steps)
@@ -42,11 +44,7 @@ func TestARestoredCoreDecidesLikeTheOriginal(t *testing.T) {
 			}
 		}
 	})
-	minEffects := 1000
-	if testing.Short() {
-		minEffects = 100 // rapid draws only the first ten scenarios
-	}
-	if effects < minEffects {
-		t.Errorf("there were only %d effects to compare", effects)
+	if effects < scenarios*testsize.Choose(10, 20) {
+		t.Errorf("%d scenarios had only %d effects to compare", scenarios, effects)
 	}
 }

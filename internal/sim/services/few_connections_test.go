@@ -1,25 +1,18 @@
 package services
 
 import (
+	"cmp"
 	"flag"
-	"runtime/debug"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
-var seeds = flag.Uint64("seeds", defaultSeeds(), "how many `runs` each case with few connections has")
-
-// defaultSeeds is lower with the race detector. It makes a run eight times slower, and a run has one goroutine.
-func defaultSeeds() uint64 {
-	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		return 2
-	}
-	return 20
-}
+var seeds = flag.Uint64("seeds", 0, "how many `runs` each case with few connections has. 0: as in make test")
 
 const busyInterval = 200 * time.Millisecond
 
@@ -81,7 +74,7 @@ func TestFewBusyConnectionsEndUpNearlyEven(t *testing.T) {
 			t.Parallel()
 			var times []time.Duration
 			inTime, balanced, closed, mostCloses := 0, 0, 0, 0
-			for seed := range *seeds {
+			for seed := range cmp.Or(*seeds, testsize.Choose[uint64](3, 20)) {
 				s := scaleUp(t, channels(c.clients, c.requestInterval), c.from, c.to, seed)
 				took := s.runUntilAttemptEnds(c.most)
 				if took <= c.within && s.mostConnections() <= c.most {

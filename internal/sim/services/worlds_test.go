@@ -7,13 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
-)
 
-// With the present policy, 35 of the first 300 worlds are worse, and 62 better. The limits leave room for three,
-// because any change of timing turns a few. Tighten them when the policy gets better.
-const (
-	testedWorlds        = 300
-	maxWorse, minBetter = 38, 59
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
 func TestMain(m *testing.M) {
@@ -22,6 +17,10 @@ func TestMain(m *testing.M) {
 }
 
 func TestRollcallIsNoWorseThanRecorded(t *testing.T) {
+	// With the present policy, 35 of the first 300 worlds are worse, and 62 better. Of the first 50, 5 are worse and 7
+	// better. The limits leave some room, because any change of timing turns a few. Tighten them as the policy improves.
+	testedWorlds := testsize.Choose[uint64](50, 300)
+	maxWorse, minBetter := testsize.Choose(7, 38), testsize.Choose(5, 59)
 	const parts = 4
 	var mu sync.Mutex
 	var worseSeeds []uint64
@@ -54,7 +53,9 @@ func TestEachDeadlineHoldsWhenStallsRecur(t *testing.T) {
 		t.Run(deadline.String(), func(t *testing.T) {
 			t.Parallel()
 			harmed := 0
-			for seed := range uint64(30) {
+			const allWorlds = 30
+			minWorlds := testsize.Choose[uint64](8, allWorlds)
+			for seed := uint64(0); seed < minWorlds || harmed == 0 && seed < allWorlds; seed++ {
 				w := RecurringWorld(100*uint64(i) + seed)
 				w.SeverAfter = deadline
 				r := compare(t, w)
@@ -89,7 +90,7 @@ func TestAPodThatHangsInPartLeaves(t *testing.T) {
 	}
 }
 
-// These worlds are beyond testedWorlds, and their stalls begin at a rare moment.
+// These worlds are beyond those of TestRollcallIsNoWorseThanRecorded, and their stalls begin at a rare moment.
 func TestDeadlinesHoldAtTheEdgeOfAStall(t *testing.T) {
 	t.Parallel()
 	for _, seed := range []uint64{
