@@ -30,6 +30,7 @@ import (
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
 const agentPassword = "agent"
@@ -300,20 +301,13 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		return rec.writeCount
 	}
 	// A busy machine causes changes too, so wait for a quiet time.
-	const quiet = 3 * time.Second
-	for end := time.Now().Add(waitTimeout); ; {
-		before := writes()
-		<-time.After(quiet)
-		n := writes() - before
-		if n == 0 {
-			break
+	count, quietSince := writes(), time.Now()
+	harness.Eventually(t, "3 s without a write to etcd", func() bool {
+		if now := writes(); now != count {
+			count, quietSince = now, time.Now()
 		}
-		t.Logf("%d keys were written within %v", n, quiet)
-		if time.Now().After(end) {
-			t.Errorf("etcd was written to in every period of %v for %v, though nothing changed", quiet, waitTimeout)
-			break
-		}
-	}
+		return time.Since(quietSince) >= 3*time.Second
+	})
 
 	t.Log("chat-0 hangs")
 	chat.Hang()

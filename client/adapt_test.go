@@ -58,7 +58,7 @@ func TestAdaptiveHeartbeatSettlesBelowNATTimeout(t *testing.T) {
 				s := w.startClient(t, func(c *Config) {
 					c.Heartbeat, c.Jitter, c.Network, c.OnEvent = strategy, 0, "home", nil
 				})
-				<-time.After(24 * time.Hour)
+				sleepInBubble(24 * time.Hour)
 				settled, ok := s.Heartbeat().Settled()
 				if !ok || settled > one.natTimeout || settled < 3*time.Minute {
 					t.Errorf("settled on an interval of %v (settled: %v), want 3 min to the NAT's timeout of %v", settled, ok, one.natTimeout)
@@ -72,7 +72,7 @@ func TestAdaptiveHeartbeatSettlesBelowNATTimeout(t *testing.T) {
 				s = w.startClient(t, func(c *Config) {
 					c.Heartbeat, c.HeartbeatState, c.Jitter, c.Network, c.OnEvent = strategy, state, 0, "home", nil
 				})
-				<-time.After(time.Minute)
+				sleepInBubble(time.Minute)
 				connects, _, _ := one.receivedPackets()
 				if got := connects[len(connects)-1].KeepAlive; got != keepAliveSeconds(settled) {
 					t.Errorf("after a restart, the client asks for a keepalive of %d s, want the settled %v", got, settled)

@@ -422,3 +422,6 @@ func runInSynctest(t *testing.T, f func(t *testing.T)) {
 func serverHint(address string, load int) wire.ServerHint {
 	return wire.ServerHint{Address: address, Load: load}
 }
+
+// sleepInBubble waits for the fake clock. Call it only in a test that runs in a synctest bubble.
+func sleepInBubble(d time.Duration) { time.Sleep(d) }

@@ -211,10 +211,7 @@ func TestClientStaysOnSlightlySlowServer(t *testing.T) {
 	s := servers.Start(t, servers.Config{Servers: 2})
 	p := startFleet(t, s)
 	s.Servers[0].Delay(ackTimeout(t) / 8)
-	<-time.After(faultInterval + 2*time.Second)
-	if got := p.Snapshot(); got.Moves != 0 {
-		t.Errorf("%+v", got)
-	}
+	harness.Consistently(t, "no client has moved", faultInterval+2*time.Second, func() bool { return p.Snapshot().Moves == 0 })
 }
 
 func TestRealServerAcceptsBeatsAndRefusesReports(t *testing.T) {

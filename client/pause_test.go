@@ -19,7 +19,7 @@ type pausingConn struct {
 
 func (c pausingConn) SetWriteDeadline(at time.Time) error {
 	err := c.Conn.SetWriteDeadline(at)
-	<-time.After(time.Duration(c.pause.Swap(0)))
+	sleepInBubble(time.Duration(c.pause.Swap(0)))
 	return err
 }
 

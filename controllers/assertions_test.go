@@ -26,19 +26,7 @@ func (env *testEnv) eventually(what string, condition func() bool) {
 // consistently checks that condition keeps returning true for the given duration.
 func (env *testEnv) consistently(what string, duration time.Duration, condition func() bool) {
 	env.t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	end := time.After(duration)
-	for {
-		if !condition() {
-			env.t.Fatalf("this must stay true for %v, but is not: %s", duration, what)
-		}
-		select {
-		case <-tick.C:
-		case <-end:
-			return
-		}
-	}
+	harness.Consistently(env.t, what, duration, condition)
 }
 
 func namedPort(name string) intstr.IntOrString { return intstr.FromString(name) }

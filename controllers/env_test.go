@@ -64,7 +64,7 @@ type fakeServer struct {
 var agentZones = []string{"a", "b", "c"}
 
 // newTestEnv creates an installation with an agent in each of the three zones. Each of the servers has
-// 100 clients. The test has to start the controllers.
+// 100 clients. The test has to start the controllers. It runs in parallel with other tests.
 func newTestEnv(t *testing.T, servers int) *testEnv {
 	t.Helper()
 	return newTestEnvWithZones(t, servers, agentZones...)
@@ -73,7 +73,8 @@ func newTestEnv(t *testing.T, servers int) *testEnv {
 // newTestEnvWithZones is like newTestEnv, but with agents in the given zones.
 func newTestEnvWithZones(t *testing.T, servers int, zones ...string) *testEnv {
 	t.Helper()
-	cp := controlplane.ForTest(t)
+	t.Parallel()
+	cp := controlplane.Borrow(t)
 	env := &testEnv{
 		t: t, controlPlane: cp, namespace: cp.CreateNamespace(t, "rollcall"), etcd: storetest.Start(t),
 		agentBootTime: time.Now().UnixNano(), reportsByNode: map[string]wire.AgentReport{}, serversByPod: map[string]*fakeServer{},
@@ -109,8 +110,8 @@ func newTestEnvWithZones(t *testing.T, servers int, zones ...string) *testEnv {
 	return env
 }
 
-// deleteTestObjects deletes the objects of this test. All tests share an API server, so the controllers of other
-// tests would see them.
+// deleteTestObjects deletes the objects of this test. Later tests get the same API server, so their controllers
+// would see them.
 func (env *testEnv) deleteTestObjects() {
 	for _, o := range []client.Object{&v1alpha1.Presence{}, &v1alpha1.Failover{}, &corev1.Pod{}} {
 		err := env.api.DeleteAllOf(context.Background(), o, client.InNamespace(env.namespace), client.GracePeriodSeconds(0))
@@ -316,7 +317,7 @@ func (env *testEnv) startControllerAs(id string, config *rest.Config) (c *Contro
 		Store: env.openStore(), RestConfig: config, Namespace: env.namespace, ID: id, DivertsInSlices: env.divertsInSlices,
 		WatchServices: env.watchesServices,
 		RecordingTime: 30 * time.Second, RecordingMemory: 1 << 30, // with a RecordingTime of 30 s, a segment lasts 5 s
-		Logger:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("replica", id),
+		Logger:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("test", env.t.Name(), "replica", id),
 		Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {

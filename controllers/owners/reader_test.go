@@ -42,7 +42,7 @@ func createWorkload(t *testing.T, api dynamic.Interface, namespace, resource, ma
 
 func TestSelectorsOfAllWorkloadKindsAreRead(t *testing.T) {
 	cp := controlplane.ForTest(t)
-	if err := cp.InstallCRDs(t.Context(), "testdata"); err != nil {
+	if err := cp.InstallCRDs("testdata"); err != nil {
 		t.Fatal(err)
 	}
 	api, err := dynamic.NewForConfig(cp.AdminConfig())

@@ -67,7 +67,7 @@ func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane,
 	if err != nil {
 		return nil, err
 	}
-	if err := plane.InstallCRDs(ctx, filepath.Join(root, "config", "crd", "bases")); err != nil {
+	if err := plane.InstallCRDs(filepath.Join(root, "config", "crd", "bases")); err != nil {
 		return nil, err
 	}
 	log.SetLogger(logr.Discard()) // otherwise, controller-runtime prints a warning

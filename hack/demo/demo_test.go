@@ -2,15 +2,13 @@ package main
 
 import (
 	"context"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// The test runs the demo with the race detector in all processes. It checks the results but not the times,
-// because the machine may be slow.
+// The test checks the results but not the times, because the machine may be slow.
 func TestDemoRunsAtSmallScale(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real API server, two etcd and eleven processes")
@@ -18,12 +16,7 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 	if faults := checkPrerequisites(); len(faults) > 0 {
 		t.Fatal(faults)
 	}
-	binary := filepath.Join(t.TempDir(), "rollcall")
-	build := exec.Command("go", "build", "-race", "-o", binary, "github.com/rollcall-dev/rollcall/cmd/rollcall")
-	build.Env = append(os.Environ(), "CGO_ENABLED=1")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building rollcall: %v\n%s", err, out)
-	}
+	binary := harness.BuildLikeTest(t, "cmd/rollcall")
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	o := options{exitWhenDone: true, clientCount: 60, binaryPath: binary, minStepTimeout: 3 * time.Minute}

@@ -13,6 +13,7 @@ import (
 
 // Each alert links to its runbook, and there is no runbook without an alert.
 func TestEveryAlertHasARunbook(t *testing.T) {
+	t.Parallel()
 	const runbooksURL = "https://example.com/runbooks"
 	r := renderChart(t, "--api-versions", "monitoring.coreos.com/v1", "--set", "monitoring.runbooks="+runbooksURL)
 	groups, _, err := unstructured.NestedSlice(r.mustFind(t, "PrometheusRule", "rollcall-alerts").Object, "spec", "groups")
@@ -46,6 +47,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 }
 
 func TestObserveOnlyRaisesOnlyWarnings(t *testing.T) {
+	t.Parallel()
 	acting := alertSeverities(t, "observeOnly=false")
 	if got := acting["RollcallFailoverAdvised"]; got != "critical" {
 		t.Errorf("without observeOnly, RollcallFailoverAdvised has the severity %q, want critical", got)

@@ -57,6 +57,7 @@ func TestOpenShiftLetsTheControllerTakeAPodOutOfService(t *testing.T) {
 }
 
 func TestWebhookWorksOnAKSAndPrivateGKE(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "endpointSlices.admission=Webhook")
 	if got := r.mustFind(t, "MutatingWebhookConfiguration", sliceAdmissionName).GetAnnotations(); got["admissions.enforcer/disabled"] != "true" {
 		t.Errorf("With the annotations %v, AKS hides kube-system from the webhook", got)
@@ -82,6 +83,7 @@ func TestInstallationOnTalosSaysThatTheSevererNeedsALabel(t *testing.T) {
 }
 
 func TestFirstInstallationSaysWhatItDoes(t *testing.T) {
+	t.Parallel()
 	for values, want := range map[string]string{smallProfile: "already acts in all namespaces", smallProfile + ",observeOnly=true": "only observes"} {
 		out, err := requireHelm(t).Run(t.Context(), "install", "rollcall", requireHelm(t).ChartDir(), "--namespace", releaseNamespace, "--dry-run=client", "--set", values)
 		if _, notes, _ := strings.Cut(out, "\nNOTES:\n"); err != nil || !strings.Contains(notes, want) {
@@ -91,6 +93,7 @@ func TestFirstInstallationSaysWhatItDoes(t *testing.T) {
 }
 
 func TestObserveOnlyReachesTheControllerAndMarksNoNode(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "observeOnly=true,controller.nodeCondition=true")
 	if !slices.Contains(r.containerArgs(t, "Deployment", "rollcall-controller"), "--observe-only") || r.hasObject("ClusterRoleBinding", "rollcall-marker."+releaseNamespace) {
 		t.Error("The controller lacks --observe-only, or may write the conditions of nodes")

@@ -19,6 +19,7 @@ import (
 // For Go, and so for etcd, 0.0.0.0 means all IPv4 and IPv6 addresses. Unlike [::], it also works
 // on nodes whose kernel has no IPv6.
 func TestEtcdAnswersByIPv6(t *testing.T) {
+	t.Parallel()
 	out, err := requireHelm(t).Template(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -22,6 +22,7 @@ func helmHooks(r renderedObjects) (names []string) {
 }
 
 func TestHelmTemplateRendersNoHooks(t *testing.T) {
+	t.Parallel()
 	with, err := requireHelm(t).Template(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -80,6 +81,7 @@ func certificatesJobName(t *testing.T, r renderedObjects) string {
 
 // Kubernetes can't change a Job, so a Job with other settings needs another name.
 func TestJobNameChangesWithItsSettings(t *testing.T) {
+	t.Parallel()
 	before := certificatesJobName(t, renderChart(t))
 	if again := certificatesJobName(t, renderChart(t, "--set", "server.replicas=5")); again != before {
 		t.Errorf("the Job is %s, and %s after a change that doesn't concern it", before, again)
@@ -94,6 +96,7 @@ func TestJobNameChangesWithItsSettings(t *testing.T) {
 // Argo CD deletes the last sync wave first, and waits until its pods have ended. The controllers need
 // their permissions until then, to undo their changes.
 func TestArgoCDDeletesControllerPermissionsLast(t *testing.T) {
+	t.Parallel()
 	const account = "rollcall-controller"
 	r := renderChart(t, "--set", "controller.taintNodes=true,controller.evictServers=true,controller.readinessGates=true")
 	deletedLast := map[string]bool{"ServiceAccount " + account: true}

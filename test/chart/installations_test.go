@@ -17,6 +17,7 @@ import (
 )
 
 func TestAllComponentsGetDefaultInstallationFlag(t *testing.T) {
+	t.Parallel()
 	for set, want := range map[string]string{"true": "true", "false": "false"} {
 		r := renderChart(t, "--set", "installation.default="+set)
 		for kind, name := range map[string]string{"Deployment": "rollcall-controller", "StatefulSet": "rollcall-server", "DaemonSet": "rollcall-agent"} {
@@ -152,6 +153,7 @@ func TestPresenceBelongsToInstallationOfItsNamespace(t *testing.T) {
 
 // These values give the controller more permissions. By default, no part has them.
 func TestExtraControllerPermissionsAreOptIn(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct{ value, role, resource, verb string }{
 		{"taintNodes", "rollcall-tainter", "nodes", "patch"},
 		{"watchServices", "rollcall-deriver", "presences", "patch"},
@@ -184,6 +186,7 @@ func TestExtraControllerPermissionsAreOptIn(t *testing.T) {
 }
 
 func TestAgentGossipCanUseHostNetwork(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "agent.gossip.hostNetwork=true,agent.gossip.port=7000")
 	pod := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-agent")).Spec
 	args := r.containerArgs(t, "DaemonSet", "rollcall-agent")

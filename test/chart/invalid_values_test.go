@@ -6,6 +6,7 @@ import (
 )
 
 func TestInvalidValuesAreRefused(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ name, values, want string }{
 		{"a misspelt value", `server: {replica: 3}`, "additional properties 'replica' not allowed"},
 		{"no server", `server: {replicas: 0}`, "at '/server/replicas': minimum: got 0, want 1"},

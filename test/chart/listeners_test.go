@@ -45,6 +45,7 @@ func (l listenerSpec) servicePort(t *testing.T, r renderedObjects, service strin
 }
 
 func TestOneValueEnablesEachListener(t *testing.T) {
+	t.Parallel()
 	for _, tls := range []bool{true, false} {
 		off := renderChart(t, "--set", fmt.Sprintf("server.tls.enabled=%v", tls))
 		for _, l := range optionalListeners(tls) {
@@ -77,6 +78,7 @@ func (l listenerSpec) advertisedAddress(t *testing.T, r renderedObjects) string 
 }
 
 func TestPerPodServicesExposeAllListeners(t *testing.T) {
+	t.Parallel()
 	enableListeners := "server.webSocket.enabled=true,server.http.enabled=true,server.udp.enabled=true,"
 	byNodePort := func(host string) func(listenerSpec) string {
 		return func(l listenerSpec) string { return fmt.Sprintf("%s:%d$(POD_INDEX)", host, l.nodePortBase/10) }
@@ -110,6 +112,7 @@ func TestPerPodServicesExposeAllListeners(t *testing.T) {
 }
 
 func TestLoadBalancerServiceUsesProxyListeners(t *testing.T) {
+	t.Parallel()
 	for _, tls := range []bool{true, false} {
 		r := renderChart(t, "--set", fmt.Sprintf("server.tls.enabled=%v,server.webSocket.enabled=true,server.http.enabled=true,server.balanced.enabled=true,server.balanced.trusted={10.1.0.0/24}", tls))
 		args := r.containerArgs(t, "StatefulSet", "rollcall-server")
@@ -124,6 +127,7 @@ func TestLoadBalancerServiceUsesProxyListeners(t *testing.T) {
 }
 
 func TestServersGetAllowedOrigins(t *testing.T) {
+	t.Parallel()
 	for set, want := range map[string]string{
 		"server.webSocket.enabled=true": "",
 		"server.http.enabled=true,server.allowedOrigins={https://a.example.com,https://b.example.com:8443}": "https://a.example.com,https://b.example.com:8443",
@@ -136,6 +140,7 @@ func TestServersGetAllowedOrigins(t *testing.T) {
 }
 
 func TestCustomCertificateIsUsedOnlyForClients(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "server.tls.secretName=mine,agent.sever.enabled=true")
 	args := r.containerArgs(t, "StatefulSet", "rollcall-server")
 	name := flagValue(t, args, "peer-tls-server-name")
@@ -154,6 +159,7 @@ func TestCustomCertificateIsUsedOnlyForClients(t *testing.T) {
 }
 
 func TestBothProvidersCreateRSACertificate(t *testing.T) {
+	t.Parallel()
 	for _, provider := range []string{"job", "certManager"} {
 		r := renderChart(t, "--set", "server.tls.rsa=true,certificates.provider="+provider, "--api-versions", "cert-manager.io/v1")
 		checkFileFromSecret(t, podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server")).Spec, flagValue(t, r.containerArgs(t, "StatefulSet", "rollcall-server"), "tls-rsa-cert"), "rollcall-server-rsa")
@@ -188,6 +194,7 @@ func checkFileFromSecret(t *testing.T, pod corev1.PodSpec, file, secret string) 
 }
 
 func TestServicesSupportDualStack(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--values", writeValuesFile(t, `
 server:
   service: {ipFamilyPolicy: PreferDualStack, ipFamilies: [IPv6, IPv4]}

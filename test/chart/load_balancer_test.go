@@ -11,6 +11,7 @@ import (
 )
 
 func TestLoadBalancerGetsItsOwnListener(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "server.balanced.enabled=true,server.balanced.trusted={10.1.0.0/24,2001:db8::/64}")
 	args := r.containerArgs(t, "StatefulSet", "rollcall-server")
 	if flagValue(t, args, "balanced-listen") != ":8885" || flagValue(t, args, "proxy-trusted") != "10.1.0.0/24,2001:db8::/64" {
@@ -33,6 +34,7 @@ func TestLoadBalancerGetsItsOwnListener(t *testing.T) {
 }
 
 func TestLoadBalancerMayPreserveClientAddresses(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "server.balanced.enabled=true,server.balanced.trusted={10.1.0.0/24},server.balanced.preservesClientAddress=true")
 	if args := r.containerArgs(t, "StatefulSet", "rollcall-server"); !slices.Contains(args, "--proxy-preserves-address") {
 		t.Errorf("The flags are %v", args)

@@ -39,6 +39,7 @@ func TestAllPodsOptOutOfServiceMeshes(t *testing.T) {
 }
 
 func TestUserAnnotationsOverrideChartAnnotations(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set-string", `server.podAnnotations.sidecar\.istio\.io/inject=true,server.podAnnotations.team=im`)
 	template := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server"))
 	if template.Annotations["team"] != "im" || template.Annotations["sidecar.istio.io/inject"] != "true" || template.Labels["sidecar.istio.io/inject"] != "true" {

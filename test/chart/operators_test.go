@@ -51,7 +51,7 @@ func (c *testCluster) installCRDs(t *testing.T, crds operatorCRDs) {
 			t.Fatal(err)
 		}
 	}
-	if err := controlplane.ForTest(t).InstallCRDs(t.Context(), dir); err != nil {
+	if err := controlplane.ForTest(t).InstallCRDs(dir); err != nil {
 		t.Fatal(err)
 	}
 }

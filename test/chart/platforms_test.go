@@ -15,6 +15,7 @@ const allWorkloadsValues = "agent.sever.enabled=true,agent.gossip.hostNetwork=tr
 
 // OpenShift's constraint restricted-v2 accepts only user and group IDs in the range of the namespace.
 func TestOpenShiftAssignsUserIDs(t *testing.T) {
+	t.Parallel()
 	for _, args := range [][]string{
 		{"--api-versions", "security.openshift.io/v1"}, {"--set", "openshift=true"},
 	} {
@@ -96,6 +97,7 @@ func TestImageRegistryAppliesToAllImages(t *testing.T) {
 
 // All images exist for amd64 and arm64, so no pod may require one of them.
 func TestPodsRunOnEveryArchitecture(t *testing.T) {
+	t.Parallel()
 	for _, o := range renderChart(t, "--set", allWorkloadsValues) {
 		template := podTemplate(t, o)
 		if template == nil {
@@ -110,6 +112,7 @@ func TestPodsRunOnEveryArchitecture(t *testing.T) {
 }
 
 func TestAgentsAvoidVirtualNodes(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "agent.sever.enabled=true,agent.nodeSelector.pool=web")
 	for _, name := range []string{"rollcall-agent", "rollcall-sever"} {
 		pod := podTemplate(t, r.mustFind(t, "DaemonSet", name)).Spec

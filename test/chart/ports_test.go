@@ -14,6 +14,7 @@ import (
 
 // Services and probes name only ports that the pods have. NetworkPolicies allow exactly those, by number.
 func TestServicesProbesAndNetworkPoliciesMatchThePortsOfPods(t *testing.T) {
+	t.Parallel()
 	sets := maps.Clone(valueSets)
 	sets["other ports"] = `{agent: {gossip: {hostNetwork: true, port: 7000, httpPort: 17000}}, endpointSlices: {webhookPort: 8444}}`
 	for name, values := range sets {

@@ -22,6 +22,7 @@ import (
 const mutatingPolicyAPI = "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy"
 
 func TestReadinessGatePolicyNeedsClusterSupport(t *testing.T) {
+	t.Parallel()
 	const gates, served = "controller.readinessGates=true", "--api-versions=" + mutatingPolicyAPI
 	for _, c := range []struct {
 		name string

@@ -197,6 +197,7 @@ func reuseValuesRenderer(t *testing.T, valuesPath string) func(args ...string) (
 
 // If this fails with a nil pointer, run `make chart`: it writes files/defaults.yaml.
 func TestReuseValuesAddsNewDefaults(t *testing.T) {
+	t.Parallel()
 	for name := range releasedDefaults(t) {
 		got, err := reuseValuesRenderer(t, name)()
 		if err != nil {
@@ -214,6 +215,7 @@ func TestReuseValuesAddsNewDefaults(t *testing.T) {
 }
 
 func TestEveryReleasedValueStillWorks(t *testing.T) {
+	t.Parallel()
 	changed := map[string]any{} // values, by path, that differ from a default
 	for name, text := range nonDefaultValues {
 		var values map[string]any

@@ -14,6 +14,7 @@ import (
 
 // kubectl presence and the agents use these labels and ports to find pods.
 func TestPodsHaveExpectedLabelsAndPorts(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t)
 	for _, c := range []struct {
 		kind, name, component, port string
@@ -38,6 +39,7 @@ func TestPodsHaveExpectedLabelsAndPorts(t *testing.T) {
 }
 
 func TestEachSelectorMatchesOneWorkload(t *testing.T) {
+	t.Parallel()
 	for _, profile := range []string{"full", "small"} {
 		checkSelectorsMatchOneWorkload(t, renderChart(t, "--set", "server.perPod.type=NodePort,profile="+profile))
 	}
@@ -74,6 +76,7 @@ func checkSelectorsMatchOneWorkload(t *testing.T, r renderedObjects) {
 // Kubernetes adds variables such as ROLLCALL_PORT for a Service called rollcall. Rollcall would read
 // them as settings.
 func TestPodsDisableServiceLinks(t *testing.T) {
+	t.Parallel()
 	for _, o := range renderChart(t) {
 		template := podTemplate(t, o)
 		if template == nil {
@@ -86,6 +89,7 @@ func TestPodsDisableServiceLinks(t *testing.T) {
 }
 
 func TestInstallationsShareOnlyCRDs(t *testing.T) {
+	t.Parallel()
 	names := map[string]bool{}
 	for _, o := range renderChart(t) {
 		names[objectKey(o)] = true
@@ -114,6 +118,7 @@ func objectKey(o *unstructured.Unstructured) string {
 
 // The certificates for connections to heartbeat servers give no access to etcd.
 func TestOnlyEtcdClientsMountItsCertificate(t *testing.T) {
+	t.Parallel()
 	for _, o := range renderChart(t) {
 		template := podTemplate(t, o)
 		if template == nil {
@@ -135,6 +140,7 @@ func TestOnlyEtcdClientsMountItsCertificate(t *testing.T) {
 }
 
 func TestCertificateJobCanAccessOnlyItsSecrets(t *testing.T) {
+	t.Parallel()
 	role := renderChart(t).mustFind(t, "Role", "rollcall-certificates")
 	rules, _, _ := unstructured.NestedSlice(role.Object, "rules")
 	for _, r := range rules {
@@ -147,6 +153,7 @@ func TestCertificateJobCanAccessOnlyItsSecrets(t *testing.T) {
 }
 
 func TestAdvertisedAddressMatchesServerCertificate(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ name, values, advertise, certificate string }{
 		{"inside the cluster", `{}`, "$(POD_NAME).rollcall-server.rollcall-system.svc.cluster.local:8883", "*.rollcall-server.rollcall-system.svc.cluster.local"},
 		{"in a cluster with another domain", `clusterDomain: k8s.example`, "$(POD_NAME).rollcall-server.rollcall-system.svc.k8s.example:8883", "*.rollcall-server.rollcall-system.svc.k8s.example"},
@@ -169,6 +176,7 @@ func TestAdvertisedAddressMatchesServerCertificate(t *testing.T) {
 }
 
 func TestEtcdCanBePersistentEphemeralOrExternal(t *testing.T) {
+	t.Parallel()
 	persistent := renderChart(t)
 	endpoints := persistent.envValue(t, "StatefulSet", "rollcall-server", "ROLLCALL_ETCD")
 	if strings.Count(endpoints, "https://rollcall-etcd-") != 3 {
@@ -202,6 +210,7 @@ func TestEtcdCanBePersistentEphemeralOrExternal(t *testing.T) {
 }
 
 func TestCRDsAreKeptOnUninstall(t *testing.T) {
+	t.Parallel()
 	const crd, policy = "presences.rollcall.dev", "helm.sh/resource-policy"
 	kind := "CustomResourceDefinition"
 	if got := renderChart(t).mustFind(t, kind, crd).GetAnnotations()[policy]; got != "keep" {
@@ -217,6 +226,7 @@ func TestCRDsAreKeptOnUninstall(t *testing.T) {
 
 // Helm reads the numbers in a values file as floating-point numbers.
 func TestExtraFlagsKeepNumberFormat(t *testing.T) {
+	t.Parallel()
 	values := filepath.Join(t.TempDir(), "values.yaml")
 	if err := os.WriteFile(values, []byte(`server: {extraFlags: {a: 8000000, b: 0.25, c: true, d: 10s, e: 3}}`), 0o600); err != nil {
 		t.Fatal(err)
@@ -230,6 +240,7 @@ func TestExtraFlagsKeepNumberFormat(t *testing.T) {
 }
 
 func TestPodsRunOnLinux(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "server.nodeSelector.disk=fast")
 	for _, o := range r {
 		template := podTemplate(t, o)
@@ -243,6 +254,7 @@ func TestPodsRunOnLinux(t *testing.T) {
 }
 
 func TestGracePeriodDependsOnCapacityAndConnectRate(t *testing.T) {
+	t.Parallel()
 	for args, want := range map[string]int64{
 		"": 80, "server.capacity=1000000": 530, "server.connectRate=500": 230, "server.terminationGracePeriodSeconds=7": 7,
 	} {
@@ -254,6 +266,7 @@ func TestGracePeriodDependsOnCapacityAndConnectRate(t *testing.T) {
 }
 
 func TestAgentsRunOnEveryNode(t *testing.T) {
+	t.Parallel()
 	template := podTemplate(t, renderChart(t).mustFind(t, "DaemonSet", "rollcall-agent"))
 	if !slices.Contains(template.Spec.Tolerations, corev1.Toleration{Operator: corev1.TolerationOpExists}) {
 		t.Errorf("agents have the tolerations %v", template.Spec.Tolerations)
@@ -265,6 +278,7 @@ func TestAgentsRunOnEveryNode(t *testing.T) {
 }
 
 func TestOperatorResourcesNeedInstalledOperators(t *testing.T) {
+	t.Parallel()
 	bare := renderChart(t)
 	full := renderChart(t, "--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1")
 	for _, c := range []struct{ kind, name string }{
@@ -292,6 +306,7 @@ func TestOperatorResourcesNeedInstalledOperators(t *testing.T) {
 // cert-manager doesn't delete the Secrets of its Certificates. The Job makes each Certificate the
 // owner of its Secret, so that Kubernetes deletes both.
 func TestCertificateJobCanUpdateCertManagerSecrets(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--api-versions", "cert-manager.io/v1")
 	issued := strings.Split(flagValue(t, r.containerArgs(t, "CronJob", "rollcall-certificates"), "issued"), ",")
 	rules, _, _ := unstructured.NestedSlice(r.mustFind(t, "Role", "rollcall-certificates").Object, "rules")
@@ -318,6 +333,7 @@ func TestCertificateJobCanUpdateCertManagerSecrets(t *testing.T) {
 
 // config/default is the rendered chart, for users of kustomize.
 func TestConfigDefaultMatchesChart(t *testing.T) {
+	t.Parallel()
 	raw, err := os.ReadFile("../../config/default/rollcall.yaml")
 	if err != nil {
 		t.Fatal(err)

@@ -20,6 +20,7 @@ import (
 )
 
 func TestSevererIsInstalledOnlyIfEnabled(t *testing.T) {
+	t.Parallel()
 	for _, o := range renderChart(t) {
 		if strings.HasPrefix(o.GetName(), "rollcall-sever") && !strings.HasPrefix(o.GetName(), "rollcall-server") {
 			t.Errorf("the severer is off, but there is a %s %s", o.GetKind(), o.GetName())
@@ -35,6 +36,7 @@ func TestSevererIsInstalledOnlyIfEnabled(t *testing.T) {
 }
 
 func TestSevererHasMinimalPrivileges(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.extraFlags.log-level=debug")
 	spec := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 	if spec.HostNetwork || spec.HostPID || spec.HostIPC || spec.ServiceAccountName != "rollcall-sever" || len(spec.Containers) != 1 {
@@ -75,6 +77,7 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 }
 
 func TestSevererNeedsLessWithoutTheNodesNamespacesAndProcesses(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.nodeNamespaces=,agent.sever.processes=,agent.sever.countRequests=false")
 	c := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0]
 	if s := c.SecurityContext; s.AppArmorProfile != nil || len(s.Capabilities.Add) != 2 || slices.Contains(c.Args, "--count-requests") || slices.Contains(c.Args, "--node-netns=/host/ns/net") || slices.Contains(c.Args, "--proc=/host/proc") {
@@ -84,6 +87,7 @@ func TestSevererNeedsLessWithoutTheNodesNamespacesAndProcesses(t *testing.T) {
 
 // SELinux denies ordinary containers to close sockets, also outside OpenShift.
 func TestSevererHasAnSELinuxTypeThatMayCloseConnections(t *testing.T) {
+	t.Parallel()
 	for set, want := range map[string]string{"": "spc_t", ",agent.sever.seLinuxType=super_t": "super_t", ",agent.sever.seLinuxType=": ""} {
 		r, got := renderChart(t, "--set", "agent.sever.enabled=true"+set), ""
 		if o := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0].SecurityContext.SELinuxOptions; o != nil {
@@ -97,6 +101,7 @@ func TestSevererHasAnSELinuxTypeThatMayCloseConnections(t *testing.T) {
 
 // The flag --node-failover only affects a new Presence, so an upgraded installation stays in the mode Advise.
 func TestOnlyTheSmallProfileMovesTheClientsOfNodes(t *testing.T) {
+	t.Parallel()
 	hasNodeFailover := func(kind, name string, flags ...string) bool {
 		containers := podTemplate(t, renderChart(t, flags...).mustFind(t, kind, name)).Spec.Containers
 		return slices.ContainsFunc(containers, func(c corev1.Container) bool { return slices.Contains(c.Args, "--node-failover") })
@@ -112,6 +117,7 @@ func TestOnlyTheSmallProfileMovesTheClientsOfNodes(t *testing.T) {
 // The severer sends kernel reports to the heartbeat servers. If you switch the reports off, it gets
 // no token for the servers.
 func TestSevererGetsServerTokenOnlyForKernelReports(t *testing.T) {
+	t.Parallel()
 	canReport := func(r renderedObjects) bool {
 		subjects, _, err := unstructured.NestedSlice(r.mustFind(t, "RoleBinding", "rollcall-reporter").Object, "subjects")
 		if err != nil {
@@ -142,6 +148,7 @@ func TestSevererGetsServerTokenOnlyForKernelReports(t *testing.T) {
 
 // The severer reads cgroups from the directory that the chart sets, or not at all.
 func TestSevererMountsConfiguredCgroups(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		set      string
 		hostPath string // empty if no directory is mounted
@@ -253,6 +260,7 @@ func TestSevererCanWriteOnlyItsFailoverStatus(t *testing.T) {
 }
 
 func TestTheValueHandoverGrantsItsPrivileges(t *testing.T) {
+	t.Parallel()
 	spec := podTemplate(t, renderChart(t, "--set", "profile=small,agent.sever.handover=true").mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 	if c := spec.Containers[0]; !spec.HostPID || !slices.Contains(c.Args, "--handover") || !slices.Equal(c.SecurityContext.Capabilities.Add[4:], []corev1.Capability{"NET_RAW", "NET_BIND_SERVICE"}) {
 		t.Errorf("got the pod %+v for the severer", spec)
@@ -260,6 +268,7 @@ func TestTheValueHandoverGrantsItsPrivileges(t *testing.T) {
 }
 
 func TestThePolicyForSeverersNamesEachFieldOfTheController(t *testing.T) {
+	t.Parallel()
 	policy := fmt.Sprint(renderChart(t, "--set", "agent.sever.enabled=true").mustFind(t, "ValidatingAdmissionPolicy", "rollcall-sever."+releaseNamespace).Object["spec"])
 	for field := range reflect.TypeFor[v1alpha1.FailoverStatus]().Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")

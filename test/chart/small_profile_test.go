@@ -33,6 +33,7 @@ func longRunningContainers(t *testing.T, r renderedObjects, kind, name string) m
 }
 
 func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", smallProfile)
 	var workloads []string
 	for _, o := range r {
@@ -87,6 +88,7 @@ func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
 }
 
 func TestSmallProfileSpreadsItsPodsAndLetsNodesGo(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", smallProfile)
 	pod := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server"))
 	// With minDomains, pods would stay Pending on one node. With matchLabelKeys, they could share a node after an upgrade.
@@ -132,6 +134,7 @@ func TestPodsPreemptOthersOnlyIfAsked(t *testing.T) {
 
 // Volumes, ports and ServiceAccounts that pods refer to must exist, or the pods wouldn't start.
 func TestPodReferencesExist(t *testing.T) {
+	t.Parallel()
 	for _, set := range []string{"profile=full", smallProfile, smallProfile + ",small.replicas=1", smallProfile + ",server.tls.enabled=false", smallProfile + ",etcd.endpoints={https://etcd.example.com:2379}"} {
 		r := renderChart(t, "--set", set)
 		for _, o := range r {
@@ -171,6 +174,7 @@ func TestPodReferencesExist(t *testing.T) {
 
 // All parts in a pod share one ServiceAccount, so it needs the permissions of each.
 func TestSmallProfilePodHasPermissionsOfAllComponents(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--set", smallProfile)
 	account := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server")).Spec.ServiceAccountName
 	for _, part := range []string{"controller", "server", "gatekeeper"} {
@@ -183,6 +187,7 @@ func TestSmallProfilePodHasPermissionsOfAllComponents(t *testing.T) {
 
 // The command rollcall etcd can read the settings that the chart writes.
 func TestEtcdMemberSettingsAreReadable(t *testing.T) {
+	t.Parallel()
 	for set, members := range map[string]int{smallProfile: 3, smallProfile + ",small.replicas=1": 1} {
 		spec := podTemplate(t, renderChart(t, "--set", set).mustFind(t, "StatefulSet", "rollcall-server")).Spec
 		i := slices.IndexFunc(spec.InitContainers, func(c corev1.Container) bool { return c.Name == "etcd-member" })
@@ -207,6 +212,7 @@ func TestEtcdMemberSettingsAreReadable(t *testing.T) {
 // The small profile enables the severer and readiness gates by default. The user can still switch
 // them off.
 func TestProfileSetsSevererAndReadinessGateDefaults(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		set  string
 		want bool
@@ -257,6 +263,7 @@ func TestUpgradeToFullProfileKeepsProtection(t *testing.T) {
 }
 
 func TestSmallProfileAppliesComponentValues(t *testing.T) {
+	t.Parallel()
 	r := renderChart(t, "--values", writeValuesFile(t, `
 profile: small
 image: {repository: example.com/rollcall, tag: v1}

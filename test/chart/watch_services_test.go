@@ -16,6 +16,7 @@ import (
 )
 
 func TestOneValueWatchesServices(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		values string
 		want   bool

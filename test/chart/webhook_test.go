@@ -16,6 +16,7 @@ import (
 )
 
 func TestValuesAndClusterChooseTheAdmission(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name, values string
 		hasPolicyAPI bool // the cluster has MutatingAdmissionPolicies
@@ -54,6 +55,7 @@ func TestValuesAndClusterChooseTheAdmission(t *testing.T) {
 }
 
 func TestAPIServerCanReachAndTrustTheWebhook(t *testing.T) {
+	t.Parallel()
 	for profile, workload := range map[string][2]string{"full": {"Deployment", "rollcall-controller"}, "small": {"StatefulSet", "rollcall-server"}} {
 		for _, provider := range []string{"job", "certManager"} {
 			t.Run(profile+" with certificates by "+provider, func(t *testing.T) {

@@ -34,6 +34,7 @@ func (cp *ControlPlane) startAPIServer(ctx context.Context, config Config) error
 			// The API server creates this namespace shortly after it is ready.
 			return checkHTTPStatus(ctx, client, cp.apiServerURL+"/api/v1/namespaces/default")
 		},
+		env: []string{"GOGC=300"}, // the tests are short of processor time, and not of memory
 		args: append([]string{
 			"--etcd-servers=" + cp.Etcd.Endpoint(),
 			"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", fmt.Sprintf("--secure-port=%d", port),

@@ -78,14 +78,14 @@ func TestControlPlaneSupportsPodsTokensAndCRDs(t *testing.T) {
 		t.Errorf("a user without permissions listed pods: got %v, want Forbidden", err)
 	}
 
-	if err := cp.InstallCRDs(ctx, "testdata"); err != nil {
+	if err := cp.InstallCRDs("testdata"); err != nil {
 		t.Fatal(err)
 	}
 	kubectl := exec.CommandContext(ctx, cp.KubectlPath(), "--kubeconfig", cp.AdminKubeconfig(), "get", "widgets", "-A")
 	if out, err := kubectl.CombinedOutput(); err != nil || !strings.Contains(string(out), "No resources found") {
 		t.Errorf("kubectl get, for a kind that was just installed: %v: %s", err, out)
 	}
-	if err := cp.InstallCRDs(ctx, t.TempDir()); err == nil || !strings.Contains(err.Error(), "no CustomResourceDefinition") {
+	if err := cp.InstallCRDs(t.TempDir()); err == nil || !strings.Contains(err.Error(), "no CustomResourceDefinition") {
 		t.Errorf("a directory without CRDs: got %v", err)
 	}
 }

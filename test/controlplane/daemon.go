@@ -25,6 +25,7 @@ type Daemon struct {
 	name         string
 	path         string
 	args         []string
+	env          []string // added to the environment
 	port         int
 	logPath      string
 	startTimeout time.Duration
@@ -68,7 +69,7 @@ func (d *Daemon) start(ctx context.Context) error {
 	}
 	defer log.Close()
 	cmd := exec.Command(d.path, d.args...)
-	cmd.Dir = filepath.Dir(d.logPath)
+	cmd.Dir, cmd.Env = filepath.Dir(d.logPath), append(os.Environ(), d.env...)
 	cmd.Stdout, cmd.Stderr = log, log
 	child, err := d.spawner.Start(cmd)
 	if err != nil {

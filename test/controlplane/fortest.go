@@ -15,7 +15,21 @@ import (
 )
 
 // sharedControlPlane starts the control plane that all tests of a package use. It ends with the process.
-var sharedControlPlane = sync.OnceValues(func() (*ControlPlane, error) {
+var sharedControlPlane = sync.OnceValues(startWithCRDs)
+
+// maxBorrowed limits the control planes that Borrow starts, because each costs seconds of processor time.
+const maxBorrowed = 3
+
+// unborrowed holds the control planes that no test has borrowed at present. Each starts at its first use.
+var unborrowed = func() chan func() (*ControlPlane, error) {
+	all := make(chan func() (*ControlPlane, error), maxBorrowed)
+	for range maxBorrowed {
+		all <- sync.OnceValues(startWithCRDs)
+	}
+	return all
+}()
+
+func startWithCRDs() (*ControlPlane, error) {
 	root, err := assets.RepoRoot()
 	if err != nil {
 		return nil, err
@@ -26,8 +40,8 @@ var sharedControlPlane = sync.OnceValues(func() (*ControlPlane, error) {
 	if err != nil {
 		return nil, err
 	}
-	return cp, cp.InstallCRDs(ctx, filepath.Join(root, "config", "crd", "bases"))
-})
+	return cp, cp.InstallCRDs(filepath.Join(root, "config", "crd", "bases"))
+}
 
 // ForTest returns a control plane with Rollcall's CRDs, which all tests of a package share. With
 // -short, it skips the test. If the programs are missing, the test fails.
@@ -36,10 +50,24 @@ var sharedControlPlane = sync.OnceValues(func() (*ControlPlane, error) {
 // ForTest first and pass goleak.IgnoreCurrent.
 func ForTest(t *testing.T) *ControlPlane {
 	t.Helper()
+	return require(t, sharedControlPlane)
+}
+
+// Borrow is like ForTest, but no other test uses the control plane until this one ends. So tests of controllers that
+// watch the whole cluster can run in parallel. Later tests get the same control plane: delete what would disturb them.
+func Borrow(t *testing.T) *ControlPlane {
+	t.Helper()
+	get := <-unborrowed
+	t.Cleanup(func() { unborrowed <- get })
+	return require(t, get)
+}
+
+func require(t *testing.T, get func() (*ControlPlane, error)) *ControlPlane {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("starts a kube-apiserver")
 	}
-	cp, err := sharedControlPlane()
+	cp, err := get()
 	if err != nil {
 		t.Fatalf("no control plane: %v", err)
 	}

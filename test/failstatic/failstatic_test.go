@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -128,12 +129,26 @@ func TestClientsStayOnlineIfAComponentIsDown(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stops each part of a complete installation for a while")
 	}
+	rows := regexp.MustCompile(*rowFilter)
+	cases := slices.DeleteFunc(slices.Clone(failureCases), func(r failureCase) bool { return !rows.MatchString(r.name) })
+	if len(cases) == 0 {
+		t.Fatalf("-rows %s matches no row", rows)
+	}
+	// The cases mostly wait, so two installations share them.
+	for half := range slices.Chunk(cases, (len(cases)+1)/2) {
+		t.Run("from "+half[0].name, func(t *testing.T) {
+			t.Parallel()
+			runOnOneInstallation(t, half)
+		})
+	}
+}
+
+func runOnOneInstallation(t *testing.T, cases []failureCase) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	rows := regexp.MustCompile(*rowFilter)
 	env := startTestEnv(ctx, t)
-	for _, r := range failureCases {
-		if rows.MatchString(r.name) && !env.runCase(r) {
+	for _, r := range cases {
+		if !env.runCase(r) {
 			break
 		}
 	}

@@ -28,7 +28,10 @@ func TestHungServerIsDetectedWithFewAgents(t *testing.T) {
 	}
 	binary := harness.Build(t, "cmd/rollcall")
 	for _, nodes := range []int{2, 1} {
-		t.Run(fmt.Sprintf("%d machines", nodes), func(t *testing.T) { checkHangsAreDetected(t, binary, nodes) })
+		t.Run(fmt.Sprintf("%d machines", nodes), func(t *testing.T) {
+			t.Parallel()
+			checkHangsAreDetected(t, binary, nodes)
+		})
 	}
 }
 

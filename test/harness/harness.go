@@ -3,10 +3,6 @@ package harness
 
 import (
 	"context"
-	"os"
-	"os/exec"
-	"path"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -37,20 +33,6 @@ func Start(t testing.TB, component interface {
 	})
 	t.Cleanup(stop)
 	return stop
-}
-
-// Build builds a program of this repository, such as "cmd/rollcall", and returns its path.
-// It builds without cgo, even when the test runs with the race detector: the other variant
-// would compile every dependency once more.
-func Build(t testing.TB, program string) string {
-	t.Helper()
-	file := filepath.Join(t.TempDir(), path.Base(program))
-	cmd := exec.Command("go", "build", "-o", file, "github.com/rollcall-dev/rollcall/"+program)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("Building %s: %v\n%s", program, err, out)
-	}
-	return file
 }
 
 // Eventually waits until condition returns true, and fails the test if that takes longer than WaitTimeout.

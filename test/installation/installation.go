@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/go-logr/logr"
@@ -94,10 +95,15 @@ func Start(ctx context.Context, cfg Config) (*Installation, error) {
 	if err := w.cfg.validate(); err != nil {
 		return w, err
 	}
-	klog.SetLogger(klog.NewKlogr().V(9)) // hides client-go's messages
-	log.SetLogger(logr.Discard())
+	hideLibraryLogs()
 	return w, w.start(ctx)
 }
+
+// hideLibraryLogs runs once, because klog's logger must not change while another installation uses it.
+var hideLibraryLogs = sync.OnceFunc(func() {
+	klog.SetLogger(klog.NewKlogr().V(9))
+	log.SetLogger(logr.Discard())
+})
 
 func (w *Installation) start(ctx context.Context) (err error) {
 	if w.repoRoot, err = assets.RepoRoot(); err != nil {
@@ -120,7 +126,7 @@ func (w *Installation) start(ctx context.Context) (err error) {
 		return err
 	}
 	w.cfg.OnStartupStep("installing the CRDs, and creating nodes and pods")
-	if err := w.ControlPlane.InstallCRDs(ctx, filepath.Join(w.repoRoot, "config", "crd", "bases")); err != nil {
+	if err := w.ControlPlane.InstallCRDs(filepath.Join(w.repoRoot, "config", "crd", "bases")); err != nil {
 		return err
 	}
 	var nodes []podInfo

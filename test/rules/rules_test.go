@@ -80,20 +80,16 @@ func TestNoFileIsLongerThan500Lines(t *testing.T) {
 	}
 }
 
-// Tests with testing/synctest may sleep, because they use a fake clock.
+// sleepPattern matches time.Sleep, and a receive from time.After outside a select.
+var sleepPattern = regexp.MustCompile(`(?m)\btime\.Sleep\(|^\s*<-time\.After\(`)
+
+// Tests with testing/synctest may sleep, because they use a fake clock. Benchmarks may wait while they measure.
 func TestNoTestSleeps(t *testing.T) {
 	for _, f := range listGoFiles(t) {
-		if !f.isTest() || !f.imports("time") || f.imports("testing/synctest") {
-			continue
+		hasOnlyBenchmarks := bytes.Contains(f.source, []byte("\nfunc Benchmark")) && !bytes.Contains(f.source, []byte("*testing.T)"))
+		if f.isTest() && !f.imports("testing/synctest") && !hasOnlyBenchmarks && sleepPattern.Match(f.source) {
+			t.Errorf("%s sleeps: wait for a condition with harness.Eventually, or use testing/synctest", f.name)
 		}
-		ast.Inspect(f.syntax, func(n ast.Node) bool {
-			if s, ok := n.(*ast.SelectorExpr); ok && s.Sel.Name == "Sleep" {
-				if x, ok := s.X.(*ast.Ident); ok && x.Name == "time" {
-					t.Errorf("%s calls time.Sleep: wait for a condition with harness.Eventually, or use testing/synctest", f.name)
-				}
-			}
-			return true
-		})
 	}
 }
 
