@@ -33,6 +33,8 @@ type Window struct {
 type step struct {
 	at time.Time
 	Counts
+	// ignoredDrops aren't in Counts.Dropped. The tallies still count them as failed.
+	ignoredDrops uint64
 }
 
 // Add adds a reading. Set ignoreDrops while the severer may reset the pod's connections, because its resets look like
@@ -48,17 +50,17 @@ func (w *Window) Add(now time.Time, total *Counts, ignoreDrops bool) {
 	if total.Ended() == w.total.Ended() {
 		return
 	}
-	w.steps = append(w.steps, step{now, *total})
-	added := &w.steps[len(w.steps)-1].Counts
+	w.steps = append(w.steps, step{at: now, Counts: *total})
+	added := &w.steps[len(w.steps)-1]
 	added.subtract(&w.total)
 	if ignoreDrops {
-		added.Dropped = 0
+		added.ignoredDrops, added.Dropped = added.Dropped, 0
 	}
 	if added.Failed() > 0 {
 		w.lastFailureAt = now
 	}
 	w.total = *total
-	w.sum.add(added)
+	w.sum.add(&added.Counts)
 	for bucket, answers := range w.sum.AnswerWaits {
 		w.peaks[bucket] = max(w.peaks[bucket], answers)
 	}
@@ -76,6 +78,11 @@ func (w *Window) Sum() wire.RequestCounts {
 	c.OthersEnded, c.OthersFailed = withoutWorst(&s.ByAddress)
 	if c.OthersEnded < minOtherRequests {
 		c.OthersEnded, c.OthersFailed = withoutWorst(&s.ByConn)
+	}
+	// The tallies don't show which clients had the ignored drops. Assume that the other clients had them all, so that
+	// a reset never counts against the pod.
+	for i := range w.steps {
+		c.OthersFailed = max(0, c.OthersFailed-int(w.steps[i].ignoredDrops))
 	}
 	if s.Abandoned > 0 {
 		c.AbandonedAfter = (time.Duration(s.AbandonWaitMicros/s.Abandoned) * time.Microsecond).Round(100 * time.Millisecond)

@@ -59,6 +59,20 @@ func TestBehindAProxyEachConnectionIsAClient(t *testing.T) {
 	}
 }
 
+func TestIgnoredDropsAreNoFailuresOfOtherClients(t *testing.T) {
+	// One client abandons 30 requests. Another abandons 2, and the severer resets 10 of its requests.
+	reading := Counts{Abandoned: 32, Dropped: 10, ByAddress: [Groups]Tally{{30, 30}, {12, 12}}}
+	total := reading
+	var w Window
+	if w.Add(start, &total, true); w.Sum().OthersFailed != 2 {
+		t.Errorf("got %+v, want 2 failures of other clients", w.Sum())
+	}
+	total.add(&reading)
+	if w.Add(start.Add(wire.RequestWindow), &total, false); w.Sum().OthersFailed != 12 {
+		t.Errorf("got %+v, want that later drops count again", w.Sum())
+	}
+}
+
 func TestReportsFollowOnlyChangesThatMatter(t *testing.T) {
 	var r Report
 	now := start
