@@ -101,6 +101,8 @@ type watch struct {
 	// conns has the connections of the current scan, and previous those of the scan before, both by Conn.ID. Begin
 	// swaps the two maps. A connection stays in them for as long as each scan shows it.
 	conns, previous map[uint64]trackedConn
+	// newConns counts the connections in conns that aren't in previous.
+	newConns int
 	// servedAt is when the server last worked for a client. Work is an answer, data on a stream or a download, a read
 	// from an upload, or taking input that had to wait. A prompt read or a prompt answer to a probe isn't work. During
 	// a watch, servedAt is never zero and never moves back.
@@ -152,6 +154,7 @@ func (m *Meter) Begin(now, earlierServedAt time.Time) {
 	}
 	m.conns, m.previous = m.previous, m.conns
 	clear(m.conns)
+	m.newConns = 0
 }
 
 func (m *Meter) startWatch(earlierServedAt time.Time) {
@@ -192,8 +195,13 @@ func (m *Meter) Add(c Conn) {
 	if c.isClient() && (!c.EndsAtProxy || !m.reader.isBlocked()) {
 		m.noteTransfer(c, before.Conn, isKnown)
 	}
-	if count := max(len(m.conns), len(m.previous)); isKnown || count < maxTrackedConns || t.state.Waits() && count < 2*maxTrackedConns {
+	// Each connection of the previous scan may still follow in this one, so it keeps its place.
+	switch count := len(m.previous) + m.newConns; {
+	case isKnown:
 		m.conns[c.ID] = t
+	case count < maxTrackedConns || t.state.Waits() && count < 2*maxTrackedConns:
+		m.conns[c.ID] = t
+		m.newConns++
 	}
 }
 

@@ -1,6 +1,7 @@
 package meter
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -76,6 +77,20 @@ func TestAMeterOfManyConnectionsIsBoundedAndSeesAllWork(t *testing.T) {
 	last := s.conns[len(s.conns)-1]
 	if s.run(5*time.Second, func() { last.write(5) }); len(s.meter.conns) > 2*maxTrackedConns || !s.works() {
 		t.Errorf("the Meter has %d connections, and says %+v", len(s.meter.conns), s.waits)
+	}
+}
+
+func TestAMeterIsBoundedIfAScanListsNewConnectionsFirst(t *testing.T) {
+	s := newTestServer(0)
+	for range 2 {
+		for range 2*maxTrackedConns - 1 {
+			s.connect().send()
+		}
+		slices.Reverse(s.conns)
+		s.run(scanInterval, nil)
+	}
+	if got := len(s.meter.conns); got != 2*maxTrackedConns {
+		t.Errorf("the Meter has %d connections, want %d", got, 2*maxTrackedConns)
 	}
 }
 
