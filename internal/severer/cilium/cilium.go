@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 
 	"github.com/cilium/ebpf"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/bpfmap"
 )
 
 // pinDirs are where Cilium pins its maps. It uses the second if something else occupies the first.
@@ -102,18 +104,13 @@ func search[K key](path string, isWanted func(client, backend netip.AddrPort) bo
 // forEachEntry visits the entries of outgoing TCP connections through Services.
 func forEachEntry[K key](table *ebpf.Map, visit func(entry)) error {
 	const batchSize = 4096
-	keys, values := make([]K, batchSize), make([]value, batchSize)
-	for cursor := new(ebpf.MapBatchCursor); ; {
-		n, err := table.BatchLookup(cursor, keys, values, nil)
-		for i := range n {
-			if e, isThroughService := parseEntry(keys[i].tuple(), &values[i]); isThroughService {
-				visit(e)
-			}
+	err := bpfmap.ForEach(table, make([]K, batchSize), make([]value, batchSize), func(k *K, v *value) {
+		if e, isThroughService := parseEntry((*k).tuple(), v); isThroughService {
+			visit(e)
 		}
-		if errors.Is(err, ebpf.ErrKeyNotExist) {
-			return nil
-		} else if err != nil {
-			return fmt.Errorf("read Cilium's connections: %w", err)
-		}
+	})
+	if err != nil {
+		return fmt.Errorf("read Cilium's connections: %w", err)
 	}
+	return nil
 }

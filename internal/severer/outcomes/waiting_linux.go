@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/bpfmap"
 )
 
 // batchSize is how many entries of a map one system call reads.
@@ -100,15 +101,5 @@ type batch[K, V any] struct {
 }
 
 func (b *batch[K, V]) forEach(m *ebpf.Map, visit func(*K, *V)) error {
-	for cursor := new(ebpf.MapBatchCursor); ; {
-		n, err := m.BatchLookup(cursor, b.keys[:], b.values[:], nil)
-		for i := range n {
-			visit(&b.keys[i], &b.values[i])
-		}
-		if errors.Is(err, ebpf.ErrKeyNotExist) {
-			return nil
-		} else if err != nil {
-			return fmt.Errorf("list the eBPF map: %w", err)
-		}
-	}
+	return bpfmap.ForEach(m, b.keys[:], b.values[:], visit)
 }
