@@ -355,6 +355,26 @@ func TestManifestsThatRestoreOnlyTheProbeKeepTheLabelAndTheGate(t *testing.T) {
 	}
 }
 
+func TestManifestsSayThatThereIsNoProbeToRestore(t *testing.T) {
+	s := withPresence(afterAdoption(deploymentState()), v1alpha1.DivertLabel, 0)
+	all, notes, err := ManifestPatches(s, Options{Undo: true, ReplaceLivenessProbe: true})
+	if err != nil || len(all) > 0 || len(notes) != 1 || !strings.Contains(notes[0], "no replaced liveness probe for service/web") {
+		t.Errorf("got %v, the notes %q and the error %v, want only a note", all, notes, err)
+	}
+}
+
+func TestManifestsThatReplaceTheProbeAddNoNeedlessLabel(t *testing.T) {
+	for _, mode := range []v1alpha1.DivertMode{"", v1alpha1.DivertEndpointSlice, v1alpha1.DivertNone} {
+		s := withPresence(deploymentState(), mode, 0)
+		s.Presences[0].Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionDiverted, Status: metav1.ConditionTrue}}
+		s.Deployments[0].Spec.Template.Spec.Containers[0].LivenessProbe = &corev1.Probe{PeriodSeconds: 10, FailureThreshold: 3}
+		all, _, err := ManifestPatches(s, Options{ReplaceLivenessProbe: true})
+		if err != nil || len(all) != 2 || all[1].Object.Kind.Kind != "Presence" || nestedField(all[0].Patch, "spec", "template", "metadata") != nil {
+			t.Errorf("mode %q: got %v and the error %v, want patches only for the probe and the Presence", mode, all, err)
+		}
+	}
+}
+
 func TestManifestsReturnsObjectsToChange(t *testing.T) {
 	for name, tt := range map[string]struct {
 		s    State
@@ -367,6 +387,9 @@ func TestManifestsReturnsObjectsToChange(t *testing.T) {
 		"a StatefulSet":                   {statefulSetState("RollingUpdate"), Options{}, "statefulset.apps/db service/db"},
 		"a Rollout":                       {rolloutState(t, false), Options{}, "rollout.argoproj.io/web service/web"},
 		"a Rollout of a Deployment":       {rolloutState(t, true), Options{}, "deployment.apps/web service/web"},
+		"a Presence with EndpointSlices":  {withPresence(deploymentState(), v1alpha1.DivertEndpointSlice, 0), Options{}, ""},
+		"EndpointSlices after adoption":   {withPresence(afterAdoption(deploymentState()), v1alpha1.DivertEndpointSlice, 0), Options{}, "deployment.apps/web service/web"},
+		"pods that all have the gate":     {withPresence(deploymentState(), "", 2), Options{}, ""},
 		"a Presence with readiness gates": {withPresence(deploymentState(), v1alpha1.DivertReadinessGate, 0), Options{}, "deployment.apps/web"},
 	} {
 		all, _, err := ManifestPatches(tt.s, tt.o)

@@ -15,7 +15,7 @@ type ManifestPatch struct {
 }
 
 // ManifestPatches returns the patches for a Service and its workloads, in the order in which to deploy
-// them. The notes name pods whose manifest isn't known.
+// them. The notes name pods whose manifest isn't known, or say why no patch is needed.
 func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []string, err error) {
 	p := planner{State: s, Options: o, desiredLabelValue: labelValueTrue}
 	if o.Undo {
@@ -44,6 +44,19 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 		if o.Undo {
 			return nil, nil, errors.New("the Service doesn't need the label, because its Presence uses readiness gates: " +
 				"remove the readiness gate from the pod template yourself")
+		}
+	}
+	// A Service that selects the label needs it in the manifests, even if Rollcall doesn't use it.
+	if !usesGate && !o.Undo && !p.serviceSelectsAcceptingLabel() {
+		needsNoLabel, err := p.canFailOverWithoutLabel()
+		if err != nil {
+			return nil, nil, err
+		}
+		if needsNoLabel {
+			if o.ReplaceLivenessProbe {
+				patches, err = p.addLivenessProbePatches(nil)
+			}
+			return patches, p.plan.Notes, err
 		}
 	}
 	done := map[ObjectRef]bool{}
