@@ -69,6 +69,10 @@ func TestHungPodsLeaveWhileHalfOfThePodsAnswer(t *testing.T) {
 			}
 			w.runFor(5 * time.Second)
 			w.wantLeaving(c.leaving, c.words)
+			frozen := problem.OfCondition(&w.presence.Status, meta.FindStatusCondition(w.presence.Status.Conditions, v1alpha1.ConditionFrozen))
+			if strings.Contains(frozen.Cause, verdict.LiftLimitsAdvice) {
+				t.Errorf("got %+v, want the advice in the fix alone", frozen)
+			}
 		})
 	}
 }

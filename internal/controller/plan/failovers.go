@@ -317,6 +317,9 @@ func (d *Decision) planFailovers(now time.Time, p Policy, brake verdict.Brake, f
 		if why := f.whyTooManyAreOut(p, s); why != "" {
 			stuck = true
 			d.addBlockedReason("%s stays in service: %s", s.Name, why)
+			if s.Verdict.IsUnresponsive {
+				d.BlockedFix = verdict.LiftLimitsAdvice + "."
+			}
 			continue
 		}
 		targets, blocked, full := r.distribute(s.Sessions)

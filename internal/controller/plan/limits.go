@@ -35,11 +35,7 @@ func (f *fleetState) whyTooManyAreOut(p Policy, s *ServerState) string {
 	if isExempt || f.outOfServiceCount < allowed || f.countedFailedNodes[s.FailedNode] {
 		return ""
 	}
-	why := fmt.Sprintf("%d of at most %d servers are out of service already", f.outOfServiceCount, allowed)
-	if s.Verdict.IsUnresponsive {
-		why += ". " + verdict.LiftLimitsAdvice
-	}
-	return why
+	return fmt.Sprintf("%d of at most %d servers are out of service already", f.outOfServiceCount, allowed)
 }
 
 // whyOthersAreTooBusy explains why Policy.MaxLoadPercent keeps a server in service. It returns "" if it doesn't.

@@ -260,6 +260,8 @@ type Decision struct {
 	DependsOnRestart bool
 	// BlockedMessage explains which action is blocked now, and why. Empty: nothing is blocked.
 	BlockedMessage string
+	// BlockedFix says how a user can allow the blocked action. It may be empty.
+	BlockedFix string `json:",omitempty"`
 	// BlockedByCapacity is true if clients of a failed server stay there, because the receivers don't have
 	// enough free capacity, or would be busier than Policy.MaxLoadPercent.
 	BlockedByCapacity bool

@@ -41,6 +41,7 @@ func (s statusEditor) addOutlook(in Input, group *assess.MemberGroup) {
 		s.explain(frozen, problem.Newf(v1alpha1.ReasonRestartDue,
 			"Rollcall restarts %s at %s if it still hangs. It can't take the pod out of service.", restart.Server, restart.DueAt.UTC().Format("15:04:05 MST")))
 	case o.NeedsRestart == "" || frozen.Status == metav1.ConditionTrue || policy.Mode != v1alpha1.ModeAutomatic:
+	case group.PlanDecision.BlockedFix != "": // the message reports a present problem, which matters more
 	case policy.Restart == nil:
 		frozen.Message += " To have a hung pod restarted instead, set servers.failover.restart."
 	default:

@@ -142,13 +142,14 @@ func (s statusEditor) setFrozenCondition(group *assess.MemberGroup, brake verdic
 		stopped := problem.New(brake.Reason, "Failover is stopped. "+brake.Message)
 		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, stopped.WithFirstFix(brake.Fix))
 	case group.PlanDecision.BlockedByCapacity:
-		s.set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, group.PlanDecision.BlockedMessage)
+		full := problem.New(v1alpha1.ReasonNoHeadroom, group.PlanDecision.BlockedMessage)
+		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, full.WithFirstFix(group.PlanDecision.BlockedFix))
 	default:
 		message := notFrozenMessage(group)
 		if group.PlanDecision.BlockedMessage != "" {
 			message += " Not now: " + group.PlanDecision.BlockedMessage
 		}
-		s.set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, message)
+		s.report(v1alpha1.ConditionFrozen, metav1.ConditionFalse, problem.New(v1alpha1.ReasonNotFrozen, message).WithFix(group.PlanDecision.BlockedFix))
 	}
 }
 
