@@ -120,7 +120,7 @@ func (p *plugin) readProbeEndpoints(ctx context.Context, c *cluster.Client, name
 	case s.Presence.Spec.Servers == nil:
 		return exit.Failuref("presence/%s has no spec.servers, so agents probe no pods for it. Name a Presence of servers", name)
 	case s.Presence.ServiceProblem() != "":
-		return exit.Failuref("agents probe no pods for presence/%s. %s", name, strings.TrimSuffix(problem.New(v1alpha1.ReasonServiceUnusable, s.Presence.ServiceProblem()).Message(), "."))
+		return exit.Failuref("agents probe no pods for presence/%s. %s", name, strings.TrimSuffix(problem.OfService(s.Presence).Message(), "."))
 	case s.Presence.Resolved().Spec.Servers.Probe.Kernel != nil:
 		return exit.Failuref("presence/%s relies on the kernel's evidence. Agents send it no probes, so it needs no NetworkPolicy", name)
 	}

@@ -47,6 +47,15 @@ func OfHang(c *v1alpha1.HangCause) Problem {
 	return New(string(c.Reason), c.Message).WithFix(cmp.Or(fixByHangCause[c.Reason], fixByHangCause[v1alpha1.CauseUnknown]))
 }
 
+// OfService returns why a Presence with servers.service selects no pods. p must have a ServiceProblem.
+func OfService(p *v1alpha1.Presence) Problem {
+	unusable := New(v1alpha1.ReasonServiceUnusable, p.ServiceProblem())
+	if from := p.Status.FromService; from == nil || from.Service != p.Spec.Servers.Service {
+		return unusable.WithFix("If this lasts, check that a controller runs, and read its logs: " + listPods)
+	}
+	return unusable
+}
+
 // WithFix replaces the usual fix by one for this case, such as a command with the name of a Service.
 func (p Problem) WithFix(fix string) Problem {
 	p.Fix = fix

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
@@ -45,5 +46,23 @@ func TestALongCauseKeepsItsFix(t *testing.T) {
 	message := s.condition(v1alpha1.ConditionKernelAsked).Message
 	if n := len([]rune(s.Problems[0].Cause)); n != maxMessageLength || !strings.HasSuffix(message, problem.UsualFix(v1alpha1.ReasonNoSeverer)) {
 		t.Errorf("the cause has %d characters, and the message is %s", n, message)
+	}
+}
+
+func TestOnlyAServiceThatWasReadNeedsAChange(t *testing.T) {
+	for wantFix, statuses := range map[string][]*v1alpha1.ServiceSettings{
+		"If this lasts":  {nil, {Service: "former"}},
+		"Name a Service": {{Service: "web"}},
+	} {
+		for _, from := range statuses {
+			group := &assess.MemberGroup{}
+			group.Presence = &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web"}}}
+			group.Presence.Status.FromService = from
+			group.RejectReason, group.RejectCause = v1alpha1.ReasonServiceUnusable, group.Presence.ServiceProblem()
+			got := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), group).Problems[0]
+			if got.Cause != group.RejectCause || !strings.HasPrefix(got.Fix, wantFix) {
+				t.Errorf("with %+v: got %+v, want the fix %q", from, got, wantFix)
+			}
+		}
 	}
 }

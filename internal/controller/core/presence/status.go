@@ -33,8 +33,12 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *assess.Result, group *assess.M
 		s.Mode = nodesModeColumn(group.Presence)
 	}
 	if group.RejectReason != "" {
-		s.set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, group.RejectReason, group.RejectCause)
-		s.set(v1alpha1.ConditionReady, metav1.ConditionFalse, group.RejectReason, group.RejectCause)
+		rejected := problem.New(group.RejectReason, group.RejectCause)
+		if group.RejectReason == v1alpha1.ReasonServiceUnusable {
+			rejected = problem.OfService(group.Presence)
+		}
+		s.report(v1alpha1.ConditionAccepted, metav1.ConditionFalse, rejected)
+		s.report(v1alpha1.ConditionReady, metav1.ConditionFalse, rejected)
 		for _, c := range last.Conditions {
 			if c.Type != v1alpha1.ConditionAccepted && c.Type != v1alpha1.ConditionReady {
 				s.remove(c.Type) // it isn't known for a rejected Presence
