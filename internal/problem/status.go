@@ -3,6 +3,7 @@ package problem
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -10,13 +11,20 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// OfCondition returns what a condition of a Presence reports. An older controller writes no status.problems, so its
-// whole message counts as the cause.
+// OfCondition returns what a condition of a Presence reports. An older controller writes no status.problems, so the
+// problem then comes from OfMessage.
 func OfCondition(s *v1alpha1.PresenceStatus, c *metav1.Condition) Problem {
 	if i := slices.IndexFunc(s.Problems, func(p v1alpha1.Problem) bool { return p.Condition == c.Type }); i >= 0 {
 		return fromAPI(s.Problems[i])
 	}
-	return Problem{Reason: c.Reason, Cause: c.Message, Fix: UsualFix(c.Reason)}
+	return OfMessage(c)
+}
+
+// OfMessage returns what a condition without an entry in status.problems reports, such as that of a Failover. The fix
+// is the usual one for the reason. The cause is the message without that fix.
+func OfMessage(c *metav1.Condition) Problem {
+	fix := UsualFix(c.Reason)
+	return Problem{Reason: c.Reason, Cause: strings.TrimSuffix(c.Message, " "+fix), Fix: fix}
 }
 
 // OfReason returns what a Presence reports for a reason, such as its status.reason.

@@ -154,7 +154,8 @@ func (c *checker) explainNotClosed(ctx context.Context) error {
 			return &fault{cause: "The severer has closed the connection, but its reset didn't reach the client.", fix: "Check whether a firewall or the network plugin drops TCP resets between pods."}
 		}
 		if severing := conditionIf(failovers.Items[i].Status.Conditions, v1alpha1.ConditionSevering, metav1.ConditionFalse); severing != nil {
-			return &fault{cause: severing.Message, fix: fix}
+			found := problem.OfMessage(severing)
+			return &fault{cause: found.Cause, fix: cmp.Or(found.Fix, fix)}
 		}
 	}
 	return &fault{cause: "No severer has closed the client's connection.", fix: fix}

@@ -22,6 +22,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/check/testapp"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 const system = "rollcall-system"
@@ -34,6 +35,7 @@ type fakeCluster struct {
 	serverStatus     corev1.PodStatus
 	// before and after are the status of the Presence before and after the hang.
 	before, after       v1alpha1.PresenceStatus
+	failoverConditions  []metav1.Condition
 	annotates, marks    bool
 	clientResult        testapp.Result
 	refusal             error // of every new pod
@@ -122,6 +124,11 @@ func (f *fakeCluster) hang(ctx context.Context, api client.Client, pod *corev1.P
 	var p v1alpha1.Presence
 	err = errors.Join(err, api.Get(ctx, client.ObjectKeyFromObject(slice), &p))
 	p.Status = f.after
+	if len(f.failoverConditions) > 0 {
+		fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: hungPod}}
+		fo.Status.Conditions = f.failoverConditions
+		err = errors.Join(err, api.Create(ctx, fo))
+	}
 	return errors.Join(err, api.Update(ctx, &p), api.Create(ctx, slice))
 }
 
@@ -186,6 +193,11 @@ func TestEachFaultIsNamedWithItsFix(t *testing.T) {
 		"the kernel can't close connections": {func(f *fakeCluster) {
 			f.after, f.clientResult = withCondition(f.after, v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonCannotClose, "It can't."), testapp.Result{HasHung: true}
 		}, []string{"FAIL closed It can't. fix: Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY"}},
+		"the severer isn't allowed to close connections": {func(f *fakeCluster) {
+			denied := problem.New(v1alpha1.ReasonNotPermitted, "The kernel refuses.")
+			f.failoverConditions = []metav1.Condition{{Type: v1alpha1.ConditionSevering, Status: metav1.ConditionFalse, Reason: denied.Reason, Message: denied.Message()}}
+			f.clientResult = testapp.Result{HasHung: true}
+		}, []string{"FAIL closed The kernel refuses. fix: Allow privileged pods"}},
 		"the proxy ignores the endpoint": {func(f *fakeCluster) { f.clientResult.ServedAfter = 0 }, []string{"ok closed", "FAIL served again", "kube-proxy"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -306,6 +307,12 @@ func TestOnlyClientsOfOrderedPortAreDisconnected(t *testing.T) {
 }
 
 func TestFailedSeveringIsReportedAndRetried(t *testing.T) {
+	wantFix := map[string]string{
+		v1alpha1.ReasonHostNetwork:  "Remove hostNetwork",
+		v1alpha1.ReasonNoNamespace:  "agent.sever.networkNamespaces",
+		v1alpha1.ReasonNotPermitted: "Allow privileged pods",
+		v1alpha1.ReasonNotSupported: "Use nodes whose kernel has",
+	}
 	for reason, c := range map[string]struct{ targetErr, destroyErr error }{
 		v1alpha1.ReasonHostNetwork:    {targetErr: cannotSever(v1alpha1.ReasonHostNetwork, "it shares its node's network")},
 		v1alpha1.ReasonNotDiverted:    {targetErr: cannotSever(v1alpha1.ReasonNotDiverted, "a Service still leads there")},
@@ -322,6 +329,9 @@ func TestFailedSeveringIsReportedAndRetried(t *testing.T) {
 				s.renewOrderFor(100, 5, 3*time.Second)
 				if s.closedCount() != 0 || s.lastCondition().reason != reason || s.lastCondition().status != metav1.ConditionFalse || s.lastCondition().message == "" {
 					t.Errorf("%d connections were closed with condition %+v, want none, and the reason of the failure", s.closedCount(), s.lastCondition())
+				}
+				if got := s.lastCondition().message; !strings.Contains(got, wantFix[reason]) || !strings.HasSuffix(got, problem.UsualFix(reason)) {
+					t.Errorf("got the message %q, want that it ends with the fix %q", got, wantFix[reason])
 				}
 				s.mu.Lock()
 				s.targetErr, s.destroyErr = nil, nil
