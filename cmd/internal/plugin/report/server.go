@@ -220,7 +220,7 @@ func PresenceWarnings(p *v1alpha1.Presence) (all []conditionSummary) {
 			all = append(all, conditionSummary{Reason: c.Reason, Message: problem.OfCondition(&p.Status, &c).Message()})
 		}
 	}
-	if reason := p.Status.Reason; status.HasNoCondition(reason) {
+	if reason := status.ReasonWithoutCondition(p); reason != "" {
 		all = append(all, conditionSummary{Reason: reason, Message: problem.OfReason(&p.Status, reason).Message()})
 	}
 	return all

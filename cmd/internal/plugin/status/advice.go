@@ -2,17 +2,22 @@ package status
 
 import (
 	"fmt"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// HasNoCondition reports whether a status.reason names a problem that is the reason of no condition.
-func HasNoCondition(reason string) bool {
-	switch reason {
-	case v1alpha1.ReasonMayNotTaint, v1alpha1.ReasonMayNotEvict, v1alpha1.ReasonOnlyServer, v1alpha1.ReasonNotRestartable, v1alpha1.ReasonRestartsUsedUp:
-		return true
+// ReasonWithoutCondition returns status.reason if it names a problem that is the reason of no condition. Otherwise it
+// returns "". A mode that the user has chosen is no problem.
+func ReasonWithoutCondition(p *v1alpha1.Presence) string {
+	reason := p.Status.Reason
+	isMode := reason == v1alpha1.ReasonModeAdvise || reason == v1alpha1.ReasonModeOff || reason == v1alpha1.ReasonObserveOnly
+	if isMode || slices.ContainsFunc(p.Status.Conditions, func(c metav1.Condition) bool { return c.Reason == reason }) {
+		return ""
 	}
-	return false
+	return reason
 }
 
 // AutomaticModeStep says how to switch a Presence of servers to the mode Automatic. The controller would undo

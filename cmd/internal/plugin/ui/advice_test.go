@@ -25,6 +25,7 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 	}{
 		{v1alpha1.ReasonOnlyServer, []metav1.Condition{alive}, "No other pod", "Add a replica"},
 		{v1alpha1.ReasonNotRestartable, []metav1.Condition{alive}, "no workload would replace", "budget"},
+		{v1alpha1.ReasonNoHeadroom, []metav1.Condition{alive}, "NoHeadroom", "Add pods"},
 		{v1alpha1.ReasonRestartsUsedUp, []metav1.Condition{alive}, "used up its restarts", "maxPerHour"},
 		{v1alpha1.ReasonOtherPortNotDiverted, []metav1.Condition{
 			alive, plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonOtherPortNotDiverted, "Service admin would go on routing to it."),

@@ -131,8 +131,7 @@ func (c *presenceIssue) show(p problem.Problem) { c.Problem, c.NextStep = p.Caus
 
 // remainingReason returns a reason that the user should know of although the conditions allow failover, or "".
 func remainingReason(p *v1alpha1.Presence) string {
-	reason := p.Status.Reason
-	if reason != "" && !slices.ContainsFunc(p.Status.Conditions, func(c metav1.Condition) bool { return c.Reason == reason }) {
+	if reason := status.ReasonWithoutCondition(p); reason != "" {
 		return reason
 	}
 	if c := status.PartlyDivertedCondition(p); c != nil {
