@@ -42,6 +42,9 @@ func Usual(reason string) Problem { return New(reason, table[reason].cause) }
 // UsualFix returns the fix for a reason that holds in every case, or "".
 func UsualFix(reason string) string { return table[reason].fix }
 
+// IsOfInstallation reports whether the fix for a reason concerns Rollcall's installation instead of the Presence.
+func IsOfInstallation(reason string) bool { return table[reason].isOfInstallation }
+
 // OfHang returns the cause of a hang, and what to do about it.
 func OfHang(c *v1alpha1.HangCause) Problem {
 	return New(string(c.Reason), c.Message).WithFix(cmp.Or(fixByHangCause[c.Reason], fixByHangCause[v1alpha1.CauseUnknown]))

@@ -7,6 +7,8 @@ type entry struct {
 	// cause is set only for reasons that a status can have without a message.
 	cause string
 	fix   string
+	// isOfInstallation is true if a Presence reports the reason, but the fix concerns Rollcall's installation.
+	isOfInstallation bool
 }
 
 const (
@@ -24,9 +26,9 @@ var table = map[string]entry{
 	v1alpha1.ReasonTooManyPresences: {fix: "Delete other Presences, or give this one to a second installation."},
 
 	// The condition Ready.
-	v1alpha1.ReasonWarmingUp:  {fix: "If this lasts, check that the agents reach the heartbeat servers."},
-	v1alpha1.ReasonStoreAway:  {fix: "If this lasts, look at the pods of etcd: " + listPods},
-	v1alpha1.ReasonNotRunning: {fix: "Install Rollcall again, or delete the Presence."},
+	v1alpha1.ReasonWarmingUp:  {isOfInstallation: true, fix: "If this lasts, check that the agents reach the heartbeat servers."},
+	v1alpha1.ReasonStoreAway:  {isOfInstallation: true, fix: "If this lasts, look at the pods of etcd: " + listPods},
+	v1alpha1.ReasonNotRunning: {isOfInstallation: true, fix: "Install Rollcall again, or delete the Presence."},
 
 	// The condition Healthy.
 	v1alpha1.ReasonNoMembers:        {fix: "Compare the selector with the labels of the nodes or pods."},
@@ -50,22 +52,22 @@ var table = map[string]entry{
 
 	// The conditions Calibrating and FewObservers.
 	v1alpha1.ReasonAnswerTimeTooShort: {fix: "Set a longer servers.overload.answerTime."},
-	v1alpha1.ReasonFewNodes:           {fix: "Check that an agent runs on every node: " + listAgents},
-	v1alpha1.ReasonOneSource:          {fix: "Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes."},
+	v1alpha1.ReasonFewNodes:           {isOfInstallation: true, fix: "Check that an agent runs on every node: " + listAgents},
+	v1alpha1.ReasonOneSource:          {isOfInstallation: true, fix: "Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes."},
 
 	// The condition KernelAsked.
 	v1alpha1.ReasonErrorsIgnored: {fix: "Set servers.failover.onErrors to take such a pod out of service."},
-	v1alpha1.ReasonNoSeverer:     {fix: "Run the severer on all nodes (Helm value agent.sever.enabled=true)."},
-	v1alpha1.ReasonCannotClose:   {fix: "Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY. If SELinux denies it, set the Helm value agent.sever.seLinuxType=spc_t."},
+	v1alpha1.ReasonNoSeverer:     {isOfInstallation: true, fix: "Run the severer on all nodes (Helm value agent.sever.enabled=true)."},
+	v1alpha1.ReasonCannotClose:   {isOfInstallation: true, fix: "Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY. If SELinux denies it, set the Helm value agent.sever.seLinuxType=spc_t."},
 
 	// The condition Diverted.
 	v1alpha1.ReasonNotFollowing:            {fix: "Change the Service, or set another servers.failover.divert."},
-	v1alpha1.ReasonNoAdmission:             {fix: "Set the Helm value endpointSlices.admission=auto."},
+	v1alpha1.ReasonNoAdmission:             {isOfInstallation: true, fix: "Set the Helm value endpointSlices.admission=auto."},
 	v1alpha1.ReasonNoService:               {fix: "Let clients connect through a Service."},
 	v1alpha1.ReasonNoPort:                  {fix: "Set servers.port to the port's name or number."},
 	v1alpha1.ReasonNotLabelled:             {fix: "Run kubectl presence adopt for the Service."},
 	v1alpha1.ReasonNotGated:                {fix: "Restart the pods. Before Kubernetes 1.36, first add the gate to their template."},
-	v1alpha1.ReasonMayNotSetGates:          {fix: "Set the Helm value controller.readinessGates=true."},
+	v1alpha1.ReasonMayNotSetGates:          {isOfInstallation: true, fix: "Set the Helm value controller.readinessGates=true."},
 	v1alpha1.ReasonNotAsked:                {fix: "Remove servers.failover.divert."},
 	v1alpha1.ReasonNoEndpoints:             {fix: "Run kubectl presence adopt for the Service."},
 	v1alpha1.ReasonLabelInSelector:         {fix: "Remove the label from spec.selector, or set servers.failover.divert to ReadinessGate."},
@@ -102,16 +104,19 @@ var table = map[string]entry{
 		fix:   "To have Rollcall say what it would do, set the mode to Advise.",
 	},
 	v1alpha1.ReasonObserveOnly: {
-		cause: "Rollcall is installed to observe only.",
-		fix:   "To let it act, set the Helm value observeOnly=false.",
+		isOfInstallation: true,
+		cause:            "Rollcall is installed to observe only.",
+		fix:              "To let it act, set the Helm value observeOnly=false.",
 	},
 	v1alpha1.ReasonMayNotTaint: {
-		cause: "The controller isn't allowed to patch nodes, so it can't taint dead ones.",
-		fix:   "Set the Helm value controller.taintNodes=true.",
+		isOfInstallation: true,
+		cause:            "The controller isn't allowed to patch nodes, so it can't taint dead ones.",
+		fix:              "Set the Helm value controller.taintNodes=true.",
 	},
 	v1alpha1.ReasonMayNotEvict: {
-		cause: "The controller isn't allowed to evict pods, so it can't restart hung ones.",
-		fix:   "Set the Helm value controller.evictServers=true.",
+		isOfInstallation: true,
+		cause:            "The controller isn't allowed to evict pods, so it can't restart hung ones.",
+		fix:              "Set the Helm value controller.evictServers=true.",
 	},
 	v1alpha1.ReasonOnlyServer: {
 		cause: "No other pod could take the clients of a hung pod.",

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // isUsualForDerived reports whether a Presence is derived, and works as well as its user can expect. A cluster
@@ -32,10 +33,11 @@ func isDerivedWithoutPods(p *v1alpha1.Presence) bool {
 }
 
 // derivedSettingsNote says how to change a setting of a derived Presence, because an edit would be lost with the
-// Presence. It returns "" unless the Presence is derived. The note begins with a space.
-func derivedSettingsNote(p *v1alpha1.Presence) string {
+// Presence. It returns "" unless the Presence is derived, and a setting may fix the reason. The note begins with a
+// space.
+func derivedSettingsNote(p *v1alpha1.Presence, reason string) string {
 	service := status.DerivedFrom(p)
-	if service == "" {
+	if service == "" || problem.IsOfInstallation(reason) {
 		return ""
 	}
 	return " Rollcall manages this Presence. To change a setting, write your own with servers.service: " + service + "."

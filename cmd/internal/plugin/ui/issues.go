@@ -83,7 +83,7 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 	}
 	if obstacle := problem.Obstacle(&p.Status); obstacle.Exists() && (reason == "" || reason != p.Status.Reason) {
 		c.show(obstacle)
-		c.settingsNote = derivedSettingsNote(p)
+		c.settingsNote = derivedSettingsNote(p, obstacle.Reason)
 		return c
 	}
 	enableHint := "To have it act, " + status.AutomaticModeStep(p.Namespace, p.Name, status.DerivedFrom(p))
@@ -111,9 +111,8 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		if _, ok := p.Annotations[v1alpha1.PausedAnnotation]; ok {
 			c.Problem, c.NextStep = "Rollcall is paused for this Presence.", fmt.Sprintf("To resume: kubectl presence resume %s -n %s", p.Name, p.Namespace)
 		}
-	case v1alpha1.ReasonWarmingUp, v1alpha1.ReasonStoreAway, v1alpha1.ReasonNotRunning: // no setting helps
 	default:
-		c.settingsNote = derivedSettingsNote(p)
+		c.settingsNote = derivedSettingsNote(p, reason)
 	}
 	if presence.IsPartlyDiverted(reason) {
 		c.RollcallAction = "Rollcall would move the other clients."
