@@ -22,7 +22,7 @@ import (
 //	frozen REASON | thawed | doubt D
 //	server S  state=STATE reason=REASON stalled unproven old suppressed=D sessions=N capacity=N load=N queueDelay=D answer=D
 //	          noAddress exempt astray out drained returned advised shedding newest replacing deaf
-//	          lastEndpoint unowned failedNode terminating
+//	          lastEndpoint unowned failedNode terminating backlog
 //	                                                    (KEY=false resets it)
 //	active F  server=S reason=REASON pending=N targets=S:WEIGHT,… rate=N waits  | done
 //	          (with a rate its pace is adjusted; without one it only counts)
@@ -297,6 +297,8 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 		s.Address = ""
 	case "astray":
 		s.ServiceLacksAcceptingLabel = on
+	case "backlog":
+		s.HasBacklog = on
 	case "exempt":
 		s.ExemptFromFailover = on
 	case "out":
