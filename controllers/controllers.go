@@ -86,9 +86,8 @@ type Config struct {
 	// ID names this replica in the election, such as its pod's name.
 	ID     string
 	Logger *slog.Logger
-	// Witness is the fallback observer. It probes servers while this replica leads and too few agents can
-	// observe them. Its name must be record.ControllerObserverName(ID). It is nil if this replica observes no
-	// servers.
+	// Witness probes servers in place of the agents, while this replica leads and too few agents can probe them.
+	// Its name must be record.ControllerObserverName(ID). If Witness is nil, this replica probes no servers.
 	Witness *fallbackprober.Observer
 	// Registerer registers the metrics. They are served on MetricsAddress only if Registerer is
 	// controller-runtime's registry (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).

@@ -56,8 +56,8 @@ type GaugeEvidence struct {
 	HasFailed, ClientsMoved bool
 }
 
-// Follow updates s with new evidence, and so decides whether the stall IsIgnored. It returns when to call it again, or
-// zero.
+// Follow decides from new evidence whether the stall counts as a failure. An idle server's gauges can look stalled, so
+// Follow sets IsIgnored while the server may only lack clients. It returns when to call it again, or zero.
 func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.Time) {
 	switch {
 	case s.IsIgnored:

@@ -10,10 +10,10 @@ const RequestWindow = 10 * time.Second
 type RequestCounts struct {
 	// Ended counts all requests. The next four count those that have failed.
 	Ended int `json:"requestsEnded"`
-	// Abandoned counts the requests that the client gave up on. Dropped counts the requests whose connection the server
-	// closed.
+	// Abandoned counts the requests that the client gave up on.
 	Abandoned int `json:"abandoned,omitempty"`
-	Dropped   int `json:"dropped,omitempty"`
+	// Dropped counts the requests that got no answer because the server closed the connection.
+	Dropped int `json:"dropped,omitempty"`
 	// Shed counts the status 503 and refused HTTP/2 streams. Errors counts the other 5xx.
 	Errors int `json:"errors,omitempty"`
 	Shed   int `json:"shed,omitempty"`

@@ -14,10 +14,12 @@ import (
 // interval is useful if it is at least two thirds of the best possible one, which is the timeout or
 // World.Longest. Durations include only the time spent on that network.
 type Outcome struct {
-	// Searches holds the duration of each search for a heartbeat interval. Useful holds the time that each
-	// search took to reach two thirds of the best possible interval. Both include unfinished searches, with
-	// the time that they ran.
-	Searches, Useful []time.Duration
+	// Searches holds the duration of each search for a heartbeat interval. An unfinished search counts with the time
+	// that it ran.
+	Searches []time.Duration
+	// Useful holds how long each search took to find a useful interval, as defined above. A search that found none
+	// counts with the time that it ran.
+	Useful []time.Duration
 	// Unfinished counts the searches for a heartbeat interval that didn't end. Useless counts the searches
 	// that never reached two thirds of the best possible interval.
 	Unfinished, Useless int

@@ -29,10 +29,11 @@ type Obstacle struct {
 // Outlook says what would happen in the mode Automatic if a server hung.
 type Outlook struct {
 	Obstacle Obstacle
-	// NeedsRestart names a server that can't be taken out of service, so that only a restart would help its clients.
-	// Empty: none. Hangs is true if this server hangs now.
+	// NeedsRestart is the name of a server that Rollcall can't take out of service, or "". If that server hangs, only
+	// a restart helps its clients.
 	NeedsRestart string
-	Hangs        bool
+	// Hangs is true if the server in NeedsRestart hangs now.
+	Hangs bool
 }
 
 // Forecast returns the Outlook for servers that can't redirect their clients. It ignores obstacles that last only as

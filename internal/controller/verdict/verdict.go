@@ -348,7 +348,10 @@ type ServerPolicy struct {
 	// ObserversPerServer is how many agents should observe each server. Zero: DefaultObserverCount.
 	ObserversPerServer int
 	// MaxFailed returns how many of all servers may fail at once. If more fail, failover stops. One
-	// server may always fail. Nil: MaxFailedPercent, and unresponsive servers don't count while half answer.
+	// server may always fail. If MaxFailed is nil, the limit is MaxFailedPercent.
+	//
+	// If MinHealthy is nil too, a server that answers no client leaves despite the stop, as long as half of the
+	// servers answer.
 	MaxFailed func(total int) int
 	// MinHealthy returns how many of all servers must be healthy. With fewer, failover stops. Nil:
 	// half of them, rounded up.

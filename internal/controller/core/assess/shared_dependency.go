@@ -46,9 +46,10 @@ func (g *MemberGroup) hangsAlone(server string) bool {
 	return true
 }
 
-// countDependencyUsers returns three counts of the peers of a hung server. inspectable counts the running peers whose
-// connections a severer can list. inspected counts those of them whose connections the severer has listed. users counts
-// the inspected peers that use the dependency that the server waits for.
+// countDependencyUsers counts the other running pods that use the dependency for which a hung server waits.
+//
+// Only a pod's connections show that it is a user. The severers can list the connections of the inspectable pods, and
+// have already listed those of the inspected pods.
 func (g *MemberGroup) countDependencyUsers(server string, h *Hang) (users, inspected, inspectable int) {
 	for name, e := range g.Evidence {
 		if name == server || e.Starting || e.Terminating || unknownCauseIfUninspectable(&e.Kernel) != nil {

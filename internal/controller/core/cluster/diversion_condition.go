@@ -45,7 +45,7 @@ func (d Diversion) obstacle() problem.Problem {
 	case d.UnknownPortName != "":
 		return problem.Newf(v1alpha1.ReasonNoPort, "No container has a port named %q, so Rollcall can't probe these servers or move their clients.", d.UnknownPortName)
 	case d.DivertMode == v1alpha1.DivertEndpointSlice:
-		return cmp.Or(d.sliceModeObstacle(), d.readinessObstacle())
+		return cmp.Or(d.endpointSliceObstacle(), d.readinessObstacle())
 	case d.DivertMode == v1alpha1.DivertReadinessGate && d.ModeUnavailable:
 		return problem.Newf(v1alpha1.ReasonMayNotSetGates,
 			"The controller isn't allowed to write the status of pods. New pods with the readiness gate %s never become ready.", acceptingGate)
@@ -82,7 +82,8 @@ func (d Diversion) labelModeObstacle() problem.Problem {
 	return problem.Problem{}
 }
 
-func (d Diversion) sliceModeObstacle() problem.Problem {
+// endpointSliceObstacle returns why Rollcall can't keep clients away from a failed pod by changing its EndpointSlices.
+func (d Diversion) endpointSliceObstacle() problem.Problem {
 	switch {
 	case d.ModeUnavailable:
 		return problem.New(v1alpha1.ReasonNoAdmission, "This installation doesn't take pods out of service in EndpointSlices.")
