@@ -80,7 +80,7 @@ func (s Step) remainingConnections(in StepInput) int {
 //
 // The number of moved clients is an estimate, and never decreases. It is the larger of two numbers. One is how many
 // connections the severer has closed. The other is how many connections the other servers have gained, but at most
-// as many as this server has lost.
+// as many as this server has lost. If the Failover ends because no connection is left, all clients count as moved.
 func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	c, left := &s.Progress.Connections, s.remainingConnections(in)
 	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.NodeFailoverName == "" {
@@ -141,6 +141,9 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	deadline := c.LastProgressAt.Add(MinMoveTimeout)
 	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= minTimeWithoutConnections; {
 	case left == 0 && isSettled:
+		// The other servers' counts can miss these clients, because severers report small changes late.
+		s.Status.Moved = int32(max(moved, clients))
+		s.Status.MovedBy.OwnTimeout = s.Status.Moved - s.Status.MovedBy.Severed
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf(
 			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.",
 			clients, in.severedConnections(), min(moved, max(0, in.Connections.OnOtherServers-c.InitialCountOnOtherServers))))

@@ -62,6 +62,11 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, onServer: 60, onOthers: 240, closed: 10, remaining: 60, outcome: v1alpha1.ReasonMoving, moved: 40, pending: 60, severed: 10, ownTimeout: 30},
 		}},
+		{"all clients leave on their own, and the other servers don't show them", []countStep{
+			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, onOthers: 200, outcome: v1alpha1.ReasonMoving},
+			{after: minTimeWithoutConnections, onOthers: 200, outcome: v1alpha1.ReasonMoved, moved: 100, ownTimeout: 100, message: "the other servers gained 0."},
+		}},
 		{"late counts of other servers don't count as moved clients", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			withoutReport(countStep{after: time.Second, onServer: 90, onOthers: 250, outcome: v1alpha1.ReasonMoving, pending: 90}),
