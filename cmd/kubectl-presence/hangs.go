@@ -34,6 +34,9 @@ func (p *plugin) hangsCommand() *cobra.Command {
 clients waited, why, and what Rollcall did. If the mode Automatic would have moved the
 clients, print the command that sets it.
 
+The list also has pods that Rollcall detected as Overloaded because they answered late or
+failed requests.
+
 WAITING is the most connections with a request that the pod didn't read. Requests that it
 had read aren't counted. PRESENCE can also be the name of a Service.
 
