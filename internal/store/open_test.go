@@ -6,9 +6,11 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -45,21 +47,27 @@ func TestOpenWaitsForEtcd(t *testing.T) {
 	}
 }
 
-func TestOpenAcceptsASlowEtcd(t *testing.T) {
-	t.Parallel()
-	const latency = silentMemberWait + 100*time.Millisecond
-	delayStatus := func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-		if strings.HasSuffix(info.FullMethod, "/Status") {
-			if err := timing.Sleep(ctx, latency); err != nil {
-				return nil, err
-			}
+// slowMembers answers each request for an endpoint's status after that endpoint's latency.
+type slowMembers struct {
+	clientv3.Maintenance
+	latency map[string]time.Duration
+}
+
+func (m slowMembers) Status(ctx context.Context, endpoint string) (*clientv3.StatusResponse, error) {
+	return &clientv3.StatusResponse{Header: &etcdserverpb.ResponseHeader{}}, timing.Sleep(ctx, m.latency[endpoint])
+}
+
+func TestOnlyTheFirstMemberToAnswerMayBeSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const latency = silentMemberWait + 100*time.Millisecond
+		etcd := slowMembers{latency: map[string]time.Duration{"slow": latency, "hung": time.Hour}}
+		s := &Store{endpoints: []string{"slow", "hung"}, client: &clientv3.Client{Maintenance: etcd}}
+		began := time.Now()
+		members := s.fetchMemberStatuses(t.Context())
+		if took := time.Since(began); members[0].err != nil || members[1].err == nil || took != latency+silentMemberWait {
+			t.Errorf("got %+v after %v, want only the slow member's status after %v", members, took, latency+silentMemberWait)
 		}
-		return handle(ctx, request)
-	}
-	s := openStore(t, storetest.Start(t, grpc.ChainUnaryInterceptor(delayStatus)).Endpoints())
-	if _, err := s.FetchRevision(s.ctx); err != nil {
-		t.Error(err)
-	}
+	})
 }
 
 // lineWriter sends each logged line to a channel.
