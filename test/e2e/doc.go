@@ -37,6 +37,8 @@
 //	env                 prints export KUBECONFIG=…; next to this file, run/apiserver.pid must contain
 //	                    the process ID of the API server, and nodes/NODE/init.pid that of a node's first process
 //
+// The fault with packet loss needs root, nsenter and tcpdump on this machine.
+//
 // By default, Linux retries a connection to a failed server for 131 s. Therefore the tests set
 // net.ipv4.tcp_syn_retries in the clients' pods. mosquitto_sub 2.0.11 can exit or hang if its
 // connection is reset while it connects.

@@ -142,12 +142,13 @@ func (s *faultScenario) waitForNodeDeadOrIsolated(node string) {
 	s.result.addObservation("nodes: %s after %s", state, formatSeconds(s.timeline.firstMatchAt(s.faultStartedAt, kindMember, name, match).Sub(s.faultStartedAt)))
 }
 
-// testPacketLoss drops packets at a server's node. No node or server may become Dead, and no client offline.
-// But clients may leave a server that answers late, and return.
+// testPacketLoss drops packets at a server's node. No node or server may become Dead. A client may go offline only if
+// a capture proves that its pings didn't arrive. Clients may leave a server that answers late, and return.
 func testPacketLoss(t *testing.T, s *faultScenario) {
 	s.requireFaultInjector(t)
 	victim := s.victimServer(t)
 	node := victim.Spec.NodeName
+	s.excuseOfflineClients = s.capturePings(victim)
 	s.markFaultStarted()
 	heal := s.injectFault(func() { s.must(s.faults.SetPacketLoss(t.Context(), node, 30)) }, func() {
 		ctx, cancel := cleanupContext(t)

@@ -28,6 +28,8 @@ type faultScenario struct {
 	faultStartedAt, repairedAt time.Time
 	// allowedDeadNode is the name of the only node that may become Dead. It is empty if none may.
 	allowedDeadNode string
+	// excuseOfflineClients removes the events of the clients that were rightly marked offline. It is nil if none may be.
+	excuseOfflineClients func()
 	// failureMessages are the test's errors, for the table.
 	failureMessages []string
 	result          faultResult
@@ -56,6 +58,9 @@ func (env *testEnv) runScenario(t *testing.T, name string, f func(t *testing.T, 
 			s.fail("not everything is Ready again: %v", err)
 		} else {
 			s.result.ReadyAgainAfter = formatSeconds(time.Since(s.repairedAt))
+		}
+		if s.excuseOfflineClients != nil {
+			s.excuseOfflineClients()
 		}
 		s.expectNoClientOffline(started)
 		s.expectNoOtherNodeDead(started)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -206,6 +207,15 @@ func (watcher *sessionWatcher) describeOnlineClients(server string) []string {
 		}
 	}
 	return l
+}
+
+// removeOfflineEvents removes the events that match, and returns their number.
+func (watcher *sessionWatcher) removeOfflineEvents(match func(offlineEvent) bool) int {
+	watcher.mu.Lock()
+	defer watcher.mu.Unlock()
+	before := len(watcher.offlineEvents)
+	watcher.offlineEvents = slices.DeleteFunc(watcher.offlineEvents, match)
+	return before - len(watcher.offlineEvents)
 }
 
 // describeOfflineSince describes the clients that were marked offline since from.

@@ -17,6 +17,8 @@ type Injector interface {
 	RunOnNode(ctx context.Context, node string, command ...string) (string, error)
 	// CommandOutsideNodes returns a command that will run in the nodes' network, but on none of the nodes.
 	CommandOutsideNodes(ctx context.Context, command ...string) *exec.Cmd
+	// CommandInNodeNetwork returns a command that will run a program of this machine in a node's network namespace.
+	CommandInNodeNetwork(ctx context.Context, node string, command ...string) (*exec.Cmd, error)
 	// Freeze suspends all processes of a node. Its kernel still answers. Thaw lets them continue.
 	Freeze(ctx context.Context, node string) error
 	Thaw(ctx context.Context, node string) error

@@ -94,11 +94,25 @@ func (l *Lab) RunOnNode(ctx context.Context, node string, command ...string) (st
 
 // PathOnNode returns the path at which this process finds a file of a node.
 func (l *Lab) PathOnNode(node, path string) (string, error) {
+	return l.procPath(node, filepath.Join("root", path))
+}
+
+// procPath returns the path of a file in /proc that belongs to a node's first process.
+func (l *Lab) procPath(node, file string) (string, error) {
 	pid, err := os.ReadFile(filepath.Join(l.stateDir, "nodes", node, "init.pid"))
 	if err != nil {
 		return "", fmt.Errorf("finding %s: %w", node, err)
 	}
-	return filepath.Join("/proc", strings.TrimSpace(string(pid)), "root", path), nil
+	return filepath.Join("/proc", strings.TrimSpace(string(pid)), file), nil
+}
+
+// CommandInNodeNetwork implements Injector.
+func (l *Lab) CommandInNodeNetwork(ctx context.Context, node string, command ...string) (*exec.Cmd, error) {
+	namespace, err := l.procPath(node, "ns/net")
+	if err != nil {
+		return nil, err
+	}
+	return exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + namespace, "--"}, command...)...), nil
 }
 
 // CommandOutsideNodes implements Injector.
