@@ -30,6 +30,7 @@ var (
 	onCilium    = flag.Bool("cilium", false, "run the cases on Cilium instead")
 	list        = flag.Bool("list", false, "only list the cases")
 	listLabs    = flag.Bool("labs", false, "only list the labs that the cases need, as NODES/NETWORK")
+	asksRelease = flag.Bool("needs-release", false, "only print whether a case needs the image of the last release")
 	currentLab  = flag.String("lab", "", "run only the cases for this `lab`, and add the saved results of the labs before it")
 	outputDir   = flag.String("o", "bin/e2e/cases", "`directory` for the results, and for the logs of failed cases")
 	resume      = flag.Bool("resume", false, "keep the results in that directory, and run only the missing cases")
@@ -59,6 +60,10 @@ func run(ctx context.Context) error {
 			fmt.Printf("%-36s %s: %s\n", c.name, c.server.text, c.fault.text)
 		}
 		return err
+	}
+	if *asksRelease {
+		fmt.Println(slices.ContainsFunc(selected, func(c testCase) bool { return c.needs == lastRelease }))
+		return nil
 	}
 	labs := labsOf(selected)
 	if *listLabs {
