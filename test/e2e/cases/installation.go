@@ -66,9 +66,7 @@ func (c *cluster) install(ctx context.Context, want installation, tc *testCase) 
 		command += " --set " + tc.profile.helmValues()
 	}
 	if want == lastRelease {
-		// On Cilium, the NetworkPolicies of that release keep etcd's members apart in the small profile.
-		hasPolicies := tc.network == "" || tc.profile == full
-		command = fmt.Sprintf("cd bin/e2e-release && %s --set image.tag=released,networkPolicies.enabled=%t", command, hasPolicies)
+		command = "cd bin/e2e-release && " + command + " --set image.tag=released"
 	} else {
 		for _, values := range []string{string(want), c.helmValues} {
 			if values != "" {
@@ -127,8 +125,7 @@ func (c *cluster) waitUntilHealthy(ctx context.Context) error {
 		errs := []error{unless(len(presences.Items) == 2, "there are %d Presences", len(presences.Items))}
 		for _, p := range presences.Items {
 			isHealthy := meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionHealthy) && p.Status.Reason == ""
-			lacksCiliumsMaps := c.installed == lastRelease && p.Status.Reason == v1alpha1.ReasonNoConntrack // it can't read them
-			errs = append(errs, unless(isHealthy || lacksCiliumsMaps, "Presence %s has the reason %s", p.Name, p.Status.Reason))
+			errs = append(errs, unless(isHealthy, "Presence %s has the reason %s", p.Name, p.Status.Reason))
 		}
 		for _, p := range pods.Items {
 			errs = append(errs, unless(isReady(&p) || p.Status.Phase == corev1.PodSucceeded, "pod %s isn't ready", p.Name))
