@@ -35,6 +35,7 @@ const (
 type cluster struct {
 	// root is the directory of the repository.
 	root             string
+	kubeconfig       string
 	api              client.WithWatch
 	lab              *faults.Lab
 	docs             []docs.CodeBlock
@@ -45,12 +46,12 @@ type cluster struct {
 }
 
 func connect(ctx context.Context, root string) (*cluster, error) {
-	c, scheme, kubeconfig := &cluster{root: root, installed: notInstalled}, runtime.NewScheme(), os.Getenv("KUBECONFIG")
+	c, scheme := &cluster{root: root, kubeconfig: os.Getenv("KUBECONFIG"), installed: notInstalled}, runtime.NewScheme()
 	var err error
-	if c.lab, err = faults.FindLab(ctx, root, kubeconfig); err != nil {
+	if c.lab, err = faults.FindLab(ctx, root, c.kubeconfig); err != nil {
 		return nil, fmt.Errorf("the cases need the lab, so start them with hack/e2e: %w", err)
 	}
-	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
+	config, err := clientcmd.BuildConfigFromFlags("", c.kubeconfig)
 	if err != nil {
 		return nil, err
 	}
@@ -67,6 +68,10 @@ func connect(ctx context.Context, root string) (*cluster, error) {
 
 // shell runs a script in the repository's directory. It passes input to it, and returns what it prints.
 func (c *cluster) shell(ctx context.Context, script, input string) (string, error) {
+	// Without this file, kubectl and Helm would send their requests to localhost:8080.
+	if _, err := os.Stat(c.kubeconfig); err != nil {
+		return "", fmt.Errorf("the lab has ended: %w", err)
+	}
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-ec", script)
 	cmd.Dir, cmd.Stdin, cmd.WaitDelay = c.root, strings.NewReader(input), time.Second
 	out, err := cmd.CombinedOutput()
