@@ -5,6 +5,7 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"sync"
@@ -62,7 +63,7 @@ func (s *side) policyDropsDuring(ctx context.Context, during step) ([]*ipv4.Head
 }
 
 // listenForPolicyDrops collects the packets that Cilium drops on a node, until the context ends.
-func (c *cluster) listenForPolicyDrops(ctx context.Context, node string) (drops []*ipv4.Header, err error) {
+func (c *cluster) listenForPolicyDrops(ctx context.Context, node string) ([]*ipv4.Header, error) {
 	socket, err := c.lab.PathOnNode(node, monitorSocket)
 	if err != nil {
 		return nil, err
@@ -73,7 +74,12 @@ func (c *cluster) listenForPolicyDrops(ctx context.Context, node string) (drops 
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	for decoder := gob.NewDecoder(conn); ; {
+	return readPolicyDrops(ctx, conn, node)
+}
+
+// readPolicyDrops reads a node's events until the context ends. It returns an error if it may have missed a drop.
+func readPolicyDrops(ctx context.Context, events io.Reader, node string) (drops []*ipv4.Header, err error) {
+	for decoder := gob.NewDecoder(events); ; {
 		var event monitorEvent
 		err := decoder.Decode(&event)
 		switch {
