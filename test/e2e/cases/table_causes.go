@@ -20,16 +20,19 @@ func causeCases() []testCase {
 		return s.run(ctx, "dd if=/dev/urandom of=%s/data bs=1M count=256 conv=fsync", quote(s.dir))
 	}
 	burning := func(c testCase) testCase { c.weight = saturating; return c }
+	// A single worker hangs in the first request that it reads. Chance decides whether that is a probe or a client's
+	// request. With the default deadline for read requests, that client would wait beyond the end of the case.
+	freeingAll := func(c testCase) testCase { c.deadlines = speedyForAll; return c }
 	return []testCase{
 		burning(hang("loop", node, nil, ofPod("an endless loop", spin), v1alpha1.CauseBurnsCPU, "burns CPU")),
-		burning(hang("limited-loop", worker.limitedTo("cpu: 400m"), nil, ofPod("an endless loop under a CPU limit", spin), v1alpha1.CauseBurnsCPU, "burns CPU")),
+		freeingAll(burning(hang("limited-loop", worker.limitedTo("cpu: 400m"), nil, ofPod("an endless loop under a CPU limit", spin), v1alpha1.CauseBurnsCPU, "burns CPU"))),
 		hang("stopped", nginx(3), nil, stopped, v1alpha1.CauseIdle, "is stopped"),
 		hang("stopped-poll", node.exporting("LONG_POLL=$REDIS_SERVICE_HOST"), ownRedis, ofPod("a pod with an open `BLPOP` is stopped", stop), v1alpha1.CauseIdle, "is stopped"),
 		hang("deadlock", node, nil, ofPod("the event loop blocks for good", deadlock), v1alpha1.CauseIdle, "deadlock"),
 		hang("deadlock-poll", gthread.exporting("LONG_POLL=$REDIS_SERVICE_HOST"), ownRedis, ofPod("a deadlock, with an open `BLPOP`", deadlock), v1alpha1.CauseIdle, "deadlock"),
 		hang("quota", worker.exporting("WORK_MS=10"), nil, ofPod("a pod has 1 % of a CPU", toVictim(limitCPU(1))), v1alpha1.CauseThrottled, "throttled"),
-		hang("own-peer", worker.exporting("OWN_REDIS=$REDIS_SERVICE_HOST"), ownRedis,
-			ofPod("a Redis that only one pod uses is stopped", toVictim(plant("own-peer")), wait(time.Second), stopRedis), v1alpha1.CauseWaitsForPeer, "redis."),
+		freeingAll(hang("own-peer", worker.exporting("OWN_REDIS=$REDIS_SERVICE_HOST"), ownRedis,
+			ofPod("a Redis that only one pod uses is stopped", toVictim(plant("own-peer")), wait(time.Second), stopRedis), v1alpha1.CauseWaitsForPeer, "redis.")),
 		burning(thrashing),
 		{
 			name: "cause-shared-peer", server: gthread.exporting("REDIS=$REDIS_SERVICE_HOST"), others: ownRedis, clients: []clients{python("http", 12)},
