@@ -31,9 +31,11 @@ var (
 	list        = flag.Bool("list", false, "only list the cases")
 	listLabs    = flag.Bool("labs", false, "only list the labs that the cases need, as NODES/NETWORK")
 	asksRelease = flag.Bool("needs-release", false, "only print whether a case needs the image of the last release")
-	currentLab  = flag.String("lab", "", "run only the cases for this `lab`, and add the saved results of the labs before it")
+	currentLab  = flag.String("lab", "", "run only the cases for this `lab`")
+	earlierLabs = flag.String("after", "", "with -lab, add the saved results of these `labs`, separated by spaces")
 	outputDir   = flag.String("o", "bin/e2e/cases", "`directory` for the results, and for the logs of failed cases")
-	resume      = flag.Bool("resume", false, "keep the results in that directory, and run only the missing cases")
+	resume      = flag.Bool("resume", false, "keep the results in that directory that have passed on the same inputs")
+	inputs      = flag.String("inputs", "", "the `checksum` of the files that the results depend on")
 	maxPods     = flag.Int("pods", 40, "how many pods the light cases may have that run at the same time")
 	helmValues  = flag.String("set", "", "more Helm `values` for each installation")
 	installed   = flag.Bool("installed", false, "use the installation that exists for all cases, and leave it there")
@@ -65,7 +67,12 @@ func run(ctx context.Context) error {
 		fmt.Println(slices.ContainsFunc(selected, func(c testCase) bool { return c.needs == lastRelease }))
 		return nil
 	}
-	labs := labsOf(selected)
+	root, err := assets.RepoRoot()
+	if err != nil {
+		return err
+	}
+	saved := savedResults{dir: *outputDir, tablesDir: filepath.Join(root, "test", "results"), inputs: *inputs}
+	labs := labsOf(selected, saved.hasFailed)
 	if *listLabs {
 		fmt.Println(strings.Join(labs, "\n"))
 		return nil
@@ -74,12 +81,8 @@ func run(ctx context.Context) error {
 		if !slices.Contains(labs, *currentLab) {
 			return fmt.Errorf("no selected case needs the lab %s. The flag -labs shows those that they need", *currentLab)
 		}
-		laterLabs := labs[slices.Index(labs, *currentLab)+1:]
-		selected = slices.DeleteFunc(selected, func(c testCase) bool { return slices.Contains(laterLabs, c.lab()) })
-	}
-	root, err := assets.RepoRoot()
-	if err != nil {
-		return err
+		labsSoFar := append(strings.Fields(*earlierLabs), *currentLab)
+		selected = slices.DeleteFunc(selected, func(c testCase) bool { return !slices.Contains(labsSoFar, c.lab()) })
 	}
 	c, err := connect(ctx, root)
 	if err != nil {
@@ -89,7 +92,7 @@ func run(ctx context.Context) error {
 	if !*installed && c.run(ctx, "helm status rollcall -n %s", systemNamespace) == nil {
 		c.installed = unknownInstallation
 	}
-	reports, err := c.runCases(ctx, selected)
+	reports, err := c.runCases(ctx, selected, saved)
 	if !*installed {
 		err = errors.Join(err, c.uninstall(context.WithoutCancel(ctx)))
 	}
@@ -100,9 +103,10 @@ func run(ctx context.Context) error {
 	return errors.Join(err, publish(selected, reports))
 }
 
-// labsOf returns the labs that the cases need, in the order of the table.
-func labsOf(cases []testCase) (labs []string) {
-	for _, c := range cases {
+// labsOf returns the labs that the cases need. Those of failed cases come first.
+func labsOf(cases []testCase, hasFailed func(name string) bool) (labs []string) {
+	failedCases := slices.DeleteFunc(slices.Clone(cases), func(c testCase) bool { return !hasFailed(c.name) })
+	for _, c := range slices.Concat(failedCases, cases) {
 		if !slices.Contains(labs, c.lab()) {
 			labs = append(labs, c.lab())
 		}

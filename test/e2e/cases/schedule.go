@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/test/results"
 )
 
 // batches groups the cases that run at the same time. A batch lasts as long as its longest case. So the longest cases
@@ -39,6 +40,30 @@ func batches(cases []*testCase, maxPods int) (all [][]*testCase) {
 	return all
 }
 
+// batchesWithFailedFirst is like batches, but starts with the cases whose last run has failed. The cases that share an
+// installation of the full profile stay together, because each such installation uses up three of the lab's volumes.
+func batchesWithFailedFirst(cases []*testCase, maxPods int, hasFailed func(name string) bool) [][]*testCase {
+	var failedCases, others []*testCase
+	for _, c := range cases {
+		if hasFailed(c.name) {
+			failedCases = append(failedCases, c)
+		} else {
+			others = append(others, c)
+		}
+	}
+	all := batches(failedCases, maxPods)
+	for _, batch := range batches(others, maxPods) {
+		place := len(all)
+		for i, earlier := range all {
+			if batch[0].profile == full && earlier[0].profile == full && earlier[0].needs == batch[0].needs {
+				place = i + 1
+			}
+		}
+		all = slices.Insert(all, place, batch)
+	}
+	return all
+}
+
 // countPods counts the pods of all sides.
 func countPods(cases ...*testCase) (total int) {
 	for _, c := range cases {
@@ -52,7 +77,8 @@ func countPods(cases ...*testCase) (total int) {
 }
 
 // runCases returns the reports in the order of the cases. A case that must be repeated runs alone.
-func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, error) {
+func (c *cluster) runCases(ctx context.Context, selected []testCase, saved savedResults) ([]report, error) {
+	commit, _ := results.Commit() // the cases also run outside a Git repository
 	done, began := map[string]report{}, time.Now()
 	finish := func(tc *testCase, r report) {
 		done[tc.name] = r
@@ -65,19 +91,19 @@ func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, 
 	for i := range selected {
 		tc := &selected[i]
 		hasRunOnEarlierLab := *currentLab != "" && tc.lab() != *currentLab
-		switch r, err := loadReport(tc); {
-		case err == nil && (*resume || hasRunOnEarlierLab):
+		switch r, isCurrent := saved.load(tc.name); {
+		case isCurrent && (*resume && r.Verdict == passed || hasRunOnEarlierLab):
 			finish(tc, r)
 		case hasRunOnEarlierLab:
-			return nil, fmt.Errorf("%s has no result from the lab %s: %w", tc.name, tc.lab(), err)
+			return nil, fmt.Errorf("%s has no result from the lab %s", tc.name, tc.lab())
 		default:
-			if err := errors.Join(os.RemoveAll(artifactDir(tc)), os.RemoveAll(reportFile(tc))); err != nil {
+			if err := errors.Join(os.RemoveAll(artifactDir(tc)), saved.markOutdated(tc.name)); err != nil {
 				return nil, err
 			}
 			missing = append(missing, tc)
 		}
 	}
-	for _, batch := range batches(missing, *maxPods) {
+	for _, batch := range batchesWithFailedFirst(missing, *maxPods, saved.hasFailed) {
 		if *installed {
 			c.installed, c.installedProfile = batch[0].needs, batch[0].profile
 		}
@@ -90,7 +116,8 @@ func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, 
 			if ctx.Err() != nil {
 				return nil, errors.New("interrupted")
 			}
-			if err := saveReport(tc, r); err != nil {
+			r.Commit = commit
+			if err := saved.add(tc.name, &r); err != nil {
 				return nil, err
 			}
 			finish(tc, r)
@@ -105,18 +132,3 @@ func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, 
 
 // artifactDir is for the logs and objects of a case that has failed.
 func artifactDir(tc *testCase) string { return filepath.Join(*outputDir, tc.name) }
-
-func reportFile(tc *testCase) string { return artifactDir(tc) + ".json" }
-
-func loadReport(tc *testCase) (r report, err error) {
-	saved, err := os.ReadFile(reportFile(tc))
-	if err == nil {
-		err = json.Unmarshal(saved, &r)
-	}
-	return r, err
-}
-
-func saveReport(tc *testCase, r report) error {
-	saved, err := json.Marshal(r)
-	return errors.Join(err, os.MkdirAll(*outputDir, 0o755), os.WriteFile(reportFile(tc), saved, 0o644))
-}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -27,6 +28,22 @@ func TestBatchesHaveEachCaseOnceAndKeepHeavyOnesApart(t *testing.T) {
 	}
 	if len(all) == len(cases) {
 		t.Error("No cases share the cluster")
+	}
+}
+
+func TestFailedCasesAndTheirLabsComeFirst(t *testing.T) {
+	cases := []*testCase{{name: "a"}, {name: "b"}, {name: "c", profile: full}, {name: "d", profile: full}, {name: "e", profile: full, needs: withExtras}}
+	for failedNames, want := range map[string]string{"": "abcde", "b": "bacde", "be": "beacd", "d": "dcabe"} {
+		got := ""
+		for _, c := range slices.Concat(batchesWithFailedFirst(cases, 100, func(name string) bool { return strings.Contains(failedNames, name) })...) {
+			got += c.name
+		}
+		if got != want {
+			t.Errorf("after failures of %q, the order is %s, want %s", failedNames, got, want)
+		}
+	}
+	if got := labsOf(allCases(), func(name string) bool { return name == "dead-zone" }); !slices.Equal(got, []string{"6/bridge", "3/bridge"}) {
+		t.Errorf("the labs are %v", got)
 	}
 }
 

@@ -94,6 +94,27 @@ func (r report) verdictText() string {
 	return string(r.Verdict) + ": " + strings.Join(slices.Sorted(maps.Keys(r.Violations)), ", ")
 }
 
+// resultCell returns the verdict, and the failures before it.
+func (r report) resultCell() string {
+	if len(r.EarlierVerdicts) == 0 {
+		return r.verdictText()
+	}
+	return fmt.Sprintf("%s (earlier on the same inputs: %s)", r.verdictText(), strings.Join(r.EarlierVerdicts, "; "))
+}
+
+// describeCommits says at which commits the cases ran. A resumed run writes its tables at a later commit.
+func describeCommits(reports []report) string {
+	counts := map[string]int{}
+	for _, r := range reports {
+		counts[cmp.Or(r.Commit, "unknown")]++
+	}
+	var parts []string
+	for _, commit := range slices.Sorted(maps.Keys(counts)) {
+		parts = append(parts, fmt.Sprintf("%d at commit %s", counts[commit], commit))
+	}
+	return "Cases measured: " + strings.Join(parts, ", ") + "."
+}
+
 // formatTables returns the Markdown of each table, by its name.
 func formatTables(reports []report) map[string]string {
 	rows := map[string][][]string{
@@ -104,15 +125,16 @@ func formatTables(reports []report) map[string]string {
 	counts := map[verdict]int{}
 	for _, r := range reports {
 		counts[r.Verdict]++
-		rows[casesTable] = append(rows[casesTable], slices.Concat(r.Rows[casesTable][0], []string{r.Disturbance.String(), fmt.Sprint(r.Attempts), r.verdictText()}))
+		rows[casesTable] = append(rows[casesTable], slices.Concat(r.Rows[casesTable][0], []string{r.Disturbance.String(), fmt.Sprint(r.Attempts), r.resultCell()}))
 		for _, name := range []string{rivalsTable, librariesTable} {
 			rows[name] = append(rows[name], r.Rows[name]...)
 		}
 	}
 	totals := fmt.Sprintf("%d cases: %d passed, %d didn't.", len(reports), counts[passed], len(reports)-counts[passed])
+	endOfLegend := scoreLegend + "\n\n" + describeCommits(reports) + "\n\n"
 	return map[string]string{
-		casesTable:     totals + " Each pair of figures is **with Rollcall** / in the twin. " + deadlineLegend + scoreLegend + "\n\n" + results.Table(rows[casesTable]),
-		rivalsTable:    "Each fault happens in all copies at the same time. " + deadlineLegend + scoreLegend + "\n\n" + results.Table(rows[rivalsTable]),
-		librariesTable: "A node loses its power. The libraries have their default settings. " + scoreLegend + "\n\n" + results.Table(rows[librariesTable]),
+		casesTable:     totals + " Each pair of figures is **with Rollcall** / in the twin. " + deadlineLegend + endOfLegend + results.Table(rows[casesTable]),
+		rivalsTable:    "Each fault happens in all copies at the same time. " + deadlineLegend + endOfLegend + results.Table(rows[rivalsTable]),
+		librariesTable: "A node loses its power. The libraries have their default settings. " + endOfLegend + results.Table(rows[librariesTable]),
 	}
 }

@@ -24,6 +24,13 @@ type report struct {
 
 	Verdict  verdict
 	Attempts int
+
+	// Commit and Inputs name the code that ran. Inputs is the value of the flag -inputs.
+	Commit, Inputs string
+	// EarlierVerdicts are those of the runs on the same inputs that didn't pass.
+	EarlierVerdicts []string
+	// IsOutdated is true once a later run has planned to repeat the case.
+	IsOutdated bool
 }
 
 // settle repeats a case until its result is certain. A disturbed attempt counts neither as passed nor as failed.
