@@ -24,10 +24,6 @@ type guideStep struct {
 	want string
 }
 
-// imageVariables are what a reader sets in the first step of install.md. They name the chart's own image: an empty
-// tag stands for its appVersion.
-var imageVariables = []string{"REPOSITORY=ghcr.io/rollcall-dev/rollcall", "TAG="}
-
 // createShop creates the user's own workload: the example of the guide, with a liveness probe.
 const createShop = `sed 's/rollcall-try/shop/; /readinessProbe/{p;s/readiness/liveness/}' docs/examples/hang.yaml | kubectl apply -f -
 kubectl delete -n shop presence/web deployment/clients

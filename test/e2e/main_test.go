@@ -30,6 +30,10 @@ var (
 	keepOnFailure          = flag.Bool("keep", false, "don't uninstall anything after a failure")
 )
 
+// imageVariables are what a reader sets in the first step of install.md. They name the chart's own image: an empty
+// tag stands for its appVersion.
+var imageVariables = []string{"REPOSITORY=ghcr.io/rollcall-dev/rollcall", "TAG="}
+
 func TestMain(m *testing.M) {
 	flag.Parse()
 	os.Exit(m.Run())

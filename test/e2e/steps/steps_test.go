@@ -1,4 +1,4 @@
-package steps
+package main
 
 import (
 	"os"
@@ -9,35 +9,39 @@ import (
 )
 
 // setUp creates a repository, and the function e2e. That function runs the steps a, b and c, and prints their names
-// and its status. The step $fail fails, and the step $stop is interrupted.
+// and its status. The step $fail fails, and the step $stop is interrupted. The step $edit changes its own input.
 const setUp = `
 git init -q first && cd first
-mkdir -p test/results && echo bin >.gitignore && echo 1 >code.go
+mkdir -p test/results && echo bin >.gitignore && echo 1 | tee a b c >/dev/null
 commit() { git add . && git -c user.name=test -c user.email=test@example.com commit -qm change; }
 commit
 out=bin/e2e
 say() { :; }
-run_step() { echo $1; [ $1 != "${stop:-}" ] || exit 130; [ $1 != "${fail:-}" ]; }
+build() { :; }
+checksum_of() { cat $1; }
+results_of_b() { rows '$2 == "b" { print $4 }'; }
+run_step() { echo $1; mkdir -p $3; [ $1 != "${edit:-}" ] || echo 2 >$1; [ $1 != "${stop:-}" ] || exit 130; [ $1 != "${fail:-}" ]; }
 e2e() { (set -euo pipefail; run_steps a b c); echo $?; }
 `
 
-func TestARunResumesOnlyOnTheSameCode(t *testing.T) {
+func TestAStepRunsUntilItHasPassedOnItsInputs(t *testing.T) {
 	script, err := os.ReadFile("steps.sh")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct{ name, commands, want string }{
-		{"a complete run starts over", "e2e; e2e", "a b c 0 a b c 0"},
+		{"a complete run builds and repeats nothing", "build() { echo build; }; e2e; e2e", "build a b c 0 0"},
+		{"a failed build ends the run", "build() { false; }; e2e", "1"},
+		{"a failed checksum ends the run", "checksum_of() { false; }; e2e", "1"},
 		{"an interrupted step runs again", "stop=b e2e; e2e", "a b 130 b c 0"},
-		{"a failure outlasts an interruption", "fail=a stop=c e2e; e2e", "a b c 130 c 1"},
-		{"changed code starts over", "stop=b e2e; echo 2 >code.go; e2e", "a b 130 a b c 0"},
-		{"changed Markdown doesn't count", "stop=b e2e; echo text >README.md; e2e", "a b 130 b c 0"},
-		{"the saved cases of the run stay", "stop=c e2e; touch $out/case; e2e; ls $out", "a b c 130 c 0 case"},
-		{
-			"another clone resumes, and drops its own saved cases",
-			"stop=c e2e; commit; git clone -q . ../second; cd ../second; mkdir -p $out; touch $out/case; e2e; ls $out",
-			"a b c 130 c 0",
-		},
+		{"only a changed step runs again", "e2e; echo 2 >b; e2e", "a b c 0 b 0"},
+		{"a failure on the same inputs stays visible", "fail=b e2e; e2e; e2e; results_of_b", "a b c 1 b 0 0 FAILED passed"},
+		{"a failed step runs first after a change", "fail=b e2e; echo 2 | tee a b >c; e2e; results_of_b", "a b c 1 b a c 0 passed"},
+		{"a change during a step voids its pass", "edit=b e2e; echo 1 >b; e2e", "a b c 1 b 0"},
+		{"a row without a checksum doesn't count", "add_row a passed 'not recorded' 1234abcd; e2e", "a b c 0"},
+		{"saved cases stay until their step passes", "fail=b stop=c e2e; ls $out/all", "a b c 130 b c"},
+		{"each row keeps its commit", "stop=b e2e; commit; e2e; rows '{ print $8 }' | uniq | wc -l", "a b 130 b c 0 2"},
+		{"another clone resumes", "stop=c e2e; commit; git clone -q . ../second; cd ../second; e2e", "a b c 130 c 0"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), "bash", "-c", string(script)+setUp+tt.commands)
