@@ -70,6 +70,7 @@ agent:
     enabled: true
     networkNamespaces: /var/run/netns
     cgroups: /cgroups
+    countRequests: false
     resources: {requests: {cpu: 11m, memory: 34Mi}, limits: {memory: 130Mi}}
     extraFlags: {sever-flag: a}
     podAnnotations: {of: severers}
