@@ -1,5 +1,5 @@
 // Command released fails if the working tree has changed something incompatibly that users of a release rely on.
-// `make verify-api` runs it.
+// `make verify-api` runs it. With -last, it only prints the commit of the newest release.
 //
 // It compares the working tree with the baseline release and each later one. Only harmless.txt can excuse a
 // difference. It compares the earlier releases with the baseline, and breaks.txt records what broke between them.
@@ -11,6 +11,7 @@ package main
 
 import (
 	"bytes"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -25,8 +26,7 @@ type release struct {
 	commit  string
 }
 
-// releasedCommits are all releases, oldest first. Never remove one. hack/e2e upgrades from the last commit in this
-// file.
+// releasedCommits are all releases, oldest first. Never remove one. hack/e2e upgrades from the last one.
 var releasedCommits = []release{
 	{"0.1.0", "7de05001f4f93dd1146bf9aa448a5a58ed48978f"},
 	{"0.2.0", "a91074b0a579e8979681c9e1efc8646e6eb71bfc"},
@@ -39,6 +39,12 @@ var releasedCommits = []release{
 const baseline = "0.4.0"
 
 func main() {
+	printsLast := flag.Bool("last", false, "only print the commit of the newest release")
+	flag.Parse()
+	if *printsLast {
+		fmt.Println(releasedCommits[len(releasedCommits)-1].commit)
+		return
+	}
 	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, "verify-api:", err)
 		os.Exit(1)
