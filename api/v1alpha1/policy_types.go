@@ -36,8 +36,8 @@ type FailoverPolicy struct {
 	ClientsPerSecond int32 `json:"clientsPerSecond,omitempty"`
 	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
 	// moves no clients. Servers that refuse the probe count as healthy.
-	// Absent: 50%. If failover.maxFailed is absent too, an application's pods that answer no client leave as long
-	// as half of the pods answer, even late.
+	// Absent: 50%. If failover.maxFailed is absent too, an application's slow pods also count as healthy,
+	// but only for the failover of a pod that answers no client.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
 	// +optional

@@ -41,7 +41,7 @@ type ProbeSpec struct {
 	// +optional
 	Kernel *KernelProbe `json:"kernel,omitempty"`
 	// The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
-	// six a second. Absent: every pod does.
+	// six a second. Absent: healthy pods get six a second, too.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('1s') && duration(self) <= duration('1m')",message="probe.interval must be a duration from 1s to 1m, such as 5s"
