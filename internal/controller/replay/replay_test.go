@@ -111,20 +111,23 @@ func TestReleasedRecordingsStayReadable(t *testing.T) {
 	}
 }
 
-// The simulator of release 0.4.0 wrote this recording, in which a pod with 25 clients is stopped. Never replace it.
+// The simulator of each release wrote a recording of its scene "stopped", in which a signal stops one pod. Never
+// replace them.
 func TestReleasedRecordingOfStoppedPodStaysReadable(t *testing.T) {
-	recording, err := os.ReadFile("testdata/0.4.0.jsonl.gz")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := readTimeline(t, recording)
-	if len(s.Faults) != 1 || s.Faults[0].MovedClients != 25 || s.TruncationNote != "" {
-		t.Errorf("as recorded: %+v, missing: %q", s.Faults, s.TruncationNote)
-	}
-	// A known fault: with other settings, the replay estimates that none of these clients move.
-	s = replayWith(t, recording, setAnswerTime(time.Second))
-	if len(s.Faults) != 1 || s.Faults[0].AffectedClients != 25 || s.TruncationNote != "" {
-		t.Errorf("with another answer time: %+v, missing: %q", s.Faults, s.TruncationNote)
+	for path, clients := range map[string]int{"testdata/0.4.0.jsonl.gz": 25, "testdata/0.5.0.jsonl.gz": 25} {
+		recording, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := readTimeline(t, recording)
+		if len(s.Faults) != 1 || s.Faults[0].MovedClients != clients || s.TruncationNote != "" {
+			t.Errorf("%s, as recorded: %+v, missing: %q", path, s.Faults, s.TruncationNote)
+		}
+		// A known fault: with other settings, the replay estimates that none of these clients move.
+		s = replayWith(t, recording, setAnswerTime(time.Second))
+		if len(s.Faults) != 1 || s.Faults[0].AffectedClients != clients || s.TruncationNote != "" {
+			t.Errorf("%s, with another answer time: %+v, missing: %q", path, s.Faults, s.TruncationNote)
+		}
 	}
 }
 
