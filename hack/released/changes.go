@@ -32,11 +32,12 @@ func findChanges(releases []release, compare compareFunc) (found changes, err er
 	if i < 0 {
 		return changes{}, fmt.Errorf("the baseline %s is missing from releasedCommits", baseline)
 	}
-	found.untilBaseline, err = compareEach(releases[:i], baseline, compare)
+	// The working tree comes first. If it doesn't compile, no release has been compiled in vain.
+	found.sinceBaseline, err = compareEach(releases[i:], workingTree, compare)
 	if err != nil {
 		return changes{}, err
 	}
-	found.sinceBaseline, err = compareEach(releases[i:], workingTree, compare)
+	found.untilBaseline, err = compareEach(releases[:i], baseline, compare)
 	return found, err
 }
 

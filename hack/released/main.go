@@ -64,25 +64,38 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	tempDir, err := os.MkdirTemp("", "rollcall-released-")
+	found, err := compareReleases(root, func(dir string) error { return upgradeDependencies(dir, root) })
+	if err != nil {
+		// A library can drop something that a release uses, and a release never changes.
+		fmt.Fprintf(os.Stderr, "verify-api: %v\nTrying again with each release's own dependencies, which takes longer.\n", err)
+		found, err = compareReleases(root, func(string) error { return nil })
+	}
 	if err != nil {
 		return err
+	}
+	return found.check(breaks, harmless)
+}
+
+// compareReleases extracts each release into a temporary directory, calls prepare for it, and returns all changes.
+func compareReleases(root string, prepare func(dir string) error) (changes, error) {
+	tempDir, err := os.MkdirTemp("", "rollcall-released-")
+	if err != nil {
+		return changes{}, err
 	}
 	defer func() { _ = os.RemoveAll(tempDir) }()
 	dirs := map[string]string{workingTree: root}
 	for _, r := range releasedCommits {
 		dirs[r.version] = filepath.Join(tempDir, r.version)
 		if err := extractCommit(root, r.commit, dirs[r.version]); err != nil {
-			return err
+			return changes{}, err
+		}
+		if err := prepare(dirs[r.version]); err != nil {
+			return changes{}, fmt.Errorf("preparing %s: %w", r.version, err)
 		}
 	}
-	found, err := findChanges(releasedCommits, func(old, current string) ([]string, error) {
+	return findChanges(releasedCommits, func(old, current string) ([]string, error) {
 		return compareDirs(root, dirs[old], dirs[current])
 	})
-	if err != nil {
-		return err
-	}
-	return found.check(breaks, harmless)
 }
 
 // compareDirs returns the incompatible changes between two versions of the repository.

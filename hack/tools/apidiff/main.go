@@ -39,14 +39,19 @@ func run(args []string) ([]string, error) {
 	if len(args) != 2 {
 		return nil, errors.New("usage: apidiff NEW OLD, or apidiff -reachable DIR")
 	}
-	old, err := loadModule(args[1])
+	if args[0] == "-reachable" {
+		module, err := loadModule(args[1])
+		if err != nil {
+			return nil, err
+		}
+		return reachableTypes(module), nil
+	}
+	// NEW comes first, because it is the one that may not compile.
+	current, err := loadModule(args[0])
 	if err != nil {
 		return nil, err
 	}
-	if args[0] == "-reachable" {
-		return reachableTypes(old), nil
-	}
-	current, err := loadModule(args[0])
+	old, err := loadModule(args[1])
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +80,8 @@ func reachableTypes(module *apidiff.Module) []string {
 }
 
 // loadModule reads the types of the public packages. It compiles only these and their dependencies, and Go's
-// build cache keeps the result.
+// build cache keeps the result. The flags come from GOFLAGS, so that other builds share these packages. GOFLAGS should
+// have -trimpath: otherwise Go compiles the module again in each new directory.
 func loadModule(dir string) (*apidiff.Module, error) {
 	all, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedModule}, "./...")
 	if err != nil {
@@ -91,8 +97,7 @@ func loadModule(dir string) (*apidiff.Module, error) {
 	if len(public) == 0 {
 		return nil, fmt.Errorf("%s has no public package", dir)
 	}
-	// With -trimpath, the cache doesn't depend on the directory.
-	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes, BuildFlags: []string{"-trimpath"}}, public...)
+	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes}, public...)
 	if err != nil {
 		return nil, fmt.Errorf("loading the packages in %s: %w", dir, err)
 	}
