@@ -9,8 +9,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: priority
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 value: 900000000
 preemptionPolicy: Never
 description: Rollcall, which must outlive what it watches
@@ -25,8 +25,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -49,8 +49,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -73,8 +73,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -102,8 +102,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   podSelector:
     matchLabels:
@@ -166,8 +166,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -187,8 +187,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -208,8 +208,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -229,8 +229,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 ---
 # Source: rollcall/templates/etcd/statefulset.yaml
 apiVersion: v1
@@ -242,8 +242,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 automountServiceAccountToken: false
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -256,8 +256,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -270,8 +270,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -284,8 +284,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/installation.yaml
@@ -301,8 +301,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 data:
   release: rollcall
 ---
@@ -318,8 +318,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: crds
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   group: rollcall.dev
   names:
@@ -1017,8 +1017,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: crds
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   group: rollcall.dev
   names:
@@ -3095,8 +3095,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
@@ -3115,8 +3115,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 rules: []
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -3128,8 +3128,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3236,8 +3236,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3262,8 +3262,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3301,8 +3301,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3350,8 +3350,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3381,8 +3381,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: prober
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3402,8 +3402,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: reporter
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3425,8 +3425,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: client
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3445,8 +3445,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3466,8 +3466,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: view
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -3485,8 +3485,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: edit
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -3505,8 +3505,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: admin
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [rollcall.dev]
@@ -3522,8 +3522,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-certificates.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
@@ -3537,8 +3537,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-controller.rollcall-system}
 subjects:
@@ -3553,8 +3553,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-server.rollcall-system}
 subjects:
@@ -3569,8 +3569,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-agent.rollcall-system}
 subjects:
@@ -3585,8 +3585,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-diverter.rollcall-system}
 subjects:
@@ -3604,8 +3604,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 rules:
   - apiGroups: [rollcall.dev]
     resources: [presences/nodes]
@@ -3621,8 +3621,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 rules:
   # RBAC can't restrict "create" to names.
   - apiGroups: [""]
@@ -3648,8 +3648,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: uninstall
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups: [""]
@@ -3672,8 +3672,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-installation}
 subjects:
   - {kind: ServiceAccount, name: rollcall-installation, namespace: rollcall-system}
@@ -3688,8 +3688,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-certificates}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
@@ -3704,8 +3704,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: uninstall
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-uninstall}
 subjects:
@@ -3723,8 +3723,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: reporter
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-reporter.rollcall-system}
 subjects:
@@ -3742,8 +3742,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-keeper.rollcall-system}
 subjects:
@@ -3759,8 +3759,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: prober
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-prober.rollcall-system}
 subjects:
@@ -3777,8 +3777,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: webhook
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   selector:
     app.kubernetes.io/name: rollcall
@@ -3799,8 +3799,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: webhook-fallback
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -3820,8 +3820,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   clusterIP: None
   # Members must find each other before they are ready.
@@ -3846,8 +3846,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   type: ClusterIP
   selector:
@@ -3872,8 +3872,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -3895,8 +3895,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   selector:
     matchLabels:
@@ -3911,8 +3911,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.5.0"
-        helm.sh/chart: rollcall-0.5.0
+        app.kubernetes.io/version: "0.6.0"
+        helm.sh/chart: rollcall-0.6.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -3948,7 +3948,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.6.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4040,8 +4040,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   replicas: 2
   strategy:
@@ -4057,8 +4057,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: controller
-        app.kubernetes.io/version: "0.5.0"
-        helm.sh/chart: rollcall-0.5.0
+        app.kubernetes.io/version: "0.6.0"
+        helm.sh/chart: rollcall-0.6.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4116,7 +4116,7 @@ spec:
                     app.kubernetes.io/component: controller
       containers:
         - name: controller
-          image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.6.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4222,8 +4222,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   replicas: 3
   serviceName: rollcall-etcd
@@ -4242,8 +4242,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: etcd
-        app.kubernetes.io/version: "0.5.0"
-        helm.sh/chart: rollcall-0.5.0
+        app.kubernetes.io/version: "0.6.0"
+        helm.sh/chart: rollcall-0.6.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4392,8 +4392,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   replicas: 3
   serviceName: rollcall-server
@@ -4410,8 +4410,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: server
-        app.kubernetes.io/version: "0.5.0"
-        helm.sh/chart: rollcall-0.5.0
+        app.kubernetes.io/version: "0.6.0"
+        helm.sh/chart: rollcall-0.6.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4470,7 +4470,7 @@ spec:
       terminationGracePeriodSeconds: 80
       containers:
         - name: server
-          image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.6.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4577,14 +4577,14 @@ kind: Job
 metadata:
   # The pod template of a Job can't be changed, so a different one needs a Job with another name.
   # The name also has the revision. So each "helm upgrade" creates missing certificates again.
-  name: rollcall-certificates-58f4e783
+  name: rollcall-certificates-3ac98b40
   namespace: rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   backoffLimit: 20
   template:
@@ -4593,8 +4593,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: certificates
-        app.kubernetes.io/version: "0.5.0"
-        helm.sh/chart: rollcall-0.5.0
+        app.kubernetes.io/version: "0.6.0"
+        helm.sh/chart: rollcall-0.6.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4618,7 +4618,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: certificates
-          image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.6.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4652,8 +4652,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   schedule: "41 */6 * * *"
   concurrencyPolicy: Forbid
@@ -4670,8 +4670,8 @@ spec:
             app.kubernetes.io/name: rollcall
             app.kubernetes.io/instance: rollcall
             app.kubernetes.io/component: certificates
-            app.kubernetes.io/version: "0.5.0"
-            helm.sh/chart: rollcall-0.5.0
+            app.kubernetes.io/version: "0.6.0"
+            helm.sh/chart: rollcall-0.6.0
             istio.io/dataplane-mode: "none"
             kuma.io/sidecar-injection: "disabled"
             sidecar.istio.io/inject: "false"
@@ -4695,7 +4695,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: certificates
-              image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
+              image: "ghcr.io/rollcall-dev/rollcall:0.6.0"
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
@@ -4730,8 +4730,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd-defragmentation
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   schedule: "17 3 * * *"
   concurrencyPolicy: Forbid
@@ -4748,8 +4748,8 @@ spec:
             app.kubernetes.io/name: rollcall
             app.kubernetes.io/instance: rollcall
             app.kubernetes.io/component: etcd-defragmentation
-            app.kubernetes.io/version: "0.5.0"
-            helm.sh/chart: rollcall-0.5.0
+            app.kubernetes.io/version: "0.6.0"
+            helm.sh/chart: rollcall-0.6.0
             istio.io/dataplane-mode: "none"
             kuma.io/sidecar-injection: "disabled"
             sidecar.istio.io/inject: "false"
@@ -4815,8 +4815,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: out-of-service
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
   annotations:
     # Otherwise AKS hides kube-system from the webhook, and CoreDNS on a dead node stays in service.
     admissions.enforcer/disabled: "true"
@@ -4886,8 +4886,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: nodes
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4920,8 +4920,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4955,8 +4955,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5002,8 +5002,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5042,8 +5042,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: deriver
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5071,8 +5071,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5103,8 +5103,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5178,8 +5178,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: nodes
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   policyName: rollcall-nodes.rollcall-system
   validationActions: [Deny]
@@ -5193,8 +5193,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   policyName: rollcall-installation.rollcall-system
   validationActions: [Deny]
@@ -5208,8 +5208,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   policyName: rollcall-certificates.rollcall-system
   validationActions: [Deny]
@@ -5223,8 +5223,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   policyName: rollcall-controller.rollcall-system
   validationActions: [Deny]
@@ -5238,8 +5238,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: deriver
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   policyName: rollcall-deriver.rollcall-system
   validationActions: [Deny]
@@ -5253,8 +5253,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   policyName: rollcall-keeper.rollcall-system
   validationActions: [Deny]
@@ -5268,8 +5268,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.5.0"
-    helm.sh/chart: rollcall-0.5.0
+    app.kubernetes.io/version: "0.6.0"
+    helm.sh/chart: rollcall-0.6.0
 spec:
   policyName: rollcall-diverter.rollcall-system
   validationActions: [Deny]
