@@ -91,6 +91,7 @@ verify-page: ## Check that `make page` changes nothing.
 .PHONY: lint
 lint: $(TOOLS)/golangci-lint $(TOOLS)/actionlint ## Run golangci-lint, and actionlint for .github/workflows.
 	GOGC=400 GOMEMLIMIT=6GiB $(TOOLS)/golangci-lint run
+	cd hack/lab/programs && ../../../$(TOOLS)/golangci-lint run
 	$(TOOLS)/actionlint
 
 .PHONY: vulncheck

@@ -2,7 +2,8 @@ package v1alpha1
 
 import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-// Hang is a time in which a server, or one of its processes, didn't answer its clients.
+// Hang is a time in which a server, or one of its processes, didn't answer its clients in time, or failed their
+// requests.
 type Hang struct {
 	// The pod, in the Presence's namespace.
 	// +kubebuilder:validation:MaxLength=253

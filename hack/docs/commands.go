@@ -26,7 +26,7 @@ func commandsTable(root string, args []string) (string, error) {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	program := filepath.Join(dir, args[0])
-	build := exec.Command("go", "build", "-o", program, "./cmd/"+args[0])
+	build := exec.Command("go", "build", "-ldflags=-s", "-o", program, "./cmd/"+args[0])
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building %s: %w\n%s", args[0], err, out)

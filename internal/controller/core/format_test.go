@@ -90,7 +90,7 @@ func openRecording(t *testing.T, path string) io.Reader {
 	return recording
 }
 
-// The simulator of each release wrote a recording of an ordinary Service. That of 0.4.0 begins during the Failover of
+// The simulators of 0.3.0 and 0.4.0 each recorded an ordinary Service. That of 0.4.0 begins during the Failover of
 // a deadlocked pod. Never replace them. The policy for such Services changes, so the effects may differ.
 func TestRecordingOfAnEarlierPolicyReplaysToItsEnd(t *testing.T) {
 	for path, want := range map[string]int{

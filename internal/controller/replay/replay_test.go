@@ -114,7 +114,8 @@ func TestReleasedRecordingsStayReadable(t *testing.T) {
 // The simulator of each release wrote a recording of its scene "stopped", in which a signal stops one pod. Never
 // replace them.
 func TestReleasedRecordingOfStoppedPodStaysReadable(t *testing.T) {
-	for path, clients := range map[string]int{"testdata/0.4.0.jsonl.gz": 25, "testdata/0.5.0.jsonl.gz": 25} {
+	const clients = 25
+	for _, path := range []string{"testdata/0.4.0.jsonl.gz", "testdata/0.5.0.jsonl.gz"} {
 		recording, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

@@ -84,7 +84,7 @@ func readPolicyDrops(ctx context.Context, events io.Reader, node string) (drops 
 		err := decoder.Decode(&event)
 		switch {
 		case ctx.Err() != nil:
-			return drops, nil
+			return drops, nil //nolint:nilerr // the end of the context is the normal end
 		case err != nil:
 			return drops, fmt.Errorf("read Cilium's events on %s: %w", node, err)
 		case event.Lost > 0:

@@ -29,8 +29,8 @@ type FailoverPolicyApplyConfiguration struct {
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
 	// moves no clients. Servers that refuse the probe count as healthy.
-	// Absent: 50%. If failover.maxFailed is absent too, an application's pods that answer no client leave as long
-	// as half of the pods answer, even late.
+	// Absent: 50%. If failover.maxFailed is absent too, an application's slow pods also count as healthy,
+	// but only for the failover of a pod that answers no client.
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
 	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
 	// clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that answers

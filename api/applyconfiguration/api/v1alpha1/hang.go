@@ -9,7 +9,8 @@ import (
 // HangApplyConfiguration represents a declarative configuration of the Hang type for use
 // with apply.
 //
-// Hang is a time in which a server, or one of its processes, didn't answer its clients.
+// Hang is a time in which a server, or one of its processes, didn't answer its clients in time, or failed their
+// requests.
 type HangApplyConfiguration struct {
 	// The pod, in the Presence's namespace.
 	Server *string `json:"server,omitempty"`

@@ -32,7 +32,7 @@ type ProbeSpecApplyConfiguration struct {
 	// Sends no requests, and relies on what the kernel of the pod's node shows. Needs the severer.
 	Kernel *apiv1alpha1.KernelProbe `json:"kernel,omitempty"`
 	// The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
-	// six a second. Absent: every pod does.
+	// six a second. Absent: healthy pods get six a second, too.
 	Interval *v1.Duration `json:"interval,omitempty"`
 }
 

@@ -17,10 +17,11 @@ type SeverPolicyApplyConfiguration struct {
 	// the chart. Off leaves them open. Absent: Paced.
 	Mode *apiv1alpha1.SeverMode `json:"mode,omitempty"`
 	// The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-	// reset. A pod also stays that long in a Service with sessionAffinity. Absent: 30s. Heartbeat servers: 0s.
+	// reset. A pod also stays that long in a Service with sessionAffinity. At most 5m. Absent: 30s.
+	// Heartbeat servers: 0s.
 	After *v1.Duration `json:"after,omitempty"`
-	// The deadline for requests that the server has read, if it is longer than sever.after. Absent: 60s. Not for
-	// heartbeat servers.
+	// The deadline for requests that the server has read, if it is longer than sever.after. At most 1h.
+	// Absent: 60s. Not for heartbeat servers.
 	RunningRequestsAfter *v1.Duration `json:"runningRequestsAfter,omitempty"`
 	// The most connections to close per second, if below the Failover's rate. Absent: that rate.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`

@@ -443,8 +443,8 @@ spec:
                         description: |-
                           How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
                           moves no clients. Servers that refuse the probe count as healthy.
-                          Absent: 50%. If failover.maxFailed is absent too, an application's pods that answer no client leave as long
-                          as half of the pods answer, even late.
+                          Absent: 50%. If failover.maxFailed is absent too, an application's slow pods also count as healthy,
+                          but only for the failover of a pod that answers no client.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.minHealthy must be a number from 1 to
@@ -500,7 +500,8 @@ spec:
                           after:
                             description: |-
                               The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-                              reset. A pod also stays that long in a Service with sessionAffinity. Absent: 30s. Heartbeat servers: 0s.
+                              reset. A pod also stays that long in a Service with sessionAffinity. At most 5m. Absent: 30s.
+                              Heartbeat servers: 0s.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -526,8 +527,8 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           runningRequestsAfter:
                             description: |-
-                              The deadline for requests that the server has read, if it is longer than sever.after. Absent: 60s. Not for
-                              heartbeat servers.
+                              The deadline for requests that the server has read, if it is longer than sever.after. At most 1h.
+                              Absent: 60s. Not for heartbeat servers.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -792,7 +793,7 @@ spec:
                       interval:
                         description: |-
                           The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
-                          six a second. Absent: every pod does.
+                          six a second. Absent: healthy pods get six a second, too.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -1583,7 +1584,7 @@ spec:
                       interval:
                         description: |-
                           The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
-                          six a second. Absent: every pod does.
+                          six a second. Absent: healthy pods get six a second, too.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -1884,8 +1885,9 @@ spec:
               hangs:
                 description: The last 16 hangs of servers, the oldest first.
                 items:
-                  description: Hang is a time in which a server, or one of its processes,
-                    didn't answer its clients.
+                  description: |-
+                    Hang is a time in which a server, or one of its processes, didn't answer its clients in time, or failed their
+                    requests.
                   properties:
                     cause:
                       description: Why the pod hung.
