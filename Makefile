@@ -128,7 +128,7 @@ test-clients: clients ## Test a heartbeat server with common MQTT and HTTP clien
 verify: lint verify-generated verify-chart verify-api verify-page ## Run the linters, and check the generated files and the released API.
 
 .PHONY: test
-test: build clients databases $(TOOLS)/helm ## Run all tests, with a real etcd and kube-apiserver. ARGS='-race -full' runs them as CI does.
+test: build clients databases $(TOOLS)/helm ## Run all tests, with a real etcd and kube-apiserver. CI adds ARGS='-race -full'.
 	@$(TEST) $(ARGS)
 
 .PHONY: test-versions
