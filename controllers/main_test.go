@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"flag"
 	"log/slog"
 	"os"
 	"testing"
@@ -10,6 +11,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	_ = flag.Set("test.parallel", "3") // the tests mostly wait, and controlplane.Borrow lends three control planes
 	ctrllog.SetLogger(logr.FromSlogHandler(slog.DiscardHandler))
 	os.Exit(m.Run())
 }

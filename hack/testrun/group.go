@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"slices"
 	"strings"
 )
@@ -111,9 +110,6 @@ func (g group) test(r *report) error {
 func (g group) runGoTest(onResult func(*packageResult), flags ...string) error {
 	flags = append(flags, "-json", "-vet=off", "-timeout=45m") // `make lint` includes go vet
 	flags = append(flags, "-exec=env -u GOGC")                 // GOGC is meant for the linker
-	if !g.isSequential && !g.detectsRaces {
-		flags = append(flags, fmt.Sprint("-parallel=", max(4, runtime.GOMAXPROCS(0)))) // these tests often wait
-	}
 	if g.packagesAtOnce > 0 {
 		flags = append(flags, fmt.Sprint("-p=", g.packagesAtOnce))
 	}
