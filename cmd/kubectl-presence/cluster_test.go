@@ -224,6 +224,7 @@ func TestCommandsWithRealAPIServer(t *testing.T) {
 		Conditions: []metav1.Condition{
 			{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonHonoured, LastTransitionTime: now},
 			{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonJudging, LastTransitionTime: now},
+			{Type: v1alpha1.ConditionHealthy, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonOverloaded, LastTransitionTime: now},
 			{Type: v1alpha1.ConditionFrozen, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonNotFrozen, LastTransitionTime: now},
 		},
 	}
