@@ -150,7 +150,7 @@ func TestClientWithExpiredCredentialsRetriesSlowly(t *testing.T) {
 		s := w.startClient(t, nil, addrA)
 		credentialErrors := 0
 		for range 60 {
-			<-time.After(time.Second) // fake time of synctest
+			sleepInBubble(time.Second)
 			one.sendDisconnect(packets.DisconnectNotAuthorized, &packets.Properties{ReasonString: "the right to be here was taken back"})
 			for len(s.events) > 0 {
 				if e := <-s.events; errors.Is(e.Err, ErrCredentials) {

@@ -80,14 +80,15 @@ func TestNoFileIsLongerThan500Lines(t *testing.T) {
 	}
 }
 
-// sleepPattern matches time.Sleep, and a receive from time.After outside a select.
-var sleepPattern = regexp.MustCompile(`(?m)\btime\.Sleep\(|^\s*<-time\.After\(`)
-
 // Tests with testing/synctest may sleep, because they use a fake clock. Benchmarks may wait while they measure.
 func TestNoTestSleeps(t *testing.T) {
 	for _, f := range listGoFiles(t) {
-		hasOnlyBenchmarks := bytes.Contains(f.source, []byte("\nfunc Benchmark")) && !bytes.Contains(f.source, []byte("*testing.T)"))
-		if f.isTest() && !f.imports("testing/synctest") && !hasOnlyBenchmarks && sleepPattern.Match(f.source) {
+		has := func(text string) bool { return bytes.Contains(f.source, []byte(text)) }
+		hasOnlyBenchmarks := has("*testing.B)") && !has("*testing.T)")
+		if !f.isTest() || !f.imports("time") || f.imports("testing/synctest") || hasOnlyBenchmarks {
+			continue
+		}
+		if has("time.Sleep") || has("\t<-time.After(") { // in a select, the line begins with "case"
 			t.Errorf("%s sleeps: wait for a condition with harness.Eventually, or use testing/synctest", f.name)
 		}
 	}
