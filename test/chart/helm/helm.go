@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,6 +28,10 @@ func Find() (*Helm, error) {
 		return nil, err
 	}
 	h := &Helm{chartDir: filepath.Join(root, "charts", "rollcall")}
+	// Go's test cache doesn't see which files Helm reads. It does notice a change in a directory that the test has listed.
+	if err := filepath.WalkDir(h.chartDir, func(_ string, _ fs.DirEntry, err error) error { return err }); err != nil {
+		return nil, err
+	}
 	pinnedPath := filepath.Join(root, "bin", "tools", "helm")
 	for _, candidate := range []string{os.Getenv(PathEnvVar), pinnedPath, "helm"} {
 		if candidate == "" {
