@@ -19,10 +19,13 @@ func attachFilter(fd int, ports []uint16) error {
 		bpf.JumpIf{Val: unix.ETH_P_IP, SkipFalse: 3},
 		bpf.LoadMemShift{},
 		bpf.LoadAbsolute{Off: 9, Size: 1},
-		bpf.Jump{Skip: 3},
-		bpf.JumpIf{Val: unix.ETH_P_IPV6, SkipFalse: 3},
+		bpf.Jump{Skip: 6},
+		bpf.JumpIf{Val: unix.ETH_P_IPV6, SkipFalse: 6},
 		bpf.LoadConstant{Dst: bpf.RegX, Val: 40},
 		bpf.LoadAbsolute{Off: 6, Size: 1},
+		bpf.JumpIf{Val: unix.IPPROTO_HOPOPTS, SkipFalse: 2}, // the largest packets of BIG TCP have this header
+		bpf.LoadConstant{Dst: bpf.RegX, Val: 48},
+		bpf.LoadAbsolute{Off: 40, Size: 1},
 		bpf.JumpIf{Val: unix.IPPROTO_TCP, SkipTrue: 1},
 		drop,
 

@@ -186,9 +186,21 @@ func BenchmarkExchange(b *testing.B) {
 }
 
 func TestAPacketOfBIGTCPHasNoLength(t *testing.T) {
-	packet := make([]byte, 1<<16)
-	packet[0], packet[9], packet[minHeaderSize+12] = 0x45, protocolTCP, 5<<4
-	if s, ok := ParseSegment(packet, true); !ok || len(s.Data) != len(packet)-2*minHeaderSize {
-		t.Errorf("got %d bytes of data (%t)", len(s.Data), ok)
+	for name, c := range map[string]struct {
+		header map[int]byte
+		size   int
+	}{
+		"IPv4":                       {map[int]byte{0: 0x45, 9: protocolTCP}, minHeaderSize},
+		"IPv6":                       {map[int]byte{0: 0x60, 6: protocolTCP}, ipv6HeaderSize},
+		"IPv6 with its jumbo header": {map[int]byte{0: 0x60, ipv6HeaderSize: protocolTCP}, ipv6HeaderSize + jumboHeaderSize},
+	} {
+		packet := make([]byte, 1<<16)
+		for at, value := range c.header {
+			packet[at] = value
+		}
+		packet[c.size+12] = 5 << 4
+		if s, ok := ParseSegment(packet, true); !ok || len(s.Data) != len(packet)-c.size-minHeaderSize {
+			t.Errorf("%s: got %d bytes of data (%t)", name, len(s.Data), ok)
+		}
 	}
 }

@@ -9,10 +9,12 @@ import (
 const FlagFIN, FlagSYN, FlagRST, FlagACK = 0x01, 0x02, 0x04, 0x10
 
 const (
-	protocolTCP                   = 6
+	protocolHopByHop, protocolTCP = 0, 6
 	minHeaderSize, ipv6HeaderSize = 20, 40 // the minimum is the same for IPv4 and TCP
 	maxIPLength                   = 0xffff
 	ipv4FragmentMask              = 0x3fff
+	// jumboHeaderSize is the size of the hop-by-hop header in the largest IPv6 packets of BIG TCP (RFC 2675).
+	jumboHeaderSize = 8
 )
 
 // Key identifies a connection of a pod.
@@ -27,7 +29,8 @@ type Segment struct {
 	Data       []byte
 }
 
-// ParseSegment parses an IP packet without copying it. It refuses fragments and IPv6 extension headers.
+// ParseSegment parses an IP packet without copying it. It refuses fragments, and IPv6 extension headers other than that
+// of BIG TCP.
 func ParseSegment(packet []byte, isOutgoing bool) (Segment, bool) {
 	from, to, tcp := parseIP(packet)
 	if len(tcp) < minHeaderSize {
@@ -53,9 +56,16 @@ func parseIP(p []byte) (from, to netip.Addr, tcp []byte) {
 	case p[0]>>4 == 4 && p[9] == protocolTCP && order.Uint16(p[6:])&ipv4FragmentMask == 0:
 		from, to = netip.AddrFrom4([4]byte(p[12:])), netip.AddrFrom4([4]byte(p[16:]))
 		start, end = int(p[0]&0xf)*4, int(order.Uint16(p[2:]))
-	case p[0]>>4 == 6 && p[6] == protocolTCP:
-		from, to = netip.AddrFrom16([16]byte(p[8:])), netip.AddrFrom16([16]byte(p[24:]))
-		start, end = ipv6HeaderSize, ipv6HeaderSize+int(order.Uint16(p[4:]))
+	case p[0]>>4 == 6:
+		next, length := p[6], int(order.Uint16(p[4:]))
+		start = ipv6HeaderSize
+		if next == protocolHopByHop && length == 0 && len(p) > start {
+			next, start = p[start], start+jumboHeaderSize
+		}
+		if next != protocolTCP {
+			return from, to, nil
+		}
+		from, to, end = netip.AddrFrom16([16]byte(p[8:])), netip.AddrFrom16([16]byte(p[24:])), ipv6HeaderSize+length
 	}
 	end = min(end, len(p))
 	if end <= start && start > 0 && len(p) >= maxIPLength {

@@ -22,7 +22,8 @@ var ErrTurnedOff = errors.New("the Helm value agent.sever.countRequests is false
 type Target struct {
 	Addresses []netip.Addr
 	Ports     []uint16
-	// KubeletAddresses are where the kubelet's probes can come from. Requests from there aren't counted.
+	// KubeletAddresses are where the kubelet's probes can come from. Requests from there aren't counted, but
+	// their connections can be drained.
 	KubeletAddresses []netip.Prefix
 	// DoErrorsFail is true if a Tally counts 5xx answers as failed.
 	DoErrorsFail bool

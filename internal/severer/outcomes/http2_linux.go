@@ -26,6 +26,9 @@ type HTTP2 struct {
 	// match these libraries. nginx, Envoy and Go's proxies don't repeat a call. Their SETTINGS differ, because they
 	// turn server push off.
 	IsFromGRPCLibrary bool
+	// DoCallsSurviveGoAway is true if both ends are known to finish their open calls after a GOAWAY. IsIdle is true if
+	// no call is open.
+	DoCallsSurviveGoAway, IsIdle bool
 	// ClientSeq and ServerSeq are the sequence numbers of the first bytes.
 	ClientSeq, ServerSeq uint32
 
@@ -47,23 +50,26 @@ type UnreadCalls struct {
 	AreAlone bool
 }
 
-// keyOf returns false if the program doesn't count the requests to a local address.
-func (c *Counter) keyOf(local, client netip.AddrPort) (connKey, bool) {
-	var s server
+// findConn returns the key and the server of a connection. It returns false if the program doesn't count the requests
+// to the local address.
+func (c *Counter) findConn(local, client netip.AddrPort) (key connKey, s server, isCounted bool) {
 	if !c.isLoaded() || c.kernel.Servers.Lookup(&serverKey{local.Addr().As16(), uint32(local.Port())}, &s) != nil {
-		return connKey{}, false
+		return key, s, false
 	}
-	return connKey{s.ID, uint32(client.Port()), client.Addr().As16()}, true
+	return connKey{s.ID, uint32(client.Port()), client.Addr().As16()}, s, true
 }
 
 // HTTP2 returns false unless the program knows that a connection has cleartext HTTP/2.
 func (c *Counter) HTTP2(local, client netip.AddrPort) (h HTTP2, ok bool) {
-	if h.key, ok = c.keyOf(local, client); !ok || c.kernel.Conns.Lookup(&h.key, &h.conn) != nil || h.conn.Protocol != http2 {
+	var s server
+	if h.key, s, ok = c.findConn(local, client); !ok || c.kernel.Conns.Lookup(&h.key, &h.conn) != nil || h.conn.Protocol != http2 {
 		return HTTP2{}, false
 	}
 	found := &h.conn
 	h.IsProven, h.Boundary, h.IsDraining = found.HasPreface && found.Server.IsExact, found.Server.Boundary, found.IsDraining
-	h.IsFromGRPCLibrary = found.HasTrailers && (found.ClientSettings == hasSettings || found.ClientSettings&setsTrueBinary != 0)
+	h.IsFromGRPCLibrary = found.HasTrailers && found.Client.Settings.mayBeGRPCLibrary()
+	h.DoCallsSurviveGoAway = doCallsSurviveGoAway(found.Client.Settings, found.Server.Settings, s.SpeaksGRPC != 0)
+	h.IsIdle = found.Client.IsExact && found.OpenStreams == 0
 	h.ClientSeq, h.ServerSeq = found.FirstByte.Client, found.FirstByte.Server
 	return h, true
 }
@@ -99,7 +105,7 @@ func (c *Counter) UnreadCalls(h HTTP2, read uint64) (calls UnreadCalls) {
 
 // Ignore stops counting a connection, because the severer answers on it instead of the server.
 func (c *Counter) Ignore(local, client netip.AddrPort) {
-	if key, isCounted := c.keyOf(local, client); isCounted {
+	if key, _, isCounted := c.findConn(local, client); isCounted {
 		_ = c.kernel.Conns.Put(&key, &conn{Protocol: ignored}) // the map always makes room
 	}
 }

@@ -3,12 +3,16 @@ package outcomes_test
 import (
 	"math"
 	"math/rand/v2"
+	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
 	"golang.org/x/net/http2"
+	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes/outcomestest"
 )
 
 func settings(all ...http2.Setting) string {
@@ -145,6 +149,73 @@ func TestSettingsTellLibrariesFromProxies(t *testing.T) {
 		if w.run(server(0, trailers(1))).http2().IsFromGRPCLibrary != want {
 			t.Errorf("%q: want a library: %t", first, want)
 		}
+	}
+}
+
+// The kinds of settings are those that each program sends by default.
+func TestSettingsTellWhetherCallsSurviveAGoAway(t *testing.T) {
+	kinds := func(ids ...http2.SettingID) string {
+		var all []http2.Setting
+		for _, id := range ids {
+			all = append(all, http2.Setting{ID: id})
+		}
+		return settings(all...)
+	}
+	node, nodeWithoutPush, goProxy, nginx, cCore := kinds(), kinds(2), kinds(2, 4, 5, 6), kinds(1, 2, 4), kinds(2, 3, 4, 5, 6, 0xfe03)
+	pythonH2, tomcat, grpcGo := kinds(1, 2, 4, 5, 3, 6), kinds(3), kinds(5)
+	for name, c := range map[string]struct {
+		client, server string
+		isGRPC, want   bool
+	}{
+		"Node and Tomcat":                {node, tomcat, false, false},
+		"Node without push, and Tomcat":  {nodeWithoutPush, tomcat, false, false},
+		"Node and an unknown server":     {node, kinds(4, 5), false, false},
+		"grpc-js and Tomcat":             {node, tomcat, true, false},
+		"grpc-js and grpclib":            {node, pythonH2, true, false},
+		"grpclib and grpc-go":            {pythonH2, grpcGo, true, false},
+		"grpc-js or grpc-go and grpc-go": {node, grpcGo, true, true},
+		"gRPC's C core and Tomcat":       {cCore, tomcat, true, true},
+		"Traefik and Tomcat":             {goProxy, tomcat, false, true},
+		"nginx and grpc-go":              {nginx, grpcGo, true, true},
+	} {
+		end := data(1, 0, true)
+		if c.isGRPC {
+			end = trailers(1)
+		}
+		w := newPod(t, load(t), outcomes.Target{}).connect("10.0.1.1:40000")
+		if h := w.run(accept(), client(0, http2.ClientPreface+c.client+call(1)), server(0, c.server+headers(1))).http2(); h.IsIdle {
+			t.Errorf("%s: the connection is idle during a call", name)
+		}
+		if h := w.run(server(0, end)).http2(); h.DoCallsSurviveGoAway != c.want || !h.IsIdle {
+			t.Errorf("%s: got %+v, want an idle connection whose calls survive: %t", name, h, c.want)
+		}
+	}
+}
+
+// The clients of a NodePort arrive with the node's address.
+func TestAConnectionFromTheKubeletsAddressIsProvenButNotCounted(t *testing.T) {
+	p := newPod(t, load(t), outcomes.Target{KubeletAddresses: []netip.Prefix{netip.MustParsePrefix("10.0.9.1/32")}})
+	w := p.connect("10.0.9.1:40000").run(accept(), server(0, settings()), client(0, http2.ClientPreface+settings()+call(1)+call(3)+call(5)))
+	w.run(server(0, headers(1)+trailers(1)), client(5*s, reset(3, http2.ErrCodeCancel)))
+	p.connect("10.0.9.1:40001").run(accept(), ask, leave(5*s))
+	if h := w.http2(); !h.IsProven || !h.IsFromGRPCLibrary {
+		t.Errorf("got %+v", h)
+	}
+	if p.expect(result{}); outcomestest.WaitResultOf(p.waits()) != (outcomestest.WaitResult{}) {
+		t.Errorf("got %+v", p.waits())
+	}
+}
+
+func TestAnIPv6PacketWithAJumboHeaderKeepsTheProof(t *testing.T) {
+	const ethernetSize, ipv6Size = 14, 40
+	w := newPod(t, load(t), outcomes.Target{}).connect("[fd00::1:1]:40000")
+	w.run(accept(), client(0, http2.ClientPreface+settings()), server(0, settings()))
+	big := data(1, 1000, false)
+	packet := slices.Insert(w.packet(outcomestest.ServerSends, big), ethernetSize+ipv6Size, unix.IPPROTO_TCP, 0, 0xc2, 4, 0, 1, 0, 0)
+	copy(packet[ethernetSize+4:], []byte{0, 0, unix.IPPROTO_HOPOPTS}) // the length and the next header
+	must(t, w.pod.counter.Inject(packet))
+	if h := w.run(server(0, headers(3))).http2(); !h.IsProven || h.Boundary != uint64(len(settings()+big+headers(3))) {
+		t.Errorf("got %+v", h)
 	}
 }
 

@@ -2,11 +2,10 @@ package outcomes
 
 import "time"
 
-// These are values of the enums protocol, request and client_settings in bpf/state.h.
+// These are values of the enums protocol and request in bpf/state.h.
 const (
 	takesTurns, http2, abandoned, ignored = 0, 1, 2, 3
 	request, tlsHello, shortRequest       = 1, 2, 3
-	hasSettings, setsPush, setsTrueBinary = 1, 2, 4
 )
 
 // These types have the layouts of bpf/state.h.
@@ -36,10 +35,9 @@ type (
 		IsNew, IsOneWay         bool
 		AwaitsTickets, IsProbe  bool
 		HasPreface, IsDraining  bool
-		ClientSettings          uint8
 		IsTLS, HasHandshake     bool
 		HasTrailers, HasMessage bool
-		Padding                 byte
+		Padding                 [2]byte
 	}
 	framing struct {
 		Boundary, Offset uint64
@@ -47,7 +45,7 @@ type (
 		Header           [9]byte
 		HeaderSize       uint8
 		IsExact          bool
-		Padding          byte
+		Settings         settingKinds
 	}
 	streamKey struct {
 		Conn          connKey

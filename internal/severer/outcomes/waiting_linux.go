@@ -20,7 +20,7 @@ const batchSize = 1024
 // waits reports whether a client waits for an answer on a connection without HTTP/2.
 func (c *conn) waits() bool {
 	hasRequest := c.Request == request || c.Request == tlsHello || c.Request == shortRequest
-	return c.Protocol == takesTurns && hasRequest && !c.IsOneWay && !c.IsProbe
+	return c.Protocol == takesTurns && hasRequest && !c.IsOneWay
 }
 
 // openRequests is a list of the requests that wait on the whole node. All taps share it, so its cost doesn't grow with
@@ -73,9 +73,11 @@ func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits
 		byServer[serverID] = w
 	}
 	connsErr := o.conns.forEach(c.kernel.Conns, func(key *connKey, c *conn) {
-		if c.Protocol == http2 {
+		switch {
+		case c.IsProbe:
+		case c.Protocol == http2:
 			lostAt[streamKey{Conn: *key, FirstByte: c.FirstByte.Client}] = c.LostAt
-		} else if c.waits() || c.Protocol == abandoned {
+		case c.waits() || c.Protocol == abandoned:
 			add(key.ServerID, c.AskedAt, c.Protocol == abandoned)
 		}
 	})

@@ -34,7 +34,7 @@ static __always_inline void tally_request(const struct packet *p, int has_failed
 
 static __always_inline void note_work(const struct packet *p, __u64 at)
 {
-	if (at > p->server->answered_at)
+	if (!p->is_probe && at > p->server->answered_at)
 		p->server->answered_at = at;
 }
 
@@ -43,6 +43,8 @@ static __noinline void count_answer(const struct packet *p, __u64 wait, enum ans
 	struct counts *counts = &p->server->counts;
 	__u64 *bucket = counts->answer_waits;
 
+	if (p->is_probe)
+		return;
 	for (int i = 0; i < WAIT_BUCKETS - 1 && wait > MILLISECOND << i; i++)
 		bucket++;
 	__sync_fetch_and_add(bucket, 1);
@@ -53,7 +55,7 @@ static __noinline void count_answer(const struct packet *p, __u64 wait, enum ans
 
 static __noinline void count_abandoned(const struct packet *p, __u64 wait)
 {
-	if (wait < MIN_TIMEOUT || wait > MAX_WAIT)
+	if (p->is_probe || wait < MIN_TIMEOUT || wait > MAX_WAIT)
 		return;
 	__sync_fetch_and_add(&p->server->counts.abandoned, 1);
 	__sync_fetch_and_add(&p->server->counts.abandon_wait_micros, wait / MICROSECOND);
@@ -62,6 +64,8 @@ static __noinline void count_abandoned(const struct packet *p, __u64 wait)
 
 static __noinline void count_dropped(const struct packet *p)
 {
+	if (p->is_probe)
+		return;
 	__sync_fetch_and_add(&p->server->counts.dropped, 1);
 	tally_request(p, 1);
 }

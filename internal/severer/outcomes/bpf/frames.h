@@ -17,8 +17,9 @@
 #define MAX_SETTINGS 12
 #define MAX_STREAM_ID 0x7fffffff
 
-// gRPC's C core has the setting TRUE_BINARY_METADATA.
-enum setting { ENABLE_PUSH = 2, TRUE_BINARY_METADATA = 0xfe03 };
+// RFC 9113 defines the settings up to LAST_STANDARD_SETTING. gRPC's C core adds TRUE_BINARY_METADATA.
+enum setting { LAST_STANDARD_SETTING = 6, TRUE_BINARY_METADATA = 0xfe03 };
+enum setting_bit { HAS_SETTINGS = 1 << 0, SETS_TRUE_BINARY = 1 << 7 };
 
 static __always_inline int is_plausible(const struct frame *f)
 {
@@ -70,22 +71,24 @@ static __noinline void detect_http2(const struct packet *p, struct conn *c)
 	c->framing[SERVER] = (struct framing){ .next_frame = c->next_byte[SERVER] };
 }
 
-// note_settings reads which kinds of settings a client's first frame has. They tell gRPC's libraries from proxies.
-static __noinline void note_settings(const struct packet *p, struct conn *c)
+// note_settings reads which kinds of settings a side's first frame has. They tell which library it uses. A standard
+// setting has the bit of its number.
+static __noinline void note_settings(const struct packet *p, struct framing *side)
 {
-	__u32 at = c->framing[CLIENT].next_frame - p->seq;
-	__u8 settings = HAS_SETTINGS, id[2];
+	__u32 at = side->next_frame - p->seq;
+	__u8 settings = HAS_SETTINGS;
 	struct frame f;
+	__u16 id;
 
 	if (read_data(p, at, &f, sizeof(f)) || f.type != SETTINGS || length_of(&f) > MAX_SETTINGS * SETTING_SIZE)
 		return;
 	for (__u32 i = 0; i < MAX_SETTINGS && i * SETTING_SIZE < length_of(&f); i++) {
-		if (read_data(p, at + sizeof(f) + i * SETTING_SIZE, id, sizeof(id)))
+		if (read_data(p, at + sizeof(f) + i * SETTING_SIZE, &id, sizeof(id)))
 			return;
-		settings |= (id[0] << 8 | id[1]) == ENABLE_PUSH ? SETS_PUSH : 0;
-		settings |= (id[0] << 8 | id[1]) == TRUE_BINARY_METADATA ? SETS_TRUE_BINARY : 0;
+		id = bpf_ntohs(id);
+		settings |= id <= LAST_STANDARD_SETTING ? 1 << id : id == TRUE_BINARY_METADATA ? SETS_TRUE_BINARY : 0;
 	}
-	c->client_settings = settings;
+	side->settings = settings;
 }
 
 // lose_track notes that a header was missed.
@@ -181,8 +184,8 @@ static __always_inline void follow_frames(const struct packet *p, struct conn *c
 		lose_track(p, c, side);
 		side->next_frame = p->seq;
 	}
-	if (p->from == CLIENT && side->offset == PREFACE_SIZE)
-		note_settings(p, c);
+	if (side->offset == (p->from == CLIENT ? PREFACE_SIZE : 0))
+		note_settings(p, side);
 	if (side->header_size) {
 		if (!collect_header(p, side))
 			return;

@@ -16,6 +16,8 @@
 #include "turns.h"
 
 #define FRAGMENT_BITS 0x3fff
+// Linux puts a hop-by-hop header of this size into the largest IPv6 packets of BIG TCP (RFC 2675).
+#define JUMBO_HEADER_SIZE 8
 #define MAX_COPY_SIZE (1 << 16)
 
 struct network_header {
@@ -41,11 +43,15 @@ static __always_inline int read_network_header(struct __sk_buff *skb, struct net
 	if (skb->protocol == bpf_htons(ETH_P_IPV6)) {
 		struct ipv6hdr ip;
 
-		if (bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)) || ip.nexthdr != IPPROTO_TCP)
+		if (bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)))
+			return -1;
+		h->size = sizeof(ip);
+		if (ip.nexthdr == IPPROTO_HOPOPTS && !ip.payload_len && !bpf_skb_load_bytes(skb, sizeof(ip), &ip.nexthdr, 1))
+			h->size += JUMBO_HEADER_SIZE;
+		if (ip.nexthdr != IPPROTO_TCP)
 			return -1;
 		__builtin_memcpy(&h->source, &ip.saddr, sizeof(h->source));
 		__builtin_memcpy(&h->destination, &ip.daddr, sizeof(h->destination));
-		h->size = sizeof(ip);
 		h->length = ip.payload_len ? sizeof(ip) + bpf_ntohs(ip.payload_len) : 0;
 		return 0;
 	}
@@ -187,8 +193,10 @@ int count_outcomes(struct __sk_buff *skb)
 	if (!c)
 		return 0;
 	was_abandoned = c->protocol == ABANDONED;
-	if (c->protocol != IGNORED && !is_probe(&p, c))
+	if (c->protocol != IGNORED) {
+		p.is_probe = is_probe(&p, c);
 		follow_conn(&p, c);
+	}
 	if (p.from == SERVER ? was_abandoned : p.is_reset || (p.is_end && c->protocol != ABANDONED))
 		bpf_map_delete_elem(&conns, &p.key);
 	else if (p.is_end && p.from == SERVER)

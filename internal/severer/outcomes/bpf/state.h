@@ -81,9 +81,6 @@ enum request {
 	HELD_ANSWER,
 };
 
-// The first SETTINGS of an HTTP/2 client have these traits.
-enum client_settings { HAS_SETTINGS = 1, SETS_PUSH = 2, SETS_TRUE_BINARY = 4 };
-
 struct frame {
 	__u8 length[3], type, flags, stream[4];
 };
@@ -96,6 +93,8 @@ struct framing {
 	// header has header_size bytes of the next frame's header, if that takes several packets.
 	struct frame header;
 	__u8 header_size, is_exact;
+	// settings has the kinds of settings in the side's first frame: see note_settings.
+	__u8 settings;
 };
 
 struct conn {
@@ -119,7 +118,7 @@ struct conn {
 	__u8 is_one_way;
 	__u8 awaits_tickets, is_probe;
 	// has_preface is set if the client has begun with the preface of HTTP/2. is_draining is set after a GOAWAY to it.
-	__u8 has_preface, is_draining, client_settings;
+	__u8 has_preface, is_draining;
 	// is_tls is set if the client has begun with the handshake of TLS.
 	__u8 is_tls;
 	// has_handshake is set if the program has seen the connection from its start.
@@ -201,6 +200,9 @@ struct packet {
 	enum side from;
 	__u32 seq, ack, data_offset, size;
 	__u8 is_syn, is_end, is_reset;
+	// The program follows the connection of a probe, but counts nothing on it. A client of a NodePort can have the
+	// kubelet's address, and the severer must still be able to drain its connection.
+	__u8 is_probe;
 	// head is the start of the data. It is all zeros if the data is shorter.
 	__u8 head[12];
 };
