@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -41,7 +42,7 @@ func severCommand() *cobra.Command {
 		Short: "Run a node's severer, which closes connections to hung pods and dead nodes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.checkKernelOnly {
-				if err := checkKernelCanCloseSockets(); errors.Is(err, sockets.ErrNotPermitted) {
+				if err := checkCanCloseSockets(nil); errors.Is(err, sockets.ErrNotPermitted) {
 					fmt.Println("Note: this pod isn't allowed to ask whether the kernel can close connections. The condition KernelAsked of a Presence says whether the severer can.")
 					return nil
 				} else if err != nil {
@@ -79,10 +80,6 @@ func severCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			closeErr := checkKernelCanCloseSockets()
-			if closeErr != nil {
-				log.Warn("The severer can't close connections on this node. It still reports what the kernel counts", "error", closeErr)
-			}
 			nodeSources, err := findNodeSources(o.nodeNetnsFile)
 			if err != nil {
 				log.Warn("The severer can't find the kubelet's address, and may take its probes for clients", "error", err)
@@ -110,7 +107,13 @@ func severCommand() *cobra.Command {
 					if taker, err = handover.New(o.netnsDir, o.procDir, counter); err != nil {
 						return err
 					}
+					closeLeftovers(ctx, taker, log)
 					group.Go(func() error { return taker.Run(ctx) })
+				}
+				sweepConfig.Handover = taker
+				closeErr := checkCanCloseSockets(taker)
+				if closeErr != nil {
+					log.Warn("The severer can't close connections on this node. It still reports what the kernel counts", "error", closeErr)
 				}
 				var history sever.RequestHistory
 				if len(o.serverAddresses) > 0 {
@@ -169,13 +172,25 @@ func severCommand() *cobra.Command {
 	return cmd
 }
 
-// checkKernelCanCloseSockets returns an error if this node's kernel can't close connections.
-func checkKernelCanCloseSockets() error {
+// closeLeftovers cleans up after a severer that has died while it took a connection.
+func closeLeftovers(ctx context.Context, taker *handover.Node, log *slog.Logger) {
+	closed, err := taker.CloseLeftovers(ctx)
+	if closed > 0 {
+		log.Info("Closed connections that the previous severer was taking over when it ended", "connections", closed)
+	}
+	if err != nil {
+		log.Warn("Can't look for connections that the previous severer was taking over when it ended", "error", err)
+	}
+}
+
+// checkCanCloseSockets returns an error if neither this node's kernel nor taker can close connections. taker may be nil.
+func checkCanCloseSockets(taker *handover.Node) error {
 	kernel, err := sockets.Open(nil)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = kernel.Close() }() // nothing was written to the socket, so an error of Close doesn't matter
+	taker.AllowResets(kernel)
 	return kernel.CanDestroy()
 }
 

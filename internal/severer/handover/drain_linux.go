@@ -101,7 +101,7 @@ func (n *Node) beginRound(uid types.UID) (*pod, error) {
 		p.roundMu.Unlock()
 		return nil, errNotFollowed
 	}
-	p.holders.isFresh = false
+	p.holders.Expire()
 	return p, nil
 }
 

@@ -3,10 +3,15 @@ package handover
 import (
 	"errors"
 	"io"
+	"math"
+	"net"
 	"slices"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -45,15 +50,59 @@ func TestAnotherPodAnswersTheNextRequestOfADrainedConnection(t *testing.T) {
 	s := newScript(t)
 	client, server := s.keptAlive(podAddressIPv6)
 	s.drainOne()
-	if _, err := server.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, io.EOF) {
-		t.Errorf("The server got %v, want the end of its connection", err)
-	}
+	server.expectEnd(io.EOF)
 	client.send(post)
 	receiver := s.accept(s.receivers)
 	receiver.expect(post)
 	receiver.send(answer)
 	client.expect(closedAnswer)
 	client.expectEnd(io.EOF)
+}
+
+// nginx closes a socket without removing it from epoll. An event after that would point to freed memory.
+func TestAServerGetsNoEventForASocketThatItHasClosed(t *testing.T) {
+	s := newScript(t)
+	client, server := s.keptAlive(podAddress)
+	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	s.must(err)
+	defer unix.Close(epoll)
+	raw, err := server.Conn.(*net.TCPConn).SyscallConn()
+	s.must(err)
+	s.must(raw.Control(func(fd uintptr) {
+		s.must(unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, int(fd), &unix.EpollEvent{Events: unix.EPOLLRDHUP | unix.EPOLLET}))
+	}))
+	awaitEvents := func(milliseconds int) (count int) {
+		for count = -1; count < 0; { // Go's own signals interrupt the wait
+			count, _ = unix.EpollWait(epoll, make([]unix.EpollEvent, 1), milliseconds)
+		}
+		return count
+	}
+	var woken sync.WaitGroup
+	woken.Go(func() { awaitEvents(int(patience.Milliseconds())); server.Close() })
+	s.drainOne()
+	woken.Wait()
+	client.send(post)
+	s.accept(s.receivers).expect(post)
+	if awaitEvents(0) > 0 {
+		t.Error("The closed socket has had another event")
+	}
+}
+
+func TestANewSevererClosesTheSocketsThatItsPredecessorHasCutOff(t *testing.T) {
+	s := newScript(t)
+	waiting, cutOff := s.keptAlive(podAddress)
+	client, server := s.keptAlive(podAddress)
+	raw, err := cutOff.Conn.(*net.TCPConn).SyscallConn()
+	s.must(err)
+	s.must(raw.Control(func(fd uintptr) {
+		s.must(unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, math.MaxInt32))
+	}))
+	if closed, err := s.node.CloseLeftovers(t.Context()); closed != 1 || err != nil {
+		t.Fatalf("The severer has closed %d sockets, with the error %v", closed, err)
+	}
+	waiting.expectEnd(syscall.ECONNRESET)
+	cutOff.expectEnd(syscall.ECONNRESET)
+	client.tell(server, post)
 }
 
 func TestADrainedConnectionMayStillAskForAWebSocket(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
-	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/meter"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
@@ -40,12 +40,22 @@ type goAway struct {
 // prepareGoAway reports whether a connection is worth a pause of the server. The severer can insert a GOAWAY only
 // between two of the server's frames, so the pause must be likely to find the server at the end of one. A server is
 // usually in the middle of a frame while its client doesn't keep up with a download.
+//
+// If a GOAWAY would end the open calls, the connection must have been silent for a while. Just after an answer, a busy
+// client's next request is probably on its way.
 func (p *pod) prepareGoAway(s sockets.Socket) (_ goAway, isReady bool) {
 	h, _ := p.node.counter.HTTP2(s.Local, s.Remote)
-	if !h.IsProven || h.IsDraining || h.Boundary == 0 || s.TCPInfo == nil || s.Inode == 0 {
+	if !mayGetGoAway(h) || s.TCPInfo == nil || s.Inode == 0 {
+		return goAway{}, false
+	}
+	if !h.DoCallsSurviveGoAway && min(s.TCPInfo.TimeSinceLastSend, s.TCPInfo.TimeSinceLastReceive) < meter.PromptTime {
 		return goAway{}, false
 	}
 	return goAway{s, time.Now()}, h.Boundary == podconns.Counters(s).Written || s.WriteQueue == 0 && s.TCPInfo.TimeSinceLastSend < meter.PromptTime
+}
+
+func mayGetGoAway(h outcomes.HTTP2) bool {
+	return h.IsProven && h.Boundary > 0 && !h.IsDraining && (h.DoCallsSurviveGoAway || h.IsIdle)
 }
 
 // sendGoAways tells clients to send their next calls elsewhere. It writes into the server's own sockets, so it pauses
@@ -55,9 +65,6 @@ func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 	if len(all) == 0 {
 		return nil, nil
 	} else if err := p.pauser.recentFailure(); err != nil {
-		return nil, err
-	}
-	if err := p.scanHolders(); err != nil {
 		return nil, err
 	}
 	for batch := range slices.Chunk(all, maxGoAwaysPerPause) {
@@ -72,26 +79,20 @@ func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 
 func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
 	var processes []int
-	copies := map[int]goAway{}
+	bySocket := map[takeover.Socket]goAway{}
 	for _, g := range batch {
-		copied, err := p.copySocket(g.Inode)
-		if errors.Is(err, takeover.ErrChanged) {
-			continue
-		} else if err != nil {
-			return nil, err
-		}
-		defer unix.Close(copied.fd)
-		if isPlainTCP(copied.fd) {
-			copies[copied.fd], processes = g, append(processes, p.holders.sharing[g.Inode]...)
+		sharing := p.holders.Sharing(g.Inode)
+		if held, err := p.holders.Find(g.Inode); err == nil { // otherwise the server has closed the socket
+			bySocket[held], processes = g, append(processes, sharing...)
 		}
 	}
-	if len(copies) == 0 {
+	if len(bySocket) == 0 {
 		return nil, nil
 	}
 	var insertErr error
 	err = p.pauser.whilePaused(processes, func() {
-		for fd, g := range copies {
-			if err := p.insertGoAway(fd, g); err == nil {
+		for held, g := range bySocket {
+			if err := p.insertGoAway(held, g); err == nil {
 				sent = append(sent, g.Cookie)
 			} else if !errors.Is(err, takeover.ErrChanged) {
 				insertErr = err
@@ -103,9 +104,9 @@ func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
 
 // insertGoAway writes a GOAWAY that refuses nothing. The caller has paused the server, so the server can't begin
 // another frame between the check of the boundary and the write.
-func (p *pod) insertGoAway(fd int, g goAway) error {
+func (p *pod) insertGoAway(held takeover.Socket, g goAway) error {
 	h, _ := p.node.counter.HTTP2(g.Local, g.Remote)
-	if !h.IsProven || h.IsDraining {
+	if !mayGetGoAway(h) {
 		return takeover.ErrChanged
 	}
 	frame, own := goAwayFrame(math.MaxInt32), &p.node.ownWrites
@@ -114,7 +115,7 @@ func (p *pod) insertGoAway(fd int, g goAway) error {
 		write.lastSendAt = g.listedAt.Add(-g.TCPInfo.TimeSinceLastSend)
 	}
 	own.Store(g.Cookie, write)
-	if err := takeover.Insert(fd, h.Boundary, frame); err != nil {
+	if err := takeover.Insert(held, h.Boundary, frame); err != nil {
 		own.Delete(g.Cookie)
 		return err
 	}

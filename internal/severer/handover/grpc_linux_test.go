@@ -45,7 +45,7 @@ func (textCodec) Unmarshal(b []byte, v any) error { *v.(*string) = string(b); re
 // its clients away, so that they come back to the pod.
 func runGRPCServer(name, logFile string) error {
 	log, logErr := os.OpenFile(logFile, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-	l, err := net.Listen("tcp", ":80")
+	l, err := listen()
 	if err := errors.Join(logErr, err); err != nil {
 		return err
 	}
@@ -179,22 +179,29 @@ func (s grpcScript) callInBackground(channel *grpc.ClientConn, name, message str
 }
 
 func TestAfterAGoAwayStreamsGoOnAndNewCallsGoElsewhere(t *testing.T) {
-	s := newGRPCScript(t)
-	channel := s.newChannel(podAddress, receiverAddress)
-	stream, err := openStream(t.Context(), channel, "stream")
-	s.must(err)
-	s.expectServer("hung")(echoOn(stream, "before"))
-	s.awaitGoAway()
-	s.expectServer("hung")(echoOn(stream, "after")) // the answer follows the frame, so the client has that now
-	s.expectServer("receiver")(call(t.Context(), channel, "call", "hi"))
-	if count, err := s.drain(); count != 0 || err != nil || s.node.Protocol(podUID, s.node.clients(t)[0]) != DrainingHTTP2 {
-		t.Errorf("The next round has drained %d connections, with the error %v", count, err)
+	for name, address := range map[string]string{"from a pod": podAddress, "through a NodePort": podAddressIPv6} {
+		t.Run(name, func(t *testing.T) {
+			s := newGRPCScript(t)
+			channel := s.newChannel(address, receiverAddress)
+			s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
+			stream, err := openStream(t.Context(), channel, "stream")
+			s.must(err)
+			s.expectServer("hung")(echoOn(stream, "before"))
+			s.awaitGoAway()
+			s.expectServer("hung")(echoOn(stream, "after")) // the answer follows the frame, so the client has that now
+			s.expectServer("receiver")(call(t.Context(), channel, "call", "hi"))
+			if count, err := s.drain(); count != 0 || err != nil || s.node.Protocol(podUID, s.node.clients(t)[0]) != DrainingHTTP2 {
+				t.Errorf("The next round has drained %d connections, with the error %v", count, err)
+			}
+		})
 	}
 }
 
 func TestAGoAwayIsNoWorkOfAStoppedServer(t *testing.T) {
 	s := newGRPCScript(t)
-	stream, err := openStream(t.Context(), s.newChannel(podAddress), "stream")
+	channel := s.newChannel(podAddress)
+	s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
+	stream, err := openStream(t.Context(), channel, "stream")
 	s.must(err)
 	s.expectServer("hung")(echoOn(stream, "hi"))
 	s.must(s.server.stop())

@@ -16,7 +16,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
-	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 const (
@@ -54,16 +53,6 @@ func (s *script) keptAlive(address string) (client, server peer) {
 	client.tell(server, post)
 	server.tell(client, answer)
 	return client, server
-}
-
-// await polls, because the kernel has no event for these changes.
-func (s *script) await(what string, isDone func() bool) {
-	s.Helper()
-	for deadline := time.Now().Add(patience); !isDone(); timing.Sleep(s.Context(), 5*time.Millisecond) {
-		if time.Now().After(deadline) {
-			s.Fatal("Waited in vain for", what)
-		}
-	}
 }
 
 // handOver runs rounds until the receiver has got the beginning of a request, and returns its connection.
@@ -109,7 +98,7 @@ func TestAnotherPodAnswersAnUnreadRequest(t *testing.T) {
 		if from := receiver.RemoteAddr().String(); !strings.HasPrefix(from, "10.0.0.1:") {
 			t.Errorf("The request comes from %s, want the hung pod", from)
 		}
-		server.expectEnd(syscall.ECONNRESET)
+		server.expectEnd(io.EOF)
 		server.Write([]byte("HTTP/1.1 408 Request Timeout\r\n\r\n"))
 		server.Close()
 		receiver.send(answer)

@@ -46,6 +46,8 @@ func TestMain(m *testing.M) {
 		panic(runGRPCServer(os.Args[1], os.Args[2]))
 	case "severer":
 		panic(runSeverer(os.Args[1]))
+	case "drainer":
+		panic(runDrainer(os.Args[1]))
 	}
 	namespacetest.Main(m)
 }
@@ -53,7 +55,7 @@ func TestMain(m *testing.M) {
 // runServer logs the path of each request before it reads the body. It answers with its name and a digest.
 func runServer(name, logFile string) error {
 	log, logErr := os.OpenFile(logFile, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-	l, err := net.Listen("tcp", ":80")
+	l, err := listen()
 	if err := errors.Join(logErr, err); err != nil {
 		return err
 	}
@@ -66,12 +68,15 @@ func runServer(name, logFile string) error {
 	}))
 }
 
+// listen listens on port 80, or on the address in the third argument of the process.
+func listen() (net.Listener, error) { return net.Listen("tcp", append(os.Args, ":80")[3]) }
+
 func digest(path string, body []byte) string { return fmt.Sprintf("%s %x", path, sha256.Sum256(body)) }
 
 // runSeverer follows the pod. After a line of input, it also hands requests over.
 func runSeverer(namespacesDir string) error {
 	ctx := context.Background()
-	n, err := newFollowingNode(ctx, namespacesDir, "/proc", nil)
+	n, err := newFollowingNode(ctx, namespacesDir, "/proc", nil, 80)
 	if err != nil {
 		return err
 	}
@@ -85,12 +90,12 @@ func runSeverer(namespacesDir string) error {
 	return err
 }
 
-func newFollowingNode(ctx context.Context, namespacesDir, procDir string, counter *outcomes.Counter) (*Node, error) {
+func newFollowingNode(ctx context.Context, namespacesDir, procDir string, counter *outcomes.Counter, ports ...uint16) (*Node, error) {
 	n, err := New(namespacesDir, procDir, counter)
 	if err != nil {
 		return nil, err
 	}
-	n.Watch(map[types.UID]Target{podUID: {Addresses: podAddresses, Ports: []uint16{80}}})
+	n.Watch(map[types.UID]Target{podUID: {Addresses: podAddresses, Ports: ports}})
 	n.syncPods(ctx)
 	return n, n.Problem(podUID)
 }
@@ -135,23 +140,35 @@ func (n *network) must(err error) {
 	}
 }
 
+// await polls, because the kernel has no event for these changes.
+func (n *network) await(what string, isDone func() bool) {
+	n.Helper()
+	for deadline := time.Now().Add(patience); !isDone(); timing.Sleep(n.Context(), 5*time.Millisecond) {
+		if time.Now().After(deadline) {
+			n.Fatal("Waited in vain for", what)
+		}
+	}
+}
+
 // loadCounter loads the program once, because older kernels take long to verify it.
 var loadCounter = sync.OnceValue(outcomes.Load)
 
-// startCountingNode also has the eBPF program, which HTTP/2 needs.
+// startCountingNode also has the eBPF program, which HTTP/2 needs. The IPv6 clients have the kubelet's address, as those
+// of a NodePort do.
 func (n *network) startCountingNode() *Node {
 	if !namespacetest.IsRealRoot() {
 		n.Skip("this process may not load an eBPF program: run the tests as root")
 	}
 	counter := loadCounter()
-	tap, err := counter.Watch(func(f func() error) error { return sockets.RunInNamespace(n.pod, f) }, outcomes.Target{Addresses: podAddresses, Ports: []uint16{80}})
+	target := outcomes.Target{Addresses: podAddresses, Ports: []uint16{80}, KubeletAddresses: []netip.Prefix{netip.MustParsePrefix("fd00::2/128")}}
+	tap, err := counter.Watch(func(f func() error) error { return sockets.RunInNamespace(n.pod, f) }, target)
 	n.must(err)
 	n.Cleanup(func() { n.must(tap.Close()) })
 	return n.startNode("/proc", counter)
 }
 
 func (n *network) startNode(procDir string, counter *outcomes.Counter) *Node {
-	node, err := newFollowingNode(n.Context(), n.namespacesDir, procDir, counter)
+	node, err := newFollowingNode(n.Context(), n.namespacesDir, procDir, counter, 80)
 	n.must(err)
 	var done sync.WaitGroup
 	done.Go(func() { node.Run(n.Context()) })
@@ -159,27 +176,39 @@ func (n *network) startNode(procDir string, counter *outcomes.Counter) *Node {
 	return node
 }
 
-// child is the test program in another role.
+// child is a process that has printed its first line.
 type child struct {
 	*exec.Cmd
-	input io.Writer
+	input  io.Writer
+	output *bufio.Reader
 }
 
+// start runs the test program in another role.
 func (n *network) start(ns *os.File, role string, args ...string) child {
 	cmd := exec.CommandContext(n.Context(), "/proc/self/exe", args...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), roleEnv+"="+role, "GOMAXPROCS=1"), os.Stderr
+	cmd.Env = append(os.Environ(), roleEnv+"="+role, "GOMAXPROCS=1")
+	return n.run(ns, cmd)
+}
+
+func (n *network) run(ns *os.File, cmd *exec.Cmd) child {
+	cmd.Stderr = os.Stderr
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	n.must(errors.Join(inErr, outErr, sockets.RunInNamespace(ns, cmd.Start)))
 	n.Cleanup(func() { cmd.Wait() })
-	_, err := bufio.NewReader(out).ReadString('\n')
+	c := child{cmd, in, bufio.NewReader(out)}
+	_, err := c.output.ReadString('\n')
 	n.must(err)
-	return child{cmd, in}
+	return c
 }
 
 // stop returns when all threads have stopped.
 func (c child) stop() error {
-	return errors.Join(c.Process.Signal(syscall.SIGSTOP), unix.Waitid(unix.P_PID, c.Process.Pid, &unix.Siginfo{}, unix.WSTOPPED, nil))
+	return errors.Join(c.Process.Signal(syscall.SIGSTOP), c.awaitStop())
+}
+
+func (c child) awaitStop() error {
+	return unix.Waitid(unix.P_PID, c.Process.Pid, &unix.Siginfo{}, unix.WSTOPPED, nil)
 }
 
 // peer is one end of a connection.

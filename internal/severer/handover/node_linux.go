@@ -2,6 +2,7 @@ package handover
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
+	"github.com/rollcall-dev/rollcall/internal/severer/watchdog"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -23,6 +25,9 @@ const (
 	// maxListAge is how long Conceal still hides a socket after its relay has ended. It is longer than any caller of
 	// Conceal works on one list of sockets.
 	maxListAge = 10 * time.Second
+	// maxStall is how long the severer may stand still while it has a connection of a pod. The kernel then kills it,
+	// and the clients get a reset instead of waiting for it.
+	maxStall = 5 * time.Second
 )
 
 // Node hands over the requests of the pods on one node. A nil Node hands over nothing, and needs no Run. The methods
@@ -30,9 +35,10 @@ const (
 type Node struct {
 	namespacesDir, procDir string
 	// problem is why nothing can be handed over on this node.
-	problem error
-	capture *capture
-	counter *outcomes.Counter
+	problem  error
+	capture  *capture
+	counter  *outcomes.Counter
+	watchdog *watchdog.Watchdog
 	// The three semaphores enforce maxRelays, maxHeld and maxUnreadBytes.
 	slots, heldSlots, unreadBytes *semaphore.Weighted
 	targetsChanged                chan struct{}
@@ -50,12 +56,13 @@ type Node struct {
 // New returns a Node. namespacesDir has the network namespaces of the pods, and procDir is the node's /proc. counter
 // may be nil. If a privilege is missing, New still succeeds, and Problem returns the error for each pod.
 func New(namespacesDir, procDir string, counter *outcomes.Counter) (*Node, error) {
+	w, watchdogErr := watchdog.New(maxStall)
 	c, err := newCapture(httpflow.Budget(maxProofBytes), counter)
-	if err != nil {
+	if err := errors.Join(watchdogErr, err); err != nil {
 		return nil, fmt.Errorf("handover: %w", err)
 	}
 	return &Node{
-		namespacesDir: namespacesDir, procDir: procDir, problem: takeover.Check(procDir), capture: c, counter: counter,
+		namespacesDir: namespacesDir, procDir: procDir, problem: takeover.Check(procDir), capture: c, counter: counter, watchdog: w,
 		slots: semaphore.NewWeighted(maxRelays), heldSlots: semaphore.NewWeighted(maxHeld), unreadBytes: semaphore.NewWeighted(maxUnreadBytes),
 		targetsChanged: make(chan struct{}, 1), pods: map[types.UID]*pod{}, problems: map[types.UID]error{},
 	}, nil

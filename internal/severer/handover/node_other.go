@@ -20,6 +20,8 @@ type Node struct{}
 func New(string, string, *outcomes.Counter) (*Node, error) { return nil, errors.ErrUnsupported }
 
 func (*Node) Run(context.Context) error                   { return nil }
+func (*Node) CloseLeftovers(context.Context) (int, error) { return 0, nil }
+func (*Node) AllowResets(*sockets.DiagConn)               {}
 func (*Node) Watch(map[types.UID]Target)                  {}
 func (*Node) Problem(types.UID) error                     { return ErrNotGranted }
 func (*Node) Conceal(*sockets.Socket) bool                { return true }

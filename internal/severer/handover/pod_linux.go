@@ -49,11 +49,13 @@ type pod struct {
 	namespace   *os.File
 	// calls passes a function to the thread that waits in the namespace, if there is one.
 	calls chan func()
-	// roundMu is held during a round, which is one call of Round, Drain or Refuse. It guards holders.
+	// roundMu is held during a round, which is one call of Round, Drain or Refuse. It guards holders and lifetimes.
 	roundMu sync.Mutex
-	holders holders
-	pauser  pauser
-	holding holding
+	holders *takeover.Holders
+	// lifetimes has the lifetime of each container, by its first process.
+	lifetimes map[int]context.Context
+	pauser    pauser
+	holding   holding
 
 	mu sync.Mutex
 	// busy has the cookies of the connections with a slot. relays counts the pod's slots.
@@ -76,7 +78,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}}
+	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}, lifetimes: map[int]context.Context{}}
 	p.pauser.procDir = n.procDir
 	p.names = httpflow.NamesOf(t.DNSName, t.Addresses)
 	if p.diag, err = sockets.Open(ns); err != nil {
@@ -84,11 +86,15 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 	}
 	p.holding.dialResults = map[netip.AddrPort]dialResult{}
 	p.diag.SetFilter(func(s *sockets.Socket) bool { return !n.owns(s.Cookie) })
-	if p.tap, err = p.openTap(); err != nil {
+	inode, err := p.diag.NamespaceInode()
+	if err == nil {
+		p.tap, err = p.openTap()
+	}
+	if err != nil {
 		return nil, errors.Join(err, p.diag.Close(), ns.Close())
 	}
 	p.lifetime, p.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	p.holders = holders{procDir: n.procDir, processes: map[int]*takeover.Process{}}
+	p.holders = takeover.NewHolders(n.procDir, inode)
 	return p, nil
 }
 

@@ -4,8 +4,6 @@ import (
 	"net"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
@@ -76,12 +74,12 @@ func (p *pod) startDequeuer(o Order, queues []*queue) int {
 		return 0
 	}
 	q := queues[0]
-	lengths := map[socketCopy]int{}
+	lengths := map[serverSocket]int{}
 	for _, l := range q.listeners {
-		if copied, err := p.copySocket(l.Inode); err != nil {
+		if listener, err := p.findSocket(l.Inode); err != nil {
 			p.noteResult(err)
 		} else {
-			lengths[copied] = int(l.AcceptQueue().Length)
+			lengths[listener] = int(l.AcceptQueue().Length)
 		}
 	}
 	d := &dequeuer{pod: p, order: o, queue: q, left: min(o.Limit, q.reachableRequests()), hidden: map[uint64]bool{}}
@@ -113,7 +111,7 @@ type dequeuer struct {
 	hidden map[uint64]bool
 }
 
-func (d *dequeuer) run(lengths map[socketCopy]int) {
+func (d *dequeuer) run(lengths map[serverSocket]int) {
 	defer d.setDequeuing(false)
 	for listener, length := range lengths {
 		for ; length > 0 && d.left > 0; length-- {
@@ -122,7 +120,6 @@ func (d *dequeuer) run(lengths map[socketCopy]int) {
 				break
 			}
 		}
-		unix.Close(listener.fd)
 	}
 	for cookie := range d.hidden {
 		d.node.owned.Delete(cookie)
@@ -132,12 +129,12 @@ func (d *dequeuer) run(lengths map[socketCopy]int) {
 	}
 }
 
-func (d *dequeuer) acceptNext(listener socketCopy) error {
+func (d *dequeuer) acceptNext(listener serverSocket) error {
 	slot := d.takeSlot(0, 0)
 	if slot == nil {
 		return errStandstill
 	}
-	client, err := d.accept(listener.fd)
+	client, err := d.accept(listener.Socket)
 	if err != nil {
 		slot.release()
 		return err
@@ -177,7 +174,7 @@ func (d *dequeuer) acceptNext(listener socketCopy) error {
 }
 
 // accept connects to a receiver, and only then takes a connection from the server.
-func (d *dequeuer) accept(listener int) (client *net.TCPConn, err error) {
+func (d *dequeuer) accept(listener takeover.Socket) (client *net.TCPConn, err error) {
 	if d.receiver == nil {
 		if d.receiver, err = d.dialReceiver(d.order.Receivers[d.queue.port]); err != nil {
 			return nil, err

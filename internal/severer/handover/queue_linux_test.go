@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 )
@@ -92,17 +92,15 @@ func TestTheReceiverAnswersAHalfClosedClient(t *testing.T) {
 func TestALostRaceGivesNoClientThePodsAddress(t *testing.T) {
 	s := newScript(t)
 	p, _ := s.node.findPod(podUID)
-	raw, err := s.hung.SyscallConn()
+	listeners, err := podconns.ListListeners(t.Context(), p.diag, 80, nil)
+	s.must(err)
+	listener, err := p.findSocket(listeners.Inodes[0])
 	s.must(err)
 	acceptUnsurveyed := func(request string) peer {
 		client := s.connect(podAddress)
 		client.send(request)
-		s.must(raw.Control(func(fd uintptr) {
-			copied, err := unix.Dup(int(fd))
-			s.must(err)
-			d := &dequeuer{pod: p, order: s.order, queue: &queue{port: 80}, left: 1}
-			d.run(map[socketCopy]int{{fd: copied, lifetime: t.Context()}: 1})
-		}))
+		d := &dequeuer{pod: p, order: s.order, queue: &queue{port: 80}, left: 1}
+		d.run(map[serverSocket]int{listener: 1})
 		s.accept(s.receivers) // it was meant for a surveyed request
 		return client
 	}

@@ -7,8 +7,6 @@ import (
 	"net"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -96,17 +94,6 @@ func (p *pod) takeAndRefuse(s sockets.Socket, at takeover.Point, lastStream uint
 		sendGoAwayAndClose(client, lastStream)
 	}()
 	return nil
-}
-
-// takeFromHolder takes a connection from the process that holds it. The caller holds roundMu.
-func (p *pod) takeFromHolder(s sockets.Socket, at takeover.Point, slot *slot) (*net.TCPConn, context.Context, error) {
-	copied, err := p.copyConnection(s)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer unix.Close(copied.fd)
-	client, _, err := p.take(s, copied, at, slot)
-	return client, copied.lifetime, err
 }
 
 // sendGoAwayAndClose sends a GOAWAY, and then closes the connection. It avoids a reset, which could overtake the frame.

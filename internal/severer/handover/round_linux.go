@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net"
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
@@ -129,13 +127,13 @@ func (p *pod) survey(ctx context.Context, o Order) (requests []request, queues [
 }
 
 // beginRequest starts the handover of a connection that the server has accepted. It returns false if it gets no slot,
-// or can't copy the socket. A later round then tries again.
+// or can't find the socket. A later round then tries again.
 func (p *pod) beginRequest(o Order, r request) bool {
 	slot := p.takeSlot(r.Cookie, int(r.ReadQueue)+uploadSlack)
 	if slot == nil {
 		return false
 	}
-	copied, err := p.copyConnection(r.Socket)
+	old, err := p.findConnection(r.Socket)
 	if err != nil {
 		p.noteResult(err)
 		slot.release()
@@ -143,11 +141,10 @@ func (p *pod) beginRequest(o Order, r request) bool {
 	}
 	go func() {
 		defer slot.release()
-		x, err := p.takeRequest(o, r, copied, slot)
-		unix.Close(copied.fd)
+		x, err := p.takeRequest(o, r, old, slot)
 		p.noteResult(err)
 		if err == nil {
-			p.relay(copied.lifetime, o, x, r.Next)
+			p.relay(old.lifetime, o, x, r.Next)
 		} else if errors.Is(err, takeover.ErrTorn) {
 			o.OnTaken()
 			o.OnEnd(err)
@@ -165,7 +162,7 @@ func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Reques
 }
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.
-func (p *pod) takeRequest(o Order, r request, old connectionCopy, slot *slot) (*exchange, error) {
+func (p *pod) takeRequest(o Order, r request, old serverConnection, slot *slot) (*exchange, error) {
 	receiver, err := p.dialReceiver(o.Receivers[r.Local.Port()])
 	if err != nil {
 		return nil, err
@@ -176,55 +173,4 @@ func (p *pod) takeRequest(o Order, r request, old connectionCopy, slot *slot) (*
 		return nil, errors.Join(err, receiver.Close())
 	}
 	return &exchange{client: client, server: receiver, unread: unread, maxSilence: o.MaxSilence}, nil
-}
-
-// take moves a connection from old, the server's socket, to a new socket of the severer. It also returns the bytes that
-// the server hasn't read.
-func (p *pod) take(s sockets.Socket, old connectionCopy, at takeover.Point, slot *slot) (client *net.TCPConn, unread []byte, err error) {
-	if !isPlainTCP(old.fd) {
-		p.withFlows(func(flows *httpflow.Table) { flows.Forget(keyOf(s)) })
-		return nil, nil, takeover.ErrChanged
-	}
-	// takeover.Take needs two new sockets: one replaces the server's socket, and the other drops the client's packets
-	// during the switch.
-	var spare [2]int
-	for i := range spare {
-		if spare[i], err = p.newTCPSocket(s.Remote); err != nil {
-			return nil, nil, err
-		}
-		defer unix.Close(spare[i])
-	}
-	slot.concealSockets(socketCookie(spare[0]), socketCookie(spare[1]))
-	p.node.owned.Store(s.Cookie, true)
-	take := func() { client, unread, err = takeover.Take(old.fd, spare[0], spare[1], at) }
-	// If the pause fails, take the connection without one. The server is unlikely to wake at this very moment, and the
-	// client would otherwise wait until its connection is reset.
-	if len(old.readers) == 0 || p.pauser.whilePaused(old.readers, take) != nil {
-		take()
-	}
-	if err != nil {
-		p.node.owned.Delete(s.Cookie)
-		return nil, nil, err
-	}
-	slot.concealSockets(s.Cookie)
-	return client, unread, nil
-}
-
-// isPlainTCP is false for Multipath TCP.
-func isPlainTCP(fd int) bool {
-	protocol, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL)
-	return protocol == unix.IPPROTO_TCP
-}
-
-// cookieOf returns 0 for a closed connection.
-func cookieOf(c *net.TCPConn) (cookie uint64) {
-	if raw, err := c.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { cookie = socketCookie(int(fd)) })
-	}
-	return cookie
-}
-
-func socketCookie(fd int) uint64 {
-	cookie, _ := unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_COOKIE) // every open socket has one
-	return cookie
 }

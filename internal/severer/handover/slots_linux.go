@@ -16,7 +16,8 @@ const maxStandstill = 2 * time.Second
 
 var errStandstill = fmt.Errorf("the severer can't take the connections, or already relays %d requests", maxRelays)
 
-// slot reserves a share of the node's limits (maxRelays and maxUnreadBytes) for relaying one connection.
+// slot reserves a share of the node's limits (maxRelays and maxUnreadBytes) for relaying one connection. It also
+// keeps the node's watchdog armed.
 type slot struct {
 	pod *pod
 	// cookie is that of the server's socket, or 0 for a connection from the accept queue.
@@ -38,6 +39,7 @@ func (p *pod) takeSlot(cookie uint64, bytes int) *slot {
 		p.node.slots.Release(1)
 		return nil
 	}
+	p.node.watchdog.Hold()
 	p.relays++
 	p.busy[cookie] = cookie != 0
 	return &slot{pod: p, cookie: cookie, bytes: bytes}
@@ -55,6 +57,7 @@ func (s *slot) release() {
 	p := s.pod
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.node.watchdog.Release()
 	p.relays--
 	delete(p.busy, s.cookie)
 	p.node.slots.Release(1)

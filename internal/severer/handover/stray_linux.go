@@ -27,7 +27,7 @@ func (o Order) mayPipeBack(caller netip.Addr) bool {
 // routeStray finds a server for a stray: a connection that the dequeuer had to accept to reach a request behind it. A
 // stray comes from an observer or from the pod itself, or is half-closed or silent, or has arrived after the survey. It
 // gets a reset if it may go neither back to this pod nor to a receiver.
-func (d *dequeuer) routeStray(listener socketCopy, x *exchange, slot *slot) {
+func (d *dequeuer) routeStray(listener serverSocket, x *exchange, slot *slot) {
 	defer func() { _ = x.client.Close() }() // a relay has closed it already
 	switch remote := addressOf(x.client.RemoteAddr()); {
 	case d.order.mayPipeBack(remote.Addr()):
@@ -39,7 +39,7 @@ func (d *dequeuer) routeStray(listener socketCopy, x *exchange, slot *slot) {
 
 // pipeBackToServer pipes a stray to the server that it was meant for, because the kernel can't put it back into the
 // accept queue. The server sees a new connection from the pod's own address.
-func (d *dequeuer) pipeBackToServer(listener socketCopy, x *exchange, slot *slot) {
+func (d *dequeuer) pipeBackToServer(listener serverSocket, x *exchange, slot *slot) {
 	var err error
 	if x.server, err = d.dial(addressOf(x.client.LocalAddr()), pipeBackDialTimeout); err != nil {
 		return
@@ -50,7 +50,7 @@ func (d *dequeuer) pipeBackToServer(listener socketCopy, x *exchange, slot *slot
 
 // handOverStray hands over the first request of a stray, if any pod can answer that request. This needs no proof: the
 // server has never had the connection, so its first byte begins a request.
-func (d *dequeuer) handOverStray(listener socketCopy, x *exchange, slot *slot) {
+func (d *dequeuer) handOverStray(listener serverSocket, x *exchange, slot *slot) {
 	x.unread = make([]byte, 1)
 	if n, _ := readWithin(x.client, x.unread, strayWait); n == 0 {
 		closeGently(x.client)

@@ -173,6 +173,7 @@ func New(cfg Config) (*Severer, error) {
 			return nil, err
 		}
 		conn.SetFilter(cfg.Handover.Conceal)
+		cfg.Handover.AllowResets(conn)
 		return conn, nil
 	})
 	if err != nil {

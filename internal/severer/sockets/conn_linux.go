@@ -21,9 +21,10 @@ type DiagConn struct {
 	netlinkSocket
 	// sockstatFiles are the open /proc files sockstat and sockstat6, which count the network namespace's IPv4
 	// and IPv6 sockets. Without IPv6, there is only one file.
-	sockstatFiles []*os.File
-	filter        func(*Socket) bool
-	filtered      Socket
+	sockstatFiles   []*os.File
+	filter          func(*Socket) bool
+	filtered        Socket
+	destroyFallback func(context.Context, Socket) error
 }
 
 // Open opens a sock_diag connection in the network namespace ns. A nil ns means the namespace of the caller.
@@ -47,6 +48,10 @@ func Open(ns *os.File) (*DiagConn, error) {
 // SetFilter lets a function change each socket before List or Refresh visits it, or skip it by returning false. Call it
 // before any other method.
 func (c *DiagConn) SetFilter(filter func(*Socket) bool) { c.filter = filter }
+
+// SetDestroyFallback sets what Destroy calls if the kernel can't close connections. The function may use the DiagConn.
+// Call SetDestroyFallback before any other method.
+func (c *DiagConn) SetDestroyFallback(f func(context.Context, Socket) error) { c.destroyFallback = f }
 
 // Hide makes List and Refresh skip some sockets.
 //
@@ -262,16 +267,20 @@ func (c *DiagConn) Destroy(ctx context.Context, s Socket) error {
 	if !s.id.hasValidCookie() {
 		return fmt.Errorf("destroy the connection of %v: %w", s.Remote, ErrSocketGone)
 	}
-	c.lock()
-	defer c.unlock()
-	if err := c.destroy(s.id); err != nil {
+	err := c.destroy(s.id)
+	if errors.Is(err, ErrDestroyUnsupported) && c.destroyFallback != nil {
+		err = c.destroyFallback(ctx, s)
+	}
+	if err != nil {
 		return fmt.Errorf("destroy the connection of %v: %w", s.Remote, err)
 	}
 	return nil
 }
 
-// destroy closes a socket. The caller holds the lock.
+// destroy asks the kernel to close a socket.
 func (c *DiagConn) destroy(id socketID) error {
+	c.lock()
+	defer c.unlock()
 	err := c.sendRequest(diagRequest{messageType: unix.SOCK_DESTROY, flags: unix.NLM_F_REQUEST | unix.NLM_F_ACK, id: id, stateMask: 1 << Established})
 	if err == nil {
 		err = c.receiveAll(discardMessage)
@@ -285,17 +294,16 @@ func (c *DiagConn) destroy(id socketID) error {
 	return translateKernelError(err)
 }
 
-// CanDestroy returns ErrDestroyUnsupported if this kernel can't close connections. To find out, it
-// tries to close a socket that doesn't exist, which needs no privileges.
+// CanDestroy returns ErrDestroyUnsupported if this kernel can't close connections, and there is no fallback. To find
+// out, it tries to close a socket that doesn't exist, which needs no privileges.
 func (c *DiagConn) CanDestroy() error {
-	c.lock()
-	defer c.unlock()
 	nonexistent := wildcardSocketID(familyIPv4, 1)
 	nonexistent.raw[socketIDSize-1] = 1 // no socket has this cookie
-	if err := c.destroy(nonexistent); !errors.Is(err, ErrSocketGone) {
-		return err
+	err := c.destroy(nonexistent)
+	if errors.Is(err, ErrSocketGone) || errors.Is(err, ErrDestroyUnsupported) && c.destroyFallback != nil {
+		return nil
 	}
-	return nil
+	return err
 }
 
 // translateKernelError maps kernel errors to the errors of this package.

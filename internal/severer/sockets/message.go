@@ -51,6 +51,8 @@ type socketID struct {
 // has no cookie.
 func (i socketID) cookie() uint64 { return binary.NativeEndian.Uint64(i.raw[socketIDSize-8:]) }
 
+func (i socketID) boundInterface() uint32 { return binary.NativeEndian.Uint32(i.raw[socketIDSize-12:]) }
+
 func (i socketID) hasValidCookie() bool {
 	c := i.cookie()
 	return (i.family == familyIPv4 || i.family == familyIPv6) && c != 0 && c != ^uint64(0)

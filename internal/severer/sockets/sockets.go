@@ -38,7 +38,7 @@ var (
 type destroyUnsupportedError struct{}
 
 func (destroyUnsupportedError) Error() string {
-	return "this node's kernel can't close connections (CONFIG_INET_DIAG_DESTROY is off, as in Docker Desktop), so clients of a hung server reconnect only after their own timeout"
+	return "this node's kernel can't close connections (CONFIG_INET_DIAG_DESTROY is off, as in Docker Desktop), so clients of a hung server reconnect only after their own timeout. With the Helm value agent.sever.handover=true, the severer closes them itself"
 }
 
 func (destroyUnsupportedError) Is(target error) bool { return target == ErrUnsupported }
@@ -145,6 +145,9 @@ type TCPInfo struct {
 
 // Family returns the IP version of the socket.
 func (s Socket) Family() Family { return Family(s.id.family) }
+
+// BoundInterface returns the index of the network interface that the socket is bound to, or 0.
+func (s Socket) BoundInterface() uint32 { return s.id.boundInterface() }
 
 // AcceptQueue is the accept queue of a listening socket.
 type AcceptQueue struct{ Length, Limit uint32 }

@@ -85,6 +85,9 @@ func (*Conntrack) Delete(ConntrackEntry) error { return ErrUnsupported }
 // SetFilter does nothing.
 func (*DiagConn) SetFilter(func(*Socket) bool) {}
 
+// SetDestroyFallback does nothing.
+func (*DiagConn) SetDestroyFallback(func(context.Context, Socket) error) {}
+
 // Hide does nothing.
 func (*DiagConn) Hide(func(uint64) bool) {}
 

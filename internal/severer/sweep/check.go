@@ -74,6 +74,7 @@ func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		s.cfg.Handover.AllowResets(conn)
 		return cmp.Or(conn.CanDestroy(), conn.Close())
 	})
 	// An empty directory must be the wrong one, because at least the severer's own pod has a network namespace.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/cilium"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -39,6 +40,7 @@ type stuckSocket struct {
 // memory, it keeps no others.
 type sweepState struct {
 	sweepTargets
+	handover         *handover.Node
 	conntrackEntries []sockets.ConntrackEntry
 	// backendByConnection maps each TCP connection through a Service to the pod that the Service chose.
 	backendByConnection map[connectionKey]netip.AddrPort
@@ -62,7 +64,7 @@ type sweepState struct {
 // returns the first error.
 func (s *Sweeper) sweepOnce(ctx context.Context, t sweepTargets) (wire.SweepReport, error) {
 	f := &sweepState{
-		sweepTargets: t, backendByConnection: map[connectionKey]netip.AddrPort{}, connsTooNewToJudge: map[connectionKey]bool{},
+		sweepTargets: t, handover: s.cfg.Handover, backendByConnection: map[connectionKey]netip.AddrPort{}, connsTooNewToJudge: map[connectionKey]bool{},
 		dialAddressByPod: map[netip.Addr]netip.AddrPort{}, alivePods: map[netip.Addr]bool{}, translatedClusterIPs: map[netip.Addr]bool{},
 	}
 	defer f.closeDiagConns()
@@ -142,6 +144,7 @@ func (f *sweepState) collectStuckSockets(ctx context.Context, ns *os.File, obser
 	if len(clients) == 0 {
 		return cmp.Or(err, conn.Close())
 	}
+	f.handover.AllowResets(conn)
 	f.openDiagConns = append(f.openDiagConns, conn)
 	for _, s := range clients {
 		if !f.dialAddressByPod[s.podAddress].IsValid() {

@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -48,6 +49,9 @@ type Config struct {
 	APIServerClusterIP netip.Addr
 	// ObserverAddresses returns the addresses of the pods that probe servers. Their connections stay open.
 	ObserverAddresses func() map[netip.Addr]bool
+	// Handover closes connections if the kernel can't. It may be nil. Only Rollcall's own binary can set it, because its
+	// type is internal.
+	Handover *handover.Node
 	// Reporter receives the results of sweeps. It may be nil.
 	Reporter   Reporter
 	Logger     *slog.Logger

@@ -1,6 +1,8 @@
 package takeover
 
 import (
+	"errors"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -28,8 +30,11 @@ func claim(old int, at Point, unread []byte) error {
 // cut that socket off from the network. But another CPU may have looked the socket up for a packet just before, and may
 // still deliver the packet. After shutdown, the kernel delivers no more data and keeps the counters, so Bytes_received
 // is final.
+//
+// The shutdown also tells the server that the connection has ended. Its FIN can't leave, so the socket must not linger
+// when the server closes it.
 func seal(old int, received uint64) error {
-	shutdownErr := unix.Shutdown(old, unix.SHUT_RDWR)
+	shutdownErr := errors.Join(resetOnClose(old), unix.Shutdown(old, unix.SHUT_RDWR))
 	if info, err := unix.GetsockoptTCPInfo(old, unix.IPPROTO_TCP, unix.TCP_INFO); shutdownErr != nil || err != nil || info.Bytes_received != received {
 		return ErrTorn
 	}

@@ -16,11 +16,16 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv(echoEnv) != "" {
+	switch os.Getenv(roleEnv) {
+	case "echo":
 		runEcho()
-		return
+	case "exec":
+		panic(runExecLoop())
+	case "frozen":
+		panic(freezeDuringPause(os.Args[1]))
+	default:
+		namespacetest.Main(m)
 	}
-	namespacetest.Main(m)
 }
 
 func must(t testing.TB, err error) {

@@ -1,6 +1,9 @@
 // Package takeover takes a TCP connection from another process, the server, without the client noticing. The server may
 // wake at any moment. Each unread byte then goes either to the server or to the caller of Take, never to both. The
-// package can also pause the server, and add bytes to what the server sends.
+// package can also pause the server, add bytes to what the server sends, and reset a connection through its socket.
+//
+// The caller may stop or die at any moment, too. The server then works again within 2 s, and loses at most the
+// connections that the caller was taking.
 //
 // The package needs Linux 5.6, the node's PID namespace, and the capabilities NET_ADMIN, NET_BIND_SERVICE, NET_RAW and
 // SYS_PTRACE. It doesn't decide which connections to take.

@@ -10,7 +10,11 @@ import (
 
 // Insert adds a few bytes to what another process sends on its socket. It returns ErrChanged unless that process has
 // written exactly the given number of bytes. Call it only within WhilePaused, for all processes that hold the socket.
-func Insert(fd int, written uint64, data []byte) error {
+func Insert(s Socket, written uint64, data []byte) error {
+	return s.withPlainCopy(func(fd int) error { return insert(fd, written, data) })
+}
+
+func insert(fd int, written uint64, data []byte) error {
 	// The server has written the acknowledged bytes plus those in the send queue. An acknowledgement between the calls
 	// would falsify that sum, so the queue is read twice.
 	before, beforeErr := unix.IoctlGetInt(fd, unix.SIOCOUTQ)

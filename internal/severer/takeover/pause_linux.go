@@ -1,11 +1,13 @@
 package takeover
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unsafe"
 
@@ -17,8 +19,8 @@ import (
 const (
 	// maxPauseWait is how long threads may take to stop. A thread that its CPU limit throttles can't stop until it runs
 	// again, so the wait outlasts two periods of that limit.
-	maxPauseWait = 250 * time.Millisecond
-	pausePoll    = 20 * time.Microsecond
+	maxPauseWait            = 250 * time.Millisecond
+	pausePoll, reapInterval = 20 * time.Microsecond, 10 * time.Millisecond
 )
 
 // ErrNotPaused means that a thread didn't stop in time, as in an uninterruptible wait or a frozen cgroup.
@@ -28,73 +30,140 @@ var ErrNotPaused = errors.New("a thread of the server can't be paused")
 //
 // It uses ptrace, as a debugger does. So the processes get no signal, and a process that was already stopped stays
 // stopped afterwards. A blocking system call of a paused thread can return EINTR, as it does after SIGCONT: see
-// signal(7). If the calling process ends, the threads run again.
+// signal(7).
+//
+// Only the tracer, or its death, ends such a pause. So the kernel kills the calling process after maxInterruption.
 func WhilePaused(procDir string, processes []int, f func()) error {
-	// PTRACE_DETACH works only for a thread that has stopped. The kernel releases any other thread only when the
-	// tracing thread ends, so the tracing runs on a thread that ends afterwards.
-	return sockets.RunOnDisposableThread(func() error {
-		// An idle severer has a large timer slack, which would lengthen each sleep of awaitThreads, and so the pause.
+	p := &pause{procDir: procDir, processes: processes, deadline: time.Now().Add(maxPauseWait), hasStopped: map[int]bool{}, hasRefused: map[int]bool{}}
+	done := make(chan error, 1)
+	go func() { done <- finishOrDie(func() error { return p.runOnTracer(f) }) }()
+	reaper := time.NewTicker(reapInterval)
+	defer reaper.Stop()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-reaper.C:
+			p.reapThreads()
+		}
+	}
+}
+
+type pause struct {
+	procDir   string
+	processes []int
+	deadline  time.Time
+	// hasStopped has the threads that awaitThread has seen stopped or ended.
+	hasStopped map[int]bool
+	// hasRefused has the threads that couldn't be seized. Each gets a second try, because execve may have moved its ID
+	// to another thread at that moment.
+	hasRefused map[int]bool
+
+	// mu guards seized against reapThreads. Only the tracer changes it.
+	mu     sync.Mutex
+	seized []int
+}
+
+// runOnTracer pauses the processes, and calls f. PTRACE_DETACH works only for a thread that has stopped. The kernel
+// releases any other thread only when its tracer ends. So the tracer is a thread of its own, and runOnTracer returns
+// when that has ended.
+func (p *pause) runOnTracer(f func()) error {
+	tracer := 0
+	err := sockets.RunOnDisposableThread(func() error {
+		tracer = unix.Gettid()
+		// An idle severer has a large timer slack, which would lengthen each sleep of awaitThread, and so the pause.
 		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
-		p := pause{procDir: procDir, deadline: time.Now().Add(maxPauseWait), isSeized: map[int]bool{}}
-		defer p.end()
-		// A thread can start another one until it has stopped. So repeat until a pass finds no new thread.
-		for seized := -1; seized < len(p.isSeized); {
-			seized = len(p.isSeized)
-			for _, id := range processes {
-				if err := p.seizeThreads(id); err != nil {
-					return err
-				}
-			}
-			if err := p.awaitThreads(); err != nil {
-				return err
-			}
+		defer p.resumeThreads()
+		if err := p.stopThreads(); err != nil {
+			return err
 		}
 		f()
 		return nil
 	})
-}
-
-type pause struct {
-	procDir  string
-	deadline time.Time
-	isSeized map[int]bool // by thread
-	running  []int
-}
-
-func (p *pause) seizeThreads(process int) error {
-	entries, err := os.ReadDir(fmt.Sprint(p.procDir, "/", process, "/task"))
-	if err != nil {
-		return ErrChanged
+	for unix.Tgkill(unix.Getpid(), tracer, 0) == nil {
+		sleepBriefly()
 	}
-	for _, e := range entries {
-		thread, _ := strconv.Atoi(e.Name()) // the kernel has only numbers there
-		if p.isSeized[thread] {
-			continue
+	return err
+}
+
+// stopThreads stops all threads. Until a thread has stopped, it can start another one, or replace all others with
+// execve. So stopThreads repeats until a new list has only threads that had stopped before.
+func (p *pause) stopThreads() error {
+	for {
+		running, err := p.listRunning()
+		if len(running) == 0 {
+			return err
 		}
-		if err = unix.PtraceSeize(thread); err == nil {
-			p.isSeized[thread], p.running = true, append(p.running, thread)
-			err = unix.PtraceInterrupt(thread)
+		for _, thread := range running {
+			if err := p.interrupt(thread); err != nil {
+				return err
+			}
 		}
-		if err != nil && !p.hasEnded(thread) {
-			return fmt.Errorf("pause the server with ptrace, which a debugger prevents: %w", err)
+		for _, thread := range running {
+			if err := p.awaitThread(thread); err != nil {
+				return err
+			}
 		}
+	}
+}
+
+func (p *pause) listRunning() (running []int, err error) {
+	for _, process := range p.processes {
+		threads := numbersIn(fmt.Sprint(p.procDir, "/", process, "/task"))
+		if len(threads) == 0 {
+			return nil, ErrChanged
+		}
+		for _, thread := range threads {
+			// A thread that calls execve gets the ID of the process's first thread, which may have stopped before.
+			if !p.hasStopped[thread] || thread == process && !p.isStill(thread) {
+				running = append(running, thread)
+			}
+		}
+	}
+	return running, nil
+}
+
+// interrupt asks a thread to stop.
+func (p *pause) interrupt(thread int) error {
+	if time.Now().After(p.deadline) {
+		return ErrNotPaused
+	}
+	p.mu.Lock()
+	p.seized = append(p.seized, thread)
+	p.mu.Unlock()
+	// Seizing fails for a thread that this pause has already seized under another ID. Interrupting it still works.
+	seizeErr := unix.PtraceSeize(thread)
+	if err := unix.PtraceInterrupt(thread); err != nil && !p.hasEnded(thread) {
+		if p.hasRefused[thread] {
+			return fmt.Errorf("pause the server with ptrace, which a debugger prevents: %w", cmp.Or(seizeErr, err))
+		}
+		p.hasRefused[thread] = true
 	}
 	return nil
 }
 
-// awaitThreads waits until all seized threads have stopped or ended. It polls, because wait4 has no timeout.
-func (p *pause) awaitThreads() error {
-	for len(p.running) > 0 {
-		switch _, isStopped := pendingSignal(p.running[0]); {
-		case time.Now().After(p.deadline):
+// awaitThread waits until a thread has stopped or ended. It polls, because wait4 has no timeout.
+func (p *pause) awaitThread(thread int) error {
+	for !p.isStill(thread) {
+		if time.Now().After(p.deadline) {
 			return ErrNotPaused
-		case isStopped || p.hasEnded(p.running[0]):
-			p.running = p.running[1:]
-		default:
-			_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(pausePoll))), nil) // a signal only shortens it
 		}
+		if unix.PtraceInterrupt(thread) != nil {
+			return nil // the thread with this ID isn't seized, so stopThreads tries again
+		}
+		sleepBriefly()
 	}
+	p.hasStopped[thread] = true
 	return nil
+}
+
+func sleepBriefly() {
+	_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(pausePoll))), nil) // a signal only shortens it
+}
+
+func (p *pause) isStill(thread int) bool {
+	_, isStopped := pendingSignal(thread)
+	return isStopped || p.hasEnded(thread)
 }
 
 func (p *pause) hasEnded(thread int) bool {
@@ -103,9 +172,23 @@ func (p *pause) hasEnded(thread int) bool {
 	return errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) || strings.HasPrefix(state, " Z") || strings.HasPrefix(state, " X")
 }
 
-// end lets the threads run again. If a thread was about to get a signal when it stopped, end delivers that signal.
-func (p *pause) end() {
-	for thread := range p.isSeized {
+// reapThreads collects the seized threads that have ended. execve ends the other threads of its process, and waits
+// until their tracer has collected them. It holds a lock meanwhile that PTRACE_SEIZE needs. So the tracer may be
+// blocked, and another thread of this process must collect them. A process's first thread is left to its parent.
+func (p *pause) reapThreads() {
+	p.mu.Lock()
+	seized := p.seized
+	p.mu.Unlock()
+	for _, thread := range seized {
+		if !slices.Contains(p.processes, thread) && p.hasEnded(thread) {
+			_, _ = unix.Wait4(thread, nil, unix.WALL|unix.WNOHANG, nil) // it fails if the thread is gone
+		}
+	}
+}
+
+// resumeThreads lets the threads run again. If a thread was about to get a signal when it stopped, it gets that signal.
+func (p *pause) resumeThreads() {
+	for _, thread := range p.seized {
 		if signal, isStopped := pendingSignal(thread); isStopped {
 			_, _, _ = unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_DETACH, uintptr(thread), 0, uintptr(signal), 0, 0) // it fails if the thread was killed
 		}

@@ -2,20 +2,32 @@ package takeover
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// echoEnv makes the test program run runEcho.
-const echoEnv = "ROLLCALL_TEST_ECHO"
+// roleEnv makes the test program a server or a severer.
+const roleEnv = "ROLLCALL_TEST_ROLE"
+
+func command(t *testing.T, role string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", args...)
+	cmd.Env = append(os.Environ(), roleEnv+"="+role)
+	return cmd
+}
 
 // runEcho answers each line of its input, and each SIGUSR1.
 func runEcho() {
@@ -33,8 +45,7 @@ func runEcho() {
 }
 
 func startEcho(t *testing.T) (cmd *exec.Cmd, expect func(send, want string)) {
-	cmd = exec.CommandContext(t.Context(), "/proc/self/exe")
-	cmd.Env = append(os.Environ(), echoEnv+"=1")
+	cmd = command(t, "echo")
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
@@ -88,4 +99,59 @@ func TestAStoppedProcessStaysStoppedAfterAPause(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("hello\n", "hello\n")
+}
+
+// freezeDuringPause stops this process while it has paused another one.
+func freezeDuringPause(process string) error {
+	id, _ := strconv.Atoi(process)
+	return WhilePaused("/proc", []int{id}, func() {
+		unix.Tgkill(unix.Getpid(), unix.Gettid(), unix.SIGSTOP)
+	})
+}
+
+func TestAPauseEndsAlthoughTheSevererIsFrozen(t *testing.T) {
+	server, expect := startEcho(t)
+	err := command(t, "frozen", strconv.Itoa(server.Process.Pid)).Run()
+	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
+		t.Fatalf("the severer has ended with %v, want SIGKILL", err)
+	}
+	expect("hello\n", "hello\n")
+}
+
+// runExecLoop starts many threads. One of them, not the first, then replaces the process with a new copy.
+func runExecLoop() error {
+	result := make(chan error)
+	for range 30 {
+		go func() {
+			runtime.LockOSThread()
+			timing.Sleep(context.Background(), 3*time.Millisecond)
+			if unix.Gettid() != unix.Getpid() {
+				result <- syscall.Exec("/proc/self/exe", os.Args, os.Environ())
+			}
+		}()
+	}
+	return <-result
+}
+
+func TestAServerAndTheSevererBothGoOnIfTheServerCallsExecve(t *testing.T) {
+	cmd := command(t, "exec")
+	must(t, cmd.Start())
+	t.Cleanup(func() { cmd.Wait() })
+	id, seen := cmd.Process.Pid, map[string]bool{}
+	// Each copy of the server has other random bytes in its auxiliary vector, at another address.
+	for len(seen) < 30 {
+		err := WhilePaused("/proc", []int{id}, func() {
+			for _, thread := range numbersIn(fmt.Sprint("/proc/", id, "/task")) {
+				if state := stateOf(thread); state != "t" {
+					t.Errorf("thread %d of process %d has the state %q during the pause", thread, id, state)
+				}
+			}
+			vector, _ := os.ReadFile(fmt.Sprint("/proc/", id, "/auxv"))
+			seen[string(vector)] = true
+		})
+		if err != nil && !errors.Is(err, ErrChanged) && !errors.Is(err, ErrNotPaused) {
+			t.Fatal(err)
+		}
+		timing.Sleep(t.Context(), 200*time.Microsecond)
+	}
 }

@@ -11,56 +11,80 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Process is another process of this node.
-type Process struct {
-	pidfd *os.File
-	// Lifetime ends with the process, or with the context of OpenProcess.
-	Lifetime context.Context
+// Socket is a socket that another process holds.
+type Socket struct {
+	// MainProcess is the first process of the holder's container.
+	MainProcess     int
+	process, number int
+	inode           uint32
 }
 
-// OpenProcess opens the process with a PID, and closes it when its Lifetime ends. It returns ErrChanged if the process
-// has already ended.
-func OpenProcess(ctx context.Context, id int) (*Process, error) {
-	fd, err := unix.PidfdOpen(id, 0)
-	if errors.Is(err, unix.ESRCH) {
-		return nil, ErrChanged
+// withCopy calls use with a copy of the descriptor. It returns ErrChanged if the process has closed the socket. The
+// copy shares flags such as O_NONBLOCK with the process. Don't wrap it in an os.File, which can change that flag.
+//
+// use must be quick, and may wake the server only once. If the server closes the socket, epoll still reports its events
+// until the copy is closed too. A server may have freed the memory that such an event points to.
+func (s Socket) withCopy(use func(fd int) error) error {
+	pidfd, err := openProcess(s.process)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(pidfd)
+	fd, err := unix.PidfdGetfd(pidfd, s.number, 0)
+	if errors.Is(err, unix.EBADF) || errors.Is(err, unix.ESRCH) {
+		return ErrChanged
 	} else if err != nil {
-		return nil, os.NewSyscallError("pidfd_open", err)
+		return os.NewSyscallError("pidfd_getfd", err)
+	}
+	defer unix.Close(fd)
+	var stat unix.Stat_t
+	if unix.Fstat(fd, &stat) != nil || stat.Mode&unix.S_IFMT != unix.S_IFSOCK || stat.Ino != uint64(s.inode) {
+		return ErrChanged
+	}
+	return use(fd)
+}
+
+// withPlainCopy is like withCopy, but returns ErrMultipath unless the socket has plain TCP.
+func (s Socket) withPlainCopy(use func(fd int) error) error {
+	return s.withCopy(func(fd int) error {
+		if protocol, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); protocol != unix.IPPROTO_TCP {
+			return ErrMultipath
+		}
+		return use(fd)
+	})
+}
+
+func openProcess(id int) (pidfd int, err error) {
+	if pidfd, err = unix.PidfdOpen(id, 0); errors.Is(err, unix.ESRCH) {
+		return -1, ErrChanged
+	}
+	return pidfd, os.NewSyscallError("pidfd_open", err)
+}
+
+// LifetimeOf returns a context that ends with a process, or with ctx. It returns ErrChanged if the process has already
+// ended.
+func LifetimeOf(ctx context.Context, process int) (context.Context, error) {
+	fd, err := openProcess(process)
+	if err != nil {
+		return nil, err
 	}
 	if err := unix.SetNonblock(fd, true); err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
 	ctx, end := context.WithCancel(ctx)
-	p := &Process{os.NewFile(uintptr(fd), "process"), ctx}
-	context.AfterFunc(ctx, func() { p.pidfd.Close() })
-	raw, _ := p.pidfd.SyscallConn() // it fails only for a nil file
+	pidfd := os.NewFile(uintptr(fd), "process")
+	context.AfterFunc(ctx, func() { pidfd.Close() })
+	raw, _ := pidfd.SyscallConn() // it fails only for a nil file
 	go func() {
 		defer end()
-		_ = raw.Read(func(fd uintptr) bool { // it fails when the file is closed
-			n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
-			return n > 0
-		})
+		_ = raw.Read(func(fd uintptr) bool { return isReadable(int(fd)) }) // it fails when the file is closed
 	}()
-	return p, nil
+	return ctx, nil
 }
 
-// Socket copies the descriptor with the given number from the process. It returns ErrChanged unless that descriptor is
-// the socket with the given inode. The copy shares flags such as O_NONBLOCK with the process. Don't wrap it in an
-// os.File, which can change that flag.
-func (p *Process) Socket(number int, inode uint32) (fd int, err error) {
-	raw, _ := p.pidfd.SyscallConn() // it fails only for a nil file
-	isClosed := raw.Control(func(pidfd uintptr) { fd, err = unix.PidfdGetfd(int(pidfd), number, 0) }) != nil
-	if isClosed || errors.Is(err, unix.EBADF) || errors.Is(err, unix.ESRCH) {
-		return -1, ErrChanged
-	} else if err != nil {
-		return -1, os.NewSyscallError("pidfd_getfd", err)
-	}
-	var stat unix.Stat_t
-	if unix.Fstat(fd, &stat) != nil || stat.Mode&unix.S_IFMT != unix.S_IFSOCK || stat.Ino != uint64(inode) {
-		unix.Close(fd)
-		return -1, ErrChanged
-	}
-	return fd, nil
+func isReadable(fd int) bool {
+	n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+	return n > 0
 }
 
 // Check returns an error if this process can't copy the sockets of the processes in procDir.

@@ -9,6 +9,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
 // noInterface is an index that no network interface has. A socket that is bound to it gets and sends no packets.
@@ -18,6 +20,8 @@ var (
 	// ErrChanged means that a connection or a process is no longer in the state that the caller has seen. Nothing was
 	// taken from the server.
 	ErrChanged = errors.New("the connection has moved on")
+	// ErrMultipath is an ErrChanged that lasts: this package can't take a connection with Multipath TCP, or write to it.
+	ErrMultipath = fmt.Errorf("%w: it has Multipath TCP", ErrChanged)
 	// ErrTorn means that the connection was damaged, and has been reset. In Take, the server has got bytes that the
 	// caller lacks, so neither can serve the connection. In Insert, only a part of the data was written.
 	ErrTorn = errors.New("the connection was damaged, and has been reset")
@@ -36,48 +40,74 @@ type Point struct {
 }
 
 // Take moves a connection from old, the server's socket, to the socket replacement. It returns the connection, and the
-// bytes that the server hasn't read. The server sees a reset. The client gets a reset when the returned connection is
-// closed, or when this process ends.
+// bytes that the server hasn't read. The server reads the end of its connection. The client gets a reset when the
+// returned connection is closed, or when this process ends.
 //
-// replacement and shield must be new TCP sockets in the server's network namespace. The caller closes all three
-// descriptors as soon as Take returns.
+// replacement and shield must be new TCP sockets in the server's network namespace. The caller closes both as soon as
+// Take returns.
 //
 // At first, Take only cuts the old socket off from the network. If the server turns out to have read the bytes first,
 // Take undoes that step, and the server keeps the connection. Call Take within WhilePaused to keep the server from
 // reading at the same moment.
-func Take(old, replacement, shield int, at Point) (*net.TCPConn, []byte, error) {
+func Take(old Socket, replacement, shield int, at Point) (conn *net.TCPConn, unread []byte, err error) {
 	if err := errors.Join(bindDroppingPackets(replacement, at.Local), bindDroppingPackets(shield, at.Local)); err != nil {
 		return nil, nil, err
 	}
+	err = old.withPlainCopy(func(fd int) (err error) {
+		unread, err = replace(fd, replacement, shield, at)
+		return err
+	})
+	if err == nil {
+		err = os.NewSyscallError("detach the filter", unix.SetsockoptInt(replacement, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0))
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	conn, err = newConn(replacement)
+	return conn, unread, err
+}
+
+// replace connects the replacement in place of the old socket, and returns the unread bytes.
+func replace(old, replacement, shield int, at Point) (unread []byte, err error) {
 	info, size, err := inspect(old, at)
 	boundTo, boundErr := unix.GetsockoptInt(old, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX)
 	if err := errors.Join(err, boundErr); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	unread, next := make([]byte, size), state{at, info, at.ReadSeq + uint32(size)}
-	// Between cutting off the old socket and connecting the replacement, the connection has no socket. Its packets
-	// would reach the server's listening socket, which would answer with a reset. So the shield listens during that
-	// gap, and drops them. The kernel prefers the shield, because it is newer and is bound to the exact address.
 	err = inOrder(
 		func() error { return next.prepare(replacement, old) },
-		func() error { return os.NewSyscallError("listen", unix.Listen(shield, 0)) },
-		func() error { return bindToInterface(old, noInterface) },
-		func() error { return next.connect(replacement) },
-		func() error { return os.NewSyscallError("shutdown", unix.Shutdown(shield, unix.SHUT_RD)) },
+		func() error {
+			return whileShielded(shield, func() error { return bindToInterface(old, noInterface) }, func() error { return next.connect(replacement) })
+		},
 		func() error { return claim(old, at, unread) },
 		func() error { return seal(old, at.Read+uint64(size)) },
 	)
-	if err != nil && !errors.Is(err, ErrTorn) {
+	switch {
+	case errors.Is(err, ErrTorn):
+		disconnect(old) // the server must not read the rest of a request
+	case err != nil:
 		// Give the connection back to the server. In repair mode, the replacement closes without sending a packet.
-		return nil, nil, errors.Join(err, bindToInterface(old, boundTo), setRepair(replacement, unix.TCP_REPAIR_ON))
+		err = errors.Join(err, bindToInterface(old, boundTo), setRepair(replacement, unix.TCP_REPAIR_ON))
 	}
-	disconnect(old)
-	if err := errors.Join(err, unix.SetsockoptInt(replacement, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0)); err != nil {
-		return nil, nil, err
-	}
-	conn, err := newConn(replacement)
-	return conn, unread, err
+	return unread, err
 }
+
+// whileShielded runs the steps during which the connection has no socket. Its packets would reach the server's
+// listening socket, which would answer with a reset. So the shield listens meanwhile, and drops them. The kernel prefers
+// the shield, because it is newer and is bound to the exact address. It therefore drops new connections, too.
+func whileShielded(shield int, steps ...func() error) error {
+	return finishOrDie(func() error {
+		if err := unix.Listen(shield, 0); err != nil {
+			return os.NewSyscallError("listen", err)
+		}
+		return errors.Join(inOrder(steps...), os.NewSyscallError("shutdown", unix.Shutdown(shield, unix.SHUT_RD)))
+	})
+}
+
+// IsCutOff reports whether Take has cut a socket off from the network. If the process that has called Take has died,
+// the two ends of the connection may never learn that it has ended. A Resetter tells them.
+func IsCutOff(s sockets.Socket) bool { return s.BoundInterface() == noInterface }
 
 // inOrder runs steps until one fails.
 func inOrder(steps ...func() error) error {
@@ -107,28 +137,6 @@ func inspect(fd int, at Point) (*unix.TCPInfo, int, error) {
 
 func bindToInterface(fd, index int) error {
 	return os.NewSyscallError("bind the socket to an interface", unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, index))
-}
-
-// Accept takes the oldest connection from the queue of another process's listening socket. It returns ErrChanged if the
-// queue is empty. Closing the returned connection resets it.
-//
-// Accept can block: if the socket is in blocking mode, and its process takes the connection first, Accept waits for the
-// next one.
-func Accept(listener int) (*net.TCPConn, error) {
-	if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}, 0); n <= 0 {
-		return nil, ErrChanged
-	}
-	fd, _, err := unix.Accept4(listener, unix.SOCK_CLOEXEC)
-	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.ECONNABORTED) {
-		return nil, ErrChanged
-	} else if err != nil {
-		return nil, os.NewSyscallError("accept", err)
-	}
-	defer unix.Close(fd)
-	if err := resetOnClose(fd); err != nil {
-		return nil, err
-	}
-	return newConn(fd)
 }
 
 func resetOnClose(fd int) error {

@@ -1,0 +1,114 @@
+package takeover
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+const (
+	// minScanInterval is the shortest time between two scans of a Resetter for the holders of sockets.
+	minScanInterval = 100 * time.Millisecond
+	// minQueueTime is how long a connection must have waited in an accept queue before a Resetter takes that queue.
+	minQueueTime = time.Second
+)
+
+// Resetter resets the connections of one network namespace through their own sockets. It is for kernels without
+// SOCK_DESTROY, and for sockets that Take has cut off. Its method must not be called concurrently.
+type Resetter struct {
+	procDir   string
+	diag      *sockets.DiagConn
+	holders   *Holders
+	expiredAt time.Time
+}
+
+// NewResetter returns the Resetter of diag's namespace. procDir is the node's /proc.
+func NewResetter(procDir string, diag *sockets.DiagConn) *Resetter {
+	return &Resetter{procDir: procDir, diag: diag}
+}
+
+// Reset does what sockets.DiagConn.Destroy does. A connection in an accept queue has no descriptor yet, so Reset must
+// accept it. The connections ahead of it, which have waited even longer, then get a reset too.
+//
+// Reset returns sockets.ErrSocketGone if it can't reach the socket now. A later call may succeed.
+func (r *Resetter) Reset(ctx context.Context, s sockets.Socket) (err error) {
+	if r.holders == nil {
+		namespace, err := r.diag.NamespaceInode()
+		if err != nil {
+			return err
+		}
+		r.holders = NewHolders(r.procDir, namespace)
+	}
+	if now := time.Now(); now.Sub(r.expiredAt) >= minScanInterval {
+		r.holders.Expire()
+		r.expiredAt = now
+	}
+	if s.Inode != 0 {
+		err = r.resetAccepted(s)
+	} else {
+		err = r.resetQueued(ctx, s)
+	}
+	if errors.Is(err, ErrChanged) {
+		return sockets.ErrSocketGone
+	}
+	return err
+}
+
+func (r *Resetter) resetAccepted(s sockets.Socket) error {
+	held, err := r.holders.Find(s.Inode)
+	if err != nil {
+		return err
+	}
+	return held.withCopy(func(fd int) (err error) {
+		if IsCutOff(s) {
+			err = bindToInterface(fd, 0) // otherwise the reset can't leave
+		}
+		disconnect(fd)
+		return err
+	})
+}
+
+// resetQueued resets queued connections for as long as s is among them.
+func (r *Resetter) resetQueued(ctx context.Context, s sockets.Socket) error {
+	for result := ErrChanged; ; result = nil {
+		isOverdue := false
+		err := r.diag.Refresh(ctx, []sockets.Socket{s}, func(s sockets.Socket) {
+			// A socket that has sent nothing counts that time from its handshake.
+			isOverdue = s.Inode == 0 && s.TCPInfo != nil && s.TCPInfo.TimeSinceLastSend >= minQueueTime
+		})
+		if err != nil {
+			return err
+		} else if !isOverdue {
+			return result
+		}
+		if err := r.resetFirstInQueue(ctx, s.Local.Port()); err != nil {
+			return err
+		}
+	}
+}
+
+// resetFirstInQueue takes the longest queue of a port. With SO_REUSEPORT, the kernel doesn't say which queue has a
+// connection. But a process that works keeps its own queue short.
+func (r *Resetter) resetFirstInQueue(ctx context.Context, port uint16) error {
+	var longest sockets.Socket
+	err := r.diag.List(ctx, sockets.Query{LocalPort: port, States: []sockets.State{sockets.Listen}}, func(l sockets.Socket) error {
+		if l.AcceptQueue().Length > longest.AcceptQueue().Length {
+			longest = l
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	listener, err := r.holders.Find(longest.Inode)
+	if err != nil {
+		return err
+	}
+	conn, err := Accept(listener)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}

@@ -1,0 +1,49 @@
+package watchdog
+
+import (
+	"sync"
+	"time"
+)
+
+// feedsPerLimit is how often a process that runs resets the timer within the limit.
+const feedsPerLimit = 10
+
+// Watchdog kills this process if it stands still for a given time, but only between Hold and Release. It causes no
+// wake-up otherwise. Its methods may be called concurrently.
+type Watchdog struct {
+	limit time.Duration
+	timer *Timer
+
+	mu     sync.Mutex
+	holds  int
+	feeder *time.Timer
+}
+
+// New returns a Watchdog, which lasts as long as the process.
+func New(limit time.Duration) (*Watchdog, error) {
+	timer, err := NewTimer()
+	if err != nil {
+		return nil, err
+	}
+	return &Watchdog{limit: limit, timer: timer}, nil
+}
+
+// Hold arms the watchdog until each Hold has had its Release.
+func (w *Watchdog) Hold() { w.update(1) }
+
+// Release ends one Hold.
+func (w *Watchdog) Release() { w.update(-1) }
+
+func (w *Watchdog) update(moreHolds int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.feeder != nil {
+		w.feeder.Stop()
+	}
+	if w.holds += moreHolds; w.holds == 0 {
+		w.timer.Reset(0)
+		return
+	}
+	w.timer.Reset(w.limit)
+	w.feeder = time.AfterFunc(w.limit/feedsPerLimit, func() { w.update(0) })
+}
