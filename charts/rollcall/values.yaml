@@ -239,9 +239,9 @@ agent:
     seLinuxType: spc_t
     # -- With `askKernel`: directory where the node's cgroups are mounted (version 1 or 2). The severer then also reports servers that a CPU limit throttles, or that wait for a processor or memory; empty: off.
     cgroups: /sys/fs/cgroup
-    # -- Requests and limits.
+    # -- Requests and limits. A CPU request of `auto` is 100m with `handover` and without a CPU limit, so that a busy node doesn't lengthen the pauses of servers; otherwise 10m.
     resources:
-      requests: {cpu: 10m, memory: 48Mi}
+      requests: {cpu: auto, memory: 48Mi}
       limits: {memory: 128Mi}
     # -- More flags for `rollcall sever`, by name.
     extraFlags: {}

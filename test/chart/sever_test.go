@@ -267,6 +267,22 @@ func TestTheValueHandoverGrantsItsPrivileges(t *testing.T) {
 	}
 }
 
+func TestASevererThatPausesServersRequestsMoreCPU(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]string{
+		"agent.sever.handover=false": "10m",
+		"agent.sever.handover=true":  "100m",
+		"agent.sever.handover=true,agent.sever.resources.limits.cpu=50m":   "10m",
+		"agent.sever.handover=true,agent.sever.resources.requests.cpu=20m": "20m",
+		"agent.sever.handover=true,agent.sever.resources=null":             "0",
+	} {
+		spec := podTemplate(t, renderChart(t, "--set", "profile=small,"+values).mustFind(t, "DaemonSet", "rollcall-sever")).Spec
+		if got := spec.Containers[0].Resources.Requests.Cpu().String(); got != want {
+			t.Errorf("With %s, the severer requests %s, want %s", values, got, want)
+		}
+	}
+}
+
 func TestThePolicyForSeverersNamesEachFieldOfTheController(t *testing.T) {
 	t.Parallel()
 	policy := fmt.Sprint(renderChart(t, "--set", "agent.sever.enabled=true").mustFind(t, "ValidatingAdmissionPolicy", "rollcall-sever."+releaseNamespace).Object["spec"])

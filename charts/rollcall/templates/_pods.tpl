@@ -267,6 +267,15 @@ spec:
         limits: {memory: 128Mi}
 {{- end -}}
 
+{{/* The requests and limits of the severer. A request above the user's limit would be invalid. */}}
+{{- define "rollcall.sever.resources" -}}
+{{- $resources := deepCopy (default dict .Values.agent.sever.resources) -}}
+{{- if eq (toString ($resources.requests).cpu) "auto" -}}
+{{- $_ := set $resources.requests "cpu" (ternary "100m" "10m" (and .Values.agent.sever.handover (not ($resources.limits).cpu))) -}}
+{{- end -}}
+{{- toYaml $resources -}}
+{{- end -}}
+
 {{/* The capabilities of the severer, as a list. */}}
 {{- define "rollcall.sever.capabilities" -}}
 {{- $sever := .Values.agent.sever -}}

@@ -88,7 +88,7 @@ spec:
             - {name: http, containerPort: 8080}
           {{- include "rollcall.httpProbes" . | nindent 10 }}
           resources:
-            {{- toYaml .Values.agent.sever.resources | nindent 12 }}
+            {{- include "rollcall.sever.resources" . | nindent 12 }}
           volumeMounts:
             # HostToContainer: also see the namespaces of pods that start later.
             - {name: netns, mountPath: /run/netns, readOnly: true, mountPropagation: HostToContainer}
