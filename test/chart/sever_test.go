@@ -62,8 +62,9 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 		t.Errorf("the severer has the volumes %v", volumes)
 	}
 	for _, m := range c.VolumeMounts {
-		host := m.Name == "netns" || m.Name == "cgroups"
-		if !m.ReadOnly || host && *m.MountPropagation != corev1.MountPropagationHostToContainer {
+		// A runtime refuses propagation from a private mount, so only the mount that needs it asks for it.
+		isPropagated := m.MountPropagation != nil && *m.MountPropagation == corev1.MountPropagationHostToContainer
+		if !m.ReadOnly || isPropagated != (m.Name == "netns") {
 			t.Errorf("the severer has the mount %+v", m)
 		}
 	}

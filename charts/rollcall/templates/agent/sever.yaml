@@ -100,9 +100,9 @@ spec:
             {{- end }}
             {{- if .Values.agent.sever.askKernel }}
             {{- if .Values.agent.sever.cgroups }}
-            # The cgroups of other pods show what keeps their servers from running. The mount is
-            # read-only.
-            - {name: cgroups, mountPath: /host/cgroup, readOnly: true, mountPropagation: HostToContainer}
+            # The cgroups of other pods show what keeps their servers from running. A new cgroup is no
+            # mount, so this needs no propagation, which a node with private mounts would refuse.
+            - {name: cgroups, mountPath: /host/cgroup, readOnly: true}
             {{- end }}
             - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
             - {name: tls, mountPath: /etc/rollcall/tls, readOnly: true}
