@@ -14,8 +14,9 @@ func (p *plugin) checkCommand() *cobra.Command {
 		Long: `Start a Service with two pods and a client in a new namespace, and let one pod hang.
 The command prints whether Rollcall detects the hang, diverts the Service and closes the
 connection, and whether the client is served again. For a step that fails, it prints the
-cause and the fix. The Service has a deadline of 4 s. If handover is on, it has a third
-pod, and the command also tries a POST and a gRPC call.
+cause and the fix, and goes on with the steps that don't depend on it. The Service has a
+deadline of 4 s. If handover is on, it has a third pod, and the command also tries a POST
+and a gRPC call.
 
 The pods use Rollcall's image, and pass the Pod Security level restricted. The command
 takes up to two minutes, and deletes the namespace, also after Ctrl-C.`,

@@ -14,6 +14,9 @@ type entry struct {
 const (
 	listPods   = "kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall"
 	listAgents = listPods + ",app.kubernetes.io/component=agent"
+
+	dockerNamespaces    = "Docker's are in /var/run/docker/netns."
+	useKernelThatCloses = "Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY, or set the Helm value agent.sever.handover=true."
 )
 
 // table has each reason that a user can do something about. api/v1alpha1/reasons.go says what they mean.
@@ -53,12 +56,16 @@ var table = map[string]entry{
 	// The conditions Calibrating and FewObservers.
 	v1alpha1.ReasonAnswerTimeTooShort: {fix: "Set a longer servers.overload.answerTime."},
 	v1alpha1.ReasonFewNodes:           {isOfInstallation: true, fix: "Check that an agent runs on every node: " + listAgents},
-	v1alpha1.ReasonOneSource:          {isOfInstallation: true, fix: "Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes."},
+	v1alpha1.ReasonOneSource:          {isOfInstallation: true, fix: "Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes. If the severer is on, look at the condition KernelAsked."},
 
 	// The condition KernelAsked.
 	v1alpha1.ReasonErrorsIgnored: {fix: "Set servers.failover.onErrors to take such a pod out of service."},
 	v1alpha1.ReasonNoSeverer:     {isOfInstallation: true, fix: "Run the severer on all nodes (Helm value agent.sever.enabled=true)."},
-	v1alpha1.ReasonCannotClose:   {isOfInstallation: true, fix: "Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY. If SELinux denies it, set the Helm value agent.sever.seLinuxType=spc_t."},
+	v1alpha1.ReasonKernelBlind: {
+		fix: "If it finds no network namespace, set the Helm value agent.sever.networkNamespaces. " + dockerNamespaces +
+			" If the kernel can't list sockets, use nodes whose kernel has CONFIG_INET_TCP_DIAG.",
+	},
+	v1alpha1.ReasonCannotClose: {isOfInstallation: true, fix: useKernelThatCloses + " If SELinux denies it, set agent.sever.seLinuxType=spc_t."},
 
 	// The condition Diverted.
 	v1alpha1.ReasonNotFollowing:            {fix: "Change the Service, or set another servers.failover.divert."},
@@ -90,9 +97,9 @@ var table = map[string]entry{
 	// The condition Severing of a Failover.
 	v1alpha1.ReasonHostNetwork:  {fix: "Remove hostNetwork from the pod, or set servers.failover.sever.mode to Off."},
 	v1alpha1.ReasonNoSuchPort:   {fix: "Correct servers.port."},
-	v1alpha1.ReasonNoNamespace:  {fix: "Set the Helm value agent.sever.networkNamespaces to where your container runtime keeps them."},
+	v1alpha1.ReasonNoNamespace:  {fix: "Set the Helm value agent.sever.networkNamespaces to where your container runtime keeps them. " + dockerNamespaces},
 	v1alpha1.ReasonNotPermitted: {fix: "Allow privileged pods, and check AppArmor and the Helm value agent.sever.seLinuxType."},
-	v1alpha1.ReasonNotSupported: {fix: "Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY. Until then, restart a pod that hangs."},
+	v1alpha1.ReasonNotSupported: {fix: useKernelThatCloses + " Until then, restart a pod that hangs."},
 
 	// Reasons that belong to no condition.
 	v1alpha1.ReasonModeAdvise: {

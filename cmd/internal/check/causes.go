@@ -29,10 +29,6 @@ func (c *checker) controllerLogsFix() string {
 	return fmt.Sprintf("Read the controllers' logs: kubectl logs -n %s -c controller -l 'app.kubernetes.io/component in (controller,server)'", c.SystemNamespace)
 }
 
-func noSevererFault(consequence string) *fault {
-	return &fault{cause: "The severer isn't installed. " + consequence, fix: "Set the Helm value agent.sever.enabled=true.", isDisabled: true}
-}
-
 // explainNotWatched says why Rollcall doesn't know that the working pods are alive.
 func (c *checker) explainNotWatched(ctx context.Context, p *v1alpha1.Presence) error {
 	conditions := p.Status.Conditions
@@ -73,10 +69,10 @@ func (c *checker) agentsBlockedFault(symptom string) *fault {
 }
 
 // explainNotDetected says why Rollcall doesn't report a pod that hangs.
-func (c *checker) explainNotDetected(p *v1alpha1.Presence) *fault {
+func (c *checker) explainNotDetected(ctx context.Context, p *v1alpha1.Presence) error {
 	if few := conditionIf(p.Status.Conditions, v1alpha1.ConditionFewObservers, metav1.ConditionTrue); few != nil && few.Reason == v1alpha1.ReasonOneSource {
-		if c.installation.severers == nil {
-			return noSevererFault("Only one agent observes the pods, and Rollcall needs two sources of evidence.")
+		if err := c.findSevererFault(ctx, confirmingHangs); err != nil {
+			return withSymptom("Too few agents observe the pods, so the severer must confirm the hang.", err)
 		}
 		return faultOf(p, few, c.controllerLogsFix())
 	}
@@ -106,7 +102,7 @@ func (in installation) divertingDisabled() *fault {
 // explainNotDiverted says why the Service still routes to the hung pod. isAnnotated is true if the controller has
 // done its part.
 func (c *checker) explainNotDiverted(ctx context.Context, isAnnotated bool) error {
-	listenAddress, hasWebhook := c.installation.flag("webhook-listen")
+	listenAddress, hasWebhook := findFlag(c.installation.controllerFlags, "webhook-listen")
 	switch {
 	case isAnnotated && hasWebhook:
 		port := listenAddress[strings.LastIndexByte(listenAddress, ':')+1:]
@@ -130,35 +126,6 @@ func (c *checker) explainNotDiverted(ctx context.Context, isAnnotated bool) erro
 		return faultOf(p, obstacle, "Check the nodes, and try again: kubectl describe presence nodes -n "+c.SystemNamespace)
 	}
 	return &fault{cause: "The controller hasn't changed the Service's EndpointSlice. A role or an admission policy may forbid it.", fix: c.controllerLogsFix()}
-}
-
-// explainNotClosed says why the client's connection to the hung pod has stayed open.
-func (c *checker) explainNotClosed(ctx context.Context) error {
-	if d := c.installation.severers; d.Status.NumberReady < d.Status.DesiredNumberScheduled {
-		return c.explainDaemonSet(ctx, d, fmt.Sprintf("The severer runs on %d of %d nodes, so the client's connection stays open.", d.Status.NumberReady, d.Status.DesiredNumberScheduled))
-	}
-	p := &v1alpha1.Presence{}
-	if err := c.get(ctx, appName, p); err != nil {
-		return err
-	}
-	fix := fmt.Sprintf("Read the severers' logs: kubectl logs -n %s -l %s=%s", c.SystemNamespace, pods.ComponentLabel, pods.SevererComponent)
-	if kernel := conditionIf(p.Status.Conditions, v1alpha1.ConditionKernelAsked, metav1.ConditionFalse); kernel != nil {
-		return faultOf(p, kernel, fix)
-	}
-	var failovers v1alpha1.FailoverList
-	if err := c.API.List(ctx, &failovers, client.InNamespace(c.Namespace)); err != nil {
-		return fmt.Errorf("listing the Failovers of namespace %s: %w", c.Namespace, err)
-	}
-	for i := range failovers.Items {
-		if failovers.Items[i].Status.Severed != nil && failovers.Items[i].Status.Severed.Connections > 0 {
-			return &fault{cause: "The severer has closed the connection, but its reset didn't reach the client.", fix: "Check whether a firewall or the network plugin drops TCP resets between pods."}
-		}
-		if severing := conditionIf(failovers.Items[i].Status.Conditions, v1alpha1.ConditionSevering, metav1.ConditionFalse); severing != nil {
-			found := problem.OfMessage(severing)
-			return &fault{cause: found.Cause, fix: cmp.Or(found.Fix, fix)}
-		}
-	}
-	return &fault{cause: "No severer has closed the client's connection.", fix: fix}
 }
 
 // printNodeFailover prints what the status says about failures of nodes, which the check can't try. One broken
@@ -186,21 +153,4 @@ func (c *checker) printNodeFailover(ctx context.Context) {
 	default:
 		c.printLine(markOK, name, fmt.Sprintf("all %d are alive, and the status names no obstacle to their failover (not tried)", p.Status.Counts.Alive))
 	}
-}
-
-func (c *checker) explainNotHandedOver(ctx context.Context, what string) error {
-	var failovers v1alpha1.FailoverList
-	if err := c.API.List(ctx, &failovers, client.InNamespace(c.Namespace)); err != nil {
-		return fmt.Errorf("listing the Failovers of namespace %s: %w", c.Namespace, err)
-	}
-	cause := "the severer hasn't seen the packets of its connection"
-	for i := range failovers.Items {
-		if d := failovers.Items[i].Status.Severed; d != nil && d.HandoverProblem != "" {
-			cause = d.HandoverProblem
-		}
-		if message := failovers.Items[i].Status.Handover.Message; message != "" {
-			return &fault{cause: "The client's " + what + " failed. " + message, fix: "Check that the nodes aren't overloaded, and run the check again."}
-		}
-	}
-	return &fault{cause: "The client's " + what + " failed: " + cause + ".", fix: "Compare the node with the requirements in docs/handover.md."}
 }

@@ -1,6 +1,6 @@
 // Package check proves that an installation handles a hang. It starts a Service with some pods and a client in a
 // namespace of its own, lets one pod hang, and prints whether each step of the failover works. For a step that
-// doesn't, it prints the cause and the fix.
+// doesn't, it prints the cause and the fix, and goes on with the steps that don't depend on it.
 //
 // It uses only the Kubernetes API, and neither logs nor exec, so it also works where the control plane can't
 // reach pods. Package testapp has the programs in the pods.
@@ -48,30 +48,49 @@ type checker struct {
 	// known to be the check's.
 	createsNamespace, mustCleanUp bool
 	serviceIP                     string
-	clientResult                  testapp.Result
+	// clientResult is the zero value until the client has ended, or the check has given up on it.
+	clientResult testapp.Result
+	// stepByCause has the step whose line has explained a cause.
+	stepByCause map[string]string
 }
 
-// step is one claim about the installation. run returns what it has seen, or an error, best a *fault.
+// step is one claim about the installation.
 type step struct {
 	name string
-	run  func(context.Context) (string, error)
+	// needs is the earlier step that must work before this one can be tried.
+	needs string
+	// run returns what it has seen, or an error, best a *fault.
+	run func(context.Context) (string, error)
+	// predict returns a fault that the status shows without a try. It is optional.
+	predict func(context.Context) error
+	// needsHandover leaves the step out if the installation doesn't hand requests over.
+	needsHandover bool
+}
+
+func (c *checker) steps() []step {
+	predictClosed := func(ctx context.Context) error { return c.findSevererFault(ctx, closingConnections) }
+	return []step{
+		{name: "installed", run: c.readInstallation},
+		{name: "started", needs: "installed", run: c.startService},
+		{name: "watched", needs: "started", run: c.waitUntilWatched},
+		{name: "detected", needs: "watched", run: c.hangAndDetect},
+		{name: "diverted", needs: "detected", run: c.waitUntilDiverted},
+		{name: "closed", needs: "diverted", run: c.waitUntilClosed, predict: predictClosed},
+		{name: "served again", needs: "diverted", run: c.checkServedAgain},
+		{name: "handed over", needs: "diverted", run: c.checkHandedOver, needsHandover: true},
+		{name: "gRPC", needs: "diverted", run: c.checkCallRepeated, needsHandover: true},
+	}
 }
 
 // Run checks the installation. It removes what it has created, also if ctx ends.
 func Run(ctx context.Context, cfg Config) error {
-	c := &checker{Config: cfg, createsNamespace: cfg.Namespace == ""}
+	c := &checker{Config: cfg, createsNamespace: cfg.Namespace == "", stepByCause: map[string]string{}}
 	if c.createsNamespace {
 		c.Namespace = namespacePrefix + utilrand.String(5)
 	} else if err := c.adoptNamespace(ctx); err != nil {
 		return err
 	}
-	err := c.runSteps(ctx, []step{
-		{"installed", c.readInstallation}, {"started", c.startService}, {"watched", c.waitUntilWatched},
-		{"detected", c.hangAndDetect}, {"diverted", c.waitUntilDiverted}, {"closed", c.waitUntilClosed}, {"served again", c.checkServedAgain},
-	})
-	if err == nil && c.clientResult.ServedAfter > 0 && c.installation.handsOver() {
-		err = c.runSteps(ctx, []step{{"handed over", c.checkHandedOver}, {"gRPC", c.checkCallRepeated}})
-	}
+	err := c.runSteps(ctx)
 	if ctx.Err() != nil {
 		err = errors.New("interrupted")
 	} else if c.installation.agents != nil {
@@ -83,29 +102,46 @@ func Run(ctx context.Context, cfg Config) error {
 	return errors.Join(err, c.cleanUp(context.WithoutCancel(ctx)))
 }
 
-// runSteps runs the steps until one doesn't work, and prints a line for each.
-func (c *checker) runSteps(ctx context.Context, steps []step) error {
-	for i, s := range steps {
+// runSteps runs each step that can work, and prints a line for every step.
+func (c *checker) runSteps(ctx context.Context) (result error) {
+	works := map[string]bool{"": true}
+	for _, s := range c.steps() {
+		if s.needsHandover && !c.installation.handsOver() {
+			continue
+		}
+		if !works[s.needs] {
+			c.skipStep(ctx, s, result == nil)
+			continue
+		}
 		seen, err := s.run(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if err == nil {
+			works[s.name] = true
 			c.printLine(markOK, s.name, seen)
 			continue
 		}
 		f := asFault(err)
-		mark, result := markFailed, ErrFailed
-		if f.isExpected || f.isDisabled && c.AllowDisabled {
-			mark, result = markOff, nil
-		}
+		mark := f.mark(c.AllowDisabled)
 		c.printFault(mark, s.name, f)
-		for _, rest := range steps[i+1:] {
-			c.printLine(markNotTried, rest.name, "not tried")
+		if mark == markFailed {
+			result = ErrFailed
 		}
-		return result
 	}
-	return nil
+	return result
+}
+
+// skipStep prints the line of a step that can't be tried. While the check still passes, as with observeOnly, it warns of
+// a fault that the user would otherwise meet only after turning the step on.
+func (c *checker) skipStep(ctx context.Context, s step, isPassing bool) {
+	if s.predict != nil && isPassing {
+		if f, ok := errors.AsType[*fault](s.predict(ctx)); ok && !f.isDisabled {
+			c.printFault(markWarning, s.name, asFault(withSymptom("Not tried, but it would fail.", f)))
+			return
+		}
+	}
+	c.printLine(markNotTried, s.name, "not tried")
 }
 
 // poll calls isDone until it returns true or an error. It returns false if that takes longer than limit.

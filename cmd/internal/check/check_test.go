@@ -35,7 +35,7 @@ type fakeCluster struct {
 	serverStatus     corev1.PodStatus
 	// before and after are the status of the Presence before and after the hang.
 	before, after       v1alpha1.PresenceStatus
-	failoverConditions  []metav1.Condition
+	failover            *v1alpha1.FailoverStatus
 	annotates, marks    bool
 	clientResult        testapp.Result
 	refusal             error // of every new pod
@@ -49,9 +49,9 @@ func ownMeta(component string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: system, Name: component, Labels: map[string]string{pods.NameLabel: pods.RollcallName, pods.ComponentLabel: component}}
 }
 
-func newDaemonSet(component string) *appsv1.DaemonSet {
+func newDaemonSet(component string, args ...string) *appsv1.DaemonSet {
 	d := &appsv1.DaemonSet{ObjectMeta: ownMeta(component), Status: appsv1.DaemonSetStatus{DesiredNumberScheduled: 3, CurrentNumberScheduled: 3, NumberReady: 3}}
-	d.Spec.Template.Spec = corev1.PodSpec{Containers: []corev1.Container{{Image: "rollcall"}}, ImagePullSecrets: []corev1.LocalObjectReference{{Name: "login"}}}
+	d.Spec.Template.Spec = corev1.PodSpec{Containers: []corev1.Container{{Image: "rollcall", Args: args}}, ImagePullSecrets: []corev1.LocalObjectReference{{Name: "login"}}}
 	return d
 }
 
@@ -65,7 +65,7 @@ func newWorkingCluster() *fakeCluster {
 	hung := healthy
 	hung.NotAlive = []v1alpha1.MemberStatus{{Name: hungPod, State: v1alpha1.ReasonOverloaded}}
 	return &fakeCluster{
-		agents: newDaemonSet(pods.AgentComponent), severers: newDaemonSet(pods.SevererComponent),
+		agents: newDaemonSet(pods.AgentComponent), severers: newDaemonSet(pods.SevererComponent, "--servers=rollcall-server:1883"),
 		controller: &corev1.Pod{ObjectMeta: ownMeta(pods.ServerComponent), Status: readyStatus, Spec: corev1.PodSpec{
 			Containers: []corev1.Container{{Name: pods.ControllerComponent, Args: []string{"--divert-in-slices", "--webhook-listen=:10250"}}},
 		}},
@@ -124,9 +124,8 @@ func (f *fakeCluster) hang(ctx context.Context, api client.Client, pod *corev1.P
 	var p v1alpha1.Presence
 	err = errors.Join(err, api.Get(ctx, client.ObjectKeyFromObject(slice), &p))
 	p.Status = f.after
-	if len(f.failoverConditions) > 0 {
-		fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: hungPod}}
-		fo.Status.Conditions = f.failoverConditions
+	if f.failover != nil {
+		fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: hungPod}, Status: *f.failover}
 		err = errors.Join(err, api.Create(ctx, fo))
 	}
 	return errors.Join(err, api.Update(ctx, &p), api.Create(ctx, slice))
@@ -185,17 +184,18 @@ func TestEachFaultIsNamedWithItsFix(t *testing.T) {
 			f.annotates, f.marks = false, false
 			f.after = withCondition(f.after, v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonPaused, "Rollcall is paused.")
 		}, []string{"FAIL diverted Rollcall is paused. fix: Run rollcall resume in"}},
-		"there is no severer": {func(f *fakeCluster) { f.severers = nil }, []string{"ok diverted", "FAIL closed The severer isn't installed", "agent.sever.enabled=true"}},
+		"there is no severer": {func(f *fakeCluster) {
+			f.severers = nil
+			withoutResets(f)
+		}, []string{"ok diverted", "FAIL closed The client's connection stays open. The severer isn't installed", "agent.sever.enabled=true", "ok served again"}},
 		"Pod Security refuses the severer": {func(f *fakeCluster) {
 			f.severers.Status, f.clientResult = appsv1.DaemonSetStatus{DesiredNumberScheduled: 3}, testapp.Result{HasHung: true}
+			kernelAsked(v1alpha1.ReasonNoSeverer, "")(f)
 			f.others = append(f.others, &corev1.Event{ObjectMeta: ownMeta("event"), Reason: "FailedCreate", Message: "violates PodSecurity"})
-		}, []string{"FAIL closed The severer runs on 0 of 3 nodes", "enforce=privileged"}},
-		"the kernel can't close connections": {func(f *fakeCluster) {
-			f.after, f.clientResult = withCondition(f.after, v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonCannotClose, "It can't."), testapp.Result{HasHung: true}
-		}, []string{"FAIL closed It can't. fix: Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY"}},
+		}, []string{"FAIL closed", "The severer runs on 0 of 3 nodes", "enforce=privileged"}},
 		"the severer isn't allowed to close connections": {func(f *fakeCluster) {
 			denied := problem.New(v1alpha1.ReasonNotPermitted, "The kernel refuses.")
-			f.failoverConditions = []metav1.Condition{{Type: v1alpha1.ConditionSevering, Status: metav1.ConditionFalse, Reason: denied.Reason, Message: denied.Message()}}
+			f.failover = &v1alpha1.FailoverStatus{Conditions: []metav1.Condition{{Type: v1alpha1.ConditionSevering, Status: metav1.ConditionFalse, Reason: denied.Reason, Message: denied.Message()}}}
 			f.clientResult = testapp.Result{HasHung: true}
 		}, []string{"FAIL closed The kernel refuses. fix: Allow privileged pods"}},
 		"the proxy ignores the endpoint": {func(f *fakeCluster) { f.clientResult.ServedAfter = 0 }, []string{"ok closed", "FAIL served again", "kube-proxy"}},
@@ -223,6 +223,7 @@ func TestAWorkingInstallationPasses(t *testing.T) {
 func TestStepsThatAreOffOnPurposeAreNoFailure(t *testing.T) {
 	f := newWorkingCluster()
 	f.severers = nil
+	withoutResets(f)
 	if out, err := f.run(t, Config{AllowDisabled: true}); err != nil || !strings.Contains(out, "off closed") {
 		t.Errorf("Without a severer: got %v: %s", err, out)
 	}
@@ -251,9 +252,7 @@ func TestANamespaceWithoutTheLabelIsNotUsed(t *testing.T) {
 
 func TestTheCheckOfAHandoverHasASparePod(t *testing.T) {
 	f := newWorkingCluster()
-	f.severers.Spec.Template.Spec.Containers[0].Args = []string{"--handover"}
-	f.before.Counts = v1alpha1.PresenceCounts{Members: 3, Alive: 3}
-	f.clientResult.IsHandedOver = true
+	withHandover(f)
 	out, err := f.run(t, Config{})
 	if err != nil || !strings.Contains(out, "with three pods") || !strings.Contains(out, "ok handed over") {
 		t.Errorf("got %v and %q, want a handover among three pods", err, out)
@@ -266,7 +265,7 @@ func TestTheCheckOfAHandoverTriesGRPC(t *testing.T) {
 		isRepeated bool
 	}{"ok gRPC": {"--count-requests", true}, "FAIL gRPC": {"--count-requests", false}, "countRequests=true": {"", false}} {
 		f := newWorkingCluster()
-		f.severers.Spec.Template.Spec.Containers[0].Args = []string{"--handover", c.flag}
+		f.severers.Spec.Template.Spec.Containers[0].Args = []string{"--handover", "--servers=rollcall-server:1883", c.flag}
 		f.before.Counts = v1alpha1.PresenceCounts{Members: 3, Alive: 3}
 		f.clientResult.IsHandedOver, f.clientResult.IsCallRepeated = true, c.isRepeated
 		if out, err := f.run(t, Config{}); !strings.Contains(out, want) || (err != nil) != (want == "FAIL gRPC") {

@@ -22,9 +22,9 @@ type installation struct {
 	tolerations     []corev1.Toleration
 }
 
-// flag returns the value of one of the controller's flags, and whether it is set.
-func (in installation) flag(name string) (value string, isSet bool) {
-	for _, arg := range slices.Backward(in.controllerFlags) {
+// findFlag returns the value of a flag, and whether it is set.
+func findFlag(args []string, name string) (value string, isSet bool) {
+	for _, arg := range slices.Backward(args) {
 		if key, value, _ := strings.Cut(arg, "="); key == "--"+name {
 			return value, value != "false"
 		}
@@ -32,16 +32,20 @@ func (in installation) flag(name string) (value string, isSet bool) {
 	return "", false
 }
 
+// hasFlag reports whether the controller has a flag.
 func (in installation) hasFlag(name string) bool {
-	_, isSet := in.flag(name)
+	_, isSet := findFlag(in.controllerFlags, name)
 	return isSet
 }
 
 // handsOver reports whether the severers may hand requests over.
-func (in installation) handsOver() bool { return in.severerHas("--handover") }
+func (in installation) handsOver() bool { return in.severerHas("handover") }
 
 func (in installation) severerHas(flag string) bool {
-	return in.severers != nil && slices.ContainsFunc(in.severers.Spec.Template.Spec.Containers, func(c corev1.Container) bool { return slices.Contains(c.Args, flag) })
+	return in.severers != nil && slices.ContainsFunc(in.severers.Spec.Template.Spec.Containers, func(c corev1.Container) bool {
+		_, isSet := findFlag(c.Args, flag)
+		return isSet
+	})
 }
 
 // listOwn lists Rollcall's own objects of one kind.
@@ -52,10 +56,11 @@ func (c *checker) listOwn(ctx context.Context, into client.ObjectList) error {
 	return nil
 }
 
-func (c *checker) readInstallation(ctx context.Context) (string, error) {
+// readDaemonSets brings the agents and the severers of c.installation up to date.
+func (c *checker) readDaemonSets(ctx context.Context) error {
 	var daemonSets appsv1.DaemonSetList
 	if err := c.listOwn(ctx, &daemonSets); err != nil {
-		return "", err
+		return err
 	}
 	for i := range daemonSets.Items {
 		switch d := &daemonSets.Items[i]; d.Labels[pods.ComponentLabel] {
@@ -64,6 +69,13 @@ func (c *checker) readInstallation(ctx context.Context) (string, error) {
 		case pods.SevererComponent:
 			c.installation.severers = d
 		}
+	}
+	return nil
+}
+
+func (c *checker) readInstallation(ctx context.Context) (string, error) {
+	if err := c.readDaemonSets(ctx); err != nil {
+		return "", err
 	}
 	if c.installation.agents == nil {
 		return "", &fault{cause: "Namespace " + c.SystemNamespace + " has no installation of Rollcall.", fix: "Install the Helm chart, or name its namespace with --system-namespace."}
@@ -172,6 +184,11 @@ func podFault(p *corev1.Pod) *fault {
 	if i := slices.IndexFunc(p.Status.InitContainerStatuses, func(s corev1.ContainerStatus) bool { return !s.Ready }); i >= 0 {
 		f.cause += fmt.Sprintf(" It waits for its container %s.", p.Status.InitContainerStatuses[i].Name)
 	}
+	for _, s := range p.Status.ContainerStatuses {
+		if w := s.State.Waiting; w != nil && w.Message != "" {
+			f.cause += fmt.Sprintf(" Its container %s waits (%s): %s", s.Name, w.Reason, w.Message)
+		}
+	}
 	if p.Labels[pods.NameLabel] == pods.RollcallName { // the check's own pods are gone by the time the user reads this
 		f.fix = fmt.Sprintf("Its Events and its log say why: kubectl describe pod %[1]s -n %[2]s; kubectl logs %[1]s -n %[2]s --all-containers", p.Name, p.Namespace)
 	}
@@ -181,6 +198,12 @@ func podFault(p *corev1.Pod) *fault {
 // lastingPodFault returns a fault of a pod that waiting wouldn't cure, or nil.
 func lastingPodFault(p *corev1.Pod) *fault {
 	for _, s := range p.Status.ContainerStatuses {
+		if refusal := findMessage(&s, "not a shared or slave mount"); refusal != "" { // the words of containerd, CRI-O and Docker
+			return &fault{
+				cause: fmt.Sprintf("Pod %s can't start, because the mounts of its node are private: %s", p.Name, refusal),
+				fix:   fmt.Sprintf("Run mount --make-rshared / on node %s, and again whenever it restarts.", p.Spec.NodeName),
+			}
+		}
 		switch waiting, ended := s.State.Waiting, s.State.Terminated; {
 		case waiting != nil && slices.Contains([]string{"ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}, waiting.Reason):
 			return &fault{
@@ -197,4 +220,20 @@ func lastingPodFault(p *corev1.Pod) *fault {
 		}
 	}
 	return nil
+}
+
+// findMessage returns the message of a container that contains a text, or "". Its place depends on whether the runtime has
+// refused to create the container or to start it.
+func findMessage(s *corev1.ContainerStatus, text string) string {
+	for _, state := range []corev1.ContainerState{s.State, s.LastTerminationState} {
+		switch {
+		case state.Running != nil:
+			return "" // an earlier refusal no longer matters
+		case state.Waiting != nil && strings.Contains(state.Waiting.Message, text):
+			return state.Waiting.Message
+		case state.Terminated != nil && strings.Contains(state.Terminated.Message, text):
+			return state.Terminated.Message
+		}
+	}
+	return ""
 }

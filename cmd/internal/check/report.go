@@ -23,13 +23,34 @@ const (
 
 // fault is why a step doesn't work, and what to do about it. fix is empty if cause says that too.
 type fault struct {
+	// symptom is what the step has seen. It is set if the cause may also be that of another step.
+	symptom    string
 	cause, fix string
 	// isDisabled is true if a Helm value turns the step off. isExpected is true if that is the purpose of the
 	// installation.
 	isDisabled, isExpected bool
+	// isUntried is true if the step has neither worked nor failed.
+	isUntried bool
 }
 
-func (f *fault) Error() string { return strings.TrimSpace(f.cause + " " + f.fix) }
+func (f *fault) Error() string { return strings.TrimSpace(f.symptom + " " + f.cause + " " + f.fix) }
+
+func (f *fault) mark(allowDisabled bool) string {
+	switch {
+	case f.isUntried:
+		return markNotTried
+	case f.isExpected, f.isDisabled && allowDisabled:
+		return markOff
+	}
+	return markFailed
+}
+
+// withSymptom returns the fault of err, with what a step has seen.
+func withSymptom(symptom string, err error) error {
+	f := *asFault(err)
+	f.symptom = symptom
+	return &f
+}
 
 // asFault adds a fix to an error of the Kubernetes API.
 func asFault(err error) *fault {
@@ -64,8 +85,14 @@ func (c *checker) printLine(mark, name, text string) {
 	fmt.Fprintf(c.Out, "%-5s %-13s %s\n", mark, name, strings.Join(words, " "))
 }
 
+// printFault explains each cause only once.
 func (c *checker) printFault(mark, name string, f *fault) {
-	c.printLine(mark, name, f.cause)
+	if earlier, ok := c.stepByCause[f.cause]; ok && f.symptom != "" {
+		c.printLine(mark, name, fmt.Sprintf("%s The cause is the same as for %q.", f.symptom, earlier))
+		return
+	}
+	c.stepByCause[f.cause] = name
+	c.printLine(mark, name, f.symptom+" "+f.cause)
 	if f.fix != "" {
 		c.printLine("", "fix:", f.fix)
 	}

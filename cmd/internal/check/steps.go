@@ -18,8 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/check/testapp"
 )
 
-// How long the check waits for each step. A working installation needs a few seconds for each. The first step
-// that exceeds its limit ends the check.
+// How long the check waits for each step. A working installation needs a few seconds for each.
 const (
 	podStartLimit = 45 * time.Second
 	// watchLimit includes the 10 s after which Rollcall blames a NetworkPolicy.
@@ -137,7 +136,7 @@ func (c *checker) hangAndDetect(ctx context.Context) (string, error) {
 			fix:   "Check kube-proxy, and allow connections within namespaces with the label " + namespaceLabel + ".",
 		}
 	}
-	return "", c.explainNotDetected(p)
+	return "", c.explainNotDetected(ctx, p)
 }
 
 func (c *checker) waitUntilDiverted(ctx context.Context) (string, error) {
@@ -167,10 +166,7 @@ func (c *checker) waitUntilDiverted(ctx context.Context) (string, error) {
 }
 
 func (c *checker) waitUntilClosed(ctx context.Context) (string, error) {
-	if c.installation.severers == nil {
-		return "", noSevererFault("The clients of a hung pod wait for their own timeout.")
-	}
-	if _, err := poll(ctx, testapp.MaxClientRuntime, func() (bool, error) { return c.readClientResult(ctx) }); err != nil {
+	if err := c.waitForClient(ctx); err != nil {
 		return "", err
 	}
 	if c.clientResult.ClosedAfter == 0 {
@@ -182,31 +178,66 @@ func (c *checker) waitUntilClosed(ctx context.Context) (string, error) {
 	return fmt.Sprintf("the client's connection was reset %.1f s after the hang", c.clientResult.ClosedAfter.Seconds()), nil
 }
 
-func (c *checker) checkServedAgain(context.Context) (string, error) {
-	if c.clientResult.ServedAfter == 0 {
+func (c *checker) checkServedAgain(ctx context.Context) (string, error) {
+	if err := c.requireAllRequests(ctx); err != nil {
+		return "", err
+	}
+	switch r := c.clientResult; {
+	case r.ServedAfter == 0:
 		return "", &fault{
-			cause: "New connections still reach the hung pod, although its endpoint isn't ready: " + c.clientResult.Error,
+			cause: "New connections still reach the hung pod, although its endpoint isn't ready: " + r.Error,
 			fix:   "Check that kube-proxy or its replacement runs on every node, and follows EndpointSlices.",
 		}
+	case r.IsStillOpen && !r.IsHandedOver: // the time would only say how long the client has waited for a reset
+		return c.servers().answering + " answers the client's new connections", nil
 	}
 	return fmt.Sprintf("%s answered the client %.1f s after the hang", c.servers().answering, c.clientResult.ServedAfter.Seconds()), nil
 }
 
 func (c *checker) checkHandedOver(ctx context.Context) (string, error) {
+	if err := c.requireAllRequests(ctx); err != nil {
+		return "", err
+	}
 	if !c.clientResult.IsHandedOver {
-		return "", c.explainNotHandedOver(ctx, "request")
+		return "", withSymptom("The client's request failed.", c.explainNotHandedOver(ctx))
 	}
 	return fmt.Sprintf("%s answered the POST that %s hadn't read", c.servers().answering, hungPod), nil
 }
 
 func (c *checker) checkCallRepeated(ctx context.Context) (string, error) {
-	switch {
+	switch err := c.requireAllRequests(ctx); {
+	case err != nil:
+		return "", err
 	case c.clientResult.IsCallRepeated:
 		return fmt.Sprintf("%s answered the call that %s hadn't read", c.servers().answering, hungPod), nil
-	case !c.installation.severerHas("--count-requests"):
+	case !c.installation.severerHas("count-requests"):
 		return "", &fault{cause: "The client's call failed, because the severer doesn't follow HTTP/2.", fix: "Set the Helm value agent.sever.countRequests=true.", isExpected: true}
 	}
-	return "", c.explainNotHandedOver(ctx, "call")
+	return "", withSymptom("The client's call failed.", c.explainNotHandedOver(ctx))
+}
+
+// waitForClient sets clientResult, unless an earlier step has done that.
+func (c *checker) waitForClient(ctx context.Context) error {
+	if c.clientResult != (testapp.Result{}) {
+		return nil
+	}
+	hasEnded, err := poll(ctx, testapp.MaxClientRuntime, func() (bool, error) { return c.readClientResult(ctx) })
+	if err == nil && !hasEnded {
+		c.clientResult.Error = fmt.Sprint("it has no result after ", testapp.MaxClientRuntime)
+	}
+	return err
+}
+
+// requireAllRequests returns a fault unless the client has got as far as its new connections. The client of an older
+// image gives up if its connection stays open.
+func (c *checker) requireAllRequests(ctx context.Context) error {
+	if err := c.waitForClient(ctx); err != nil {
+		return err
+	}
+	if r := c.clientResult; r.ClosedAfter == 0 && !r.IsStillOpen {
+		return &fault{cause: "not tried, because the client hasn't finished: " + r.Error, isUntried: true}
+	}
+	return nil
 }
 
 // readClientResult sets clientResult if the client has ended.

@@ -32,6 +32,8 @@ type Result struct {
 	HasHung     bool          `json:"hasHung"`
 	ClosedAfter time.Duration `json:"closedAfter"`
 	ServedAfter time.Duration `json:"servedAfter"`
+	// IsStillOpen is true if the client has waited in vain for a reset.
+	IsStillOpen bool `json:"isStillOpen,omitempty"`
 	// IsHandedOver and IsCallRepeated are true if another server has answered the POST or the gRPC call to the hung one.
 	IsHandedOver   bool `json:"isHandedOver,omitempty"`
 	IsCallRepeated bool `json:"isCallRepeated,omitempty"`
@@ -40,7 +42,8 @@ type Result struct {
 }
 
 // RunClient connects to the server victim through its Service three times, and makes it hang. It then sends a POST,
-// a gRPC call, and a request that only a reset can end. After that, it checks that new connections reach another server.
+// a gRPC call, and a request that only a reset can end. With or without that reset, it then checks that new
+// connections reach another server.
 func RunClient(ctx context.Context, dial DialFunc, openGRPC func(DialFunc) (Channel, error), victim string) (r Result) {
 	c := client{dial: dial, victim: victim}
 	if err := c.run(ctx, openGRPC, &r); err != nil {
@@ -82,10 +85,13 @@ func (c *client) run(ctx context.Context, openGRPC func(DialFunc) (Channel, erro
 	switch {
 	case post.server == c.victim, upgrade.err == nil:
 		return errors.New("the server hasn't stopped")
-	case errors.Is(upgrade.err, context.DeadlineExceeded), ctx.Err() != nil:
-		return fmt.Errorf("the connection is still open after %v", waitLimit)
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(upgrade.err, context.DeadlineExceeded):
+		r.IsStillOpen = true
+	default:
+		r.ClosedAfter = upgrade.at.Sub(hungAt)
 	}
-	r.ClosedAfter = upgrade.at.Sub(hungAt)
 	servedAt, err := tryNewConnections(ctx, posts)
 	if err != nil {
 		return err

@@ -108,7 +108,8 @@ func TestClientReportsWhatItSees(t *testing.T) {
 		want    testapp.Result
 	}{
 		"the failover works":        {&fakeService{closeAfter: closeAfter, isDiverted: true}, "hung", testapp.Result{HasHung: true, ClosedAfter: closeAfter, ServedAfter: closeAfter}},
-		"the connection stays open": {&fakeService{isDiverted: true}, "hung", testapp.Result{HasHung: true, Error: "still open"}},
+		"the connection stays open": {&fakeService{isDiverted: true}, "hung", testapp.Result{HasHung: true, IsStillOpen: true, ServedAfter: 25200 * time.Millisecond}},
+		"nothing works":             {&fakeService{}, "hung", testapp.Result{HasHung: true, IsStillOpen: true, Error: "of 17"}},
 		"the Service still routes":  {&fakeService{closeAfter: closeAfter}, "hung", testapp.Result{HasHung: true, ClosedAfter: closeAfter, Error: "of 17"}},
 		"the pod is never reached":  {&fakeService{}, "other", testapp.Result{Error: "never other"}},
 	} {
