@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -75,6 +76,7 @@ func testProfiles(t *testing.T, version, apiServerPath string) {
 
 			waitForAdmissionPolicies(t, c)
 			checkPolicyTypes(t, c)
+			checkReadme(t, c)
 			checkExamples(t, c)
 			checkProbeRules(t, c)
 		})
@@ -126,7 +128,25 @@ func checkPolicyTypes(t *testing.T, c *cluster) {
 	}
 }
 
-// checkExamples applies the samples, the examples, and Rollcall's objects in the README and the docs.
+// checkReadme applies the README's Presence. Call it while the cluster has only the installation.
+func checkReadme(t *testing.T, c *cluster) {
+	t.Helper()
+	blocks, err := docs.ReadCodeBlocks(repoRoot)
+	requireNoError(t, err)
+	i := slices.IndexFunc(blocks, func(b docs.CodeBlock) bool { return b.Page == "README.md" && isRollcallObject(b) })
+	if i < 0 {
+		t.Fatal("found no Presence in the README")
+	}
+	if err := c.tryApply(t, blocks[i].Code); err != nil {
+		t.Errorf("%s: %v", blocks[i], err)
+	}
+}
+
+func isRollcallObject(b docs.CodeBlock) bool {
+	return b.Language == "yaml" && strings.HasPrefix(b.Code, "apiVersion: rollcall.dev/")
+}
+
+// checkExamples applies the samples, the examples, and Rollcall's objects in the docs.
 func checkExamples(t *testing.T, c *cluster) {
 	t.Helper()
 	for _, name := range []string{"shop", "im", "rollcall-try"} {
@@ -140,17 +160,12 @@ func checkExamples(t *testing.T, c *cluster) {
 	}
 	blocks, err := docs.ReadCodeBlocks(repoRoot)
 	requireNoError(t, err)
-	hasREADME := false
 	for _, b := range blocks {
-		if b.Language == "yaml" && strings.HasPrefix(b.Code, "apiVersion: rollcall.dev/") {
-			hasREADME = hasREADME || b.Page == "README.md"
+		if isRollcallObject(b) {
 			if err := c.tryApply(t, b.Code); err != nil {
 				t.Errorf("%s: %v", b, err)
 			}
 		}
-	}
-	if !hasREADME {
-		t.Error("found no Presence in the README")
 	}
 }
 

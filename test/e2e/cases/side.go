@@ -51,9 +51,6 @@ func (a *attempt) newSides() (all []*side) {
 		}
 		// Not in the directory for temporary files, which may be in memory, or closed to PostgreSQL's user.
 		s.dir = "/var/tmp/rollcall-e2e-" + s.namespace
-		if s.isWatched() && s.spec.needs == notInstalled {
-			s.namespace = "shop" // as in the README
-		}
 		all = append(all, s)
 	}
 	return all

@@ -25,7 +25,7 @@ var installationCases = []testCase{
 	},
 }
 
-// followReadme runs the README's commands as they are written.
+// followReadme runs the README's commands as they are written, and applies its Presence in the side's namespace.
 func followReadme(ctx context.Context, s *side) error {
 	presence, presenceErr := s.codeOnPage("README.md", "apiVersion: rollcall.dev/")
 	apply, applyErr := s.codeOnPage("README.md", "kubectl apply ")
@@ -33,7 +33,7 @@ func followReadme(ctx context.Context, s *side) error {
 	if err := errors.Join(presenceErr, applyErr, checkErr, s.writeFile("web.yaml", presence), s.install(ctx, asInReadme, s.testCase)); err != nil {
 		return err
 	}
-	return errors.Join(s.run(ctx, "cd %s && %s && %s", quote(s.dir), apply, check), s.waitUntilWatched(ctx))
+	return errors.Join(s.run(ctx, "cd %s && %s -n %s && %s", quote(s.dir), apply, s.namespace, check), s.waitUntilWatched(ctx))
 }
 
 // reapply deploys the manifests as a user does who forgets the label at first, and adds it later.
