@@ -17,6 +17,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -80,6 +81,12 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 	})
 	off := http.NewServeMux()
 	(&recording.Handler{ID: "off", Leading: func() bool { return true }}).Register(off)
+	refuse := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		explain.Refuse(w, http.StatusForbidden, "add 10.0.0.1 to the Helm value controller.readers")
+	})
+	refusesDownload := http.NewServeMux()
+	refusesDownload.Handle(recording.Path, refuse)
+	refusesDownload.Handle(recording.StatePath, newRecordingController("one", true))
 	two := map[string]http.Handler{"one": newRecordingController("one", false), "two": newRecordingController("two", true)}
 	for name, c := range map[string]struct {
 		controllers map[string]http.Handler
@@ -96,6 +103,8 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 		"with hashed client IDs":         {two, "--hash-clients", 0, `"client":"client-`, "phone-4711", "Controller two", 50},
 		"an unknown controller":          {two, "--replica three", exitFailed, "", "{", "no controller three has answered. Set --replica to one of: one, two", 0},
 		"without the permission":         {map[string]http.Handler{"one": forbidden}, "", exitFailed, "", "{", `You need the permission "get pods/proxy" in namespace system`, 0},
+		"the controller refuses":         {map[string]http.Handler{"one": refuse}, "", exitFailed, "", "{", "controller pod one: add 10.0.0.1 to the Helm value", 0},
+		"it refuses only the download":   {map[string]http.Handler{"one": refusesDownload}, "", exitFailed, "", "{", "its recording: add 10.0.0.1 to the Helm value", 0},
 		"recording is off":               {map[string]http.Handler{"off": off}, "", exitFailed, "", "{", "records nothing, because --recording-time", 0},
 		"a negative time":                {two, "--since -5m", exitUsage, "", "{", "--since -5m0s is negative", 0},
 	} {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
@@ -50,7 +51,7 @@ func (in Installation) DownloadRecording(ctx context.Context, c *Client, o Downl
 	}
 	var body io.ReadCloser
 	if c == nil {
-		body, err = in.streamRecordingFromURL(ctx, query)
+		body, err = streamRecording(ctx, http.DefaultClient, strings.TrimSuffix(in.ControllerURL, "/")+recording.Path+"?"+query.Encode())
 	} else {
 		body, err = c.streamRecordingViaProxy(ctx, in.Namespace, origin.Controller, query)
 	}
@@ -65,26 +66,29 @@ func (in Installation) DownloadRecording(ctx context.Context, c *Client, o Downl
 	return lines, origin, nil
 }
 
-// streamRecordingFromURL downloads a recording directly from the URL in the --controller flag.
-func (in Installation) streamRecordingFromURL(ctx context.Context, query url.Values) (io.ReadCloser, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(in.ControllerURL, "/")+recording.Path+"?"+query.Encode(), nil)
+// streamRecording requests the recording at a URL.
+func streamRecording(ctx context.Context, client *http.Client, address string) (io.ReadCloser, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
 	}
 	request.Header.Set("Accept-Encoding", recordingEncoding)
-	response, err := http.DefaultClient.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return nil, err
 	}
 	if response.StatusCode != http.StatusOK {
 		defer response.Body.Close()
 		raw, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
-		return nil, errors.New(cmp.Or(controllerErrorMessage(raw), response.Status))
+		var status metav1.Status
+		_ = json.Unmarshal(raw, &status) // only the API server's own errors have this type
+		return nil, errors.New(cmp.Or(controllerErrorMessage(raw), status.Message, response.Status))
 	}
 	return response.Body, nil
 }
 
-// streamRecordingViaProxy requests the recording of a controller through the API server.
+// streamRecordingViaProxy requests the recording of a controller through the API server. It doesn't use
+// client-go's Stream, because that drops the message of a controller that refuses.
 func (c *Client) streamRecordingViaProxy(ctx context.Context, namespace, name string, query url.Values) (io.ReadCloser, error) {
 	pods, err := c.listControllerPods(ctx, namespace)
 	if err != nil {
@@ -96,16 +100,18 @@ func (c *Client) streamRecordingViaProxy(ctx context.Context, namespace, name st
 	}
 	config := rest.CopyConfig(c.RESTConfig)
 	config.Timeout = 0 // no time limit, because downloading a recording can take long
-	api, err := typedcorev1.NewForConfig(config)
+	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return nil, err
 	}
-	get := api.RESTClient().Get().Namespace(namespace).Resource("pods").Name(fmt.Sprintf("%s:%d", name, pods[i].port)).
-		SubResource("proxy").Suffix(recording.Path).SetHeader("Accept-Encoding", recordingEncoding)
-	for k := range query {
-		get.Param(k, query.Get(k))
+	api, err := typedcorev1.NewForConfigAndClient(config, client)
+	if err != nil {
+		return nil, err
 	}
-	return get.Stream(ctx)
+	address := api.RESTClient().Get().Namespace(namespace).Resource("pods").Name(fmt.Sprintf("%s:%d", name, pods[i].port)).
+		SubResource("proxy").Suffix(recording.Path).URL()
+	address.RawQuery = query.Encode()
+	return streamRecording(ctx, client, address.String())
 }
 
 // recordingEncoding is the compression format in which controllers store and send their recordings.
