@@ -34,6 +34,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/controllers/internal/guard"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
 	"github.com/rollcall-dev/rollcall/controllers/owners"
 	"github.com/rollcall-dev/rollcall/controllers/pause"
@@ -83,7 +84,8 @@ type Config struct {
 	// ObserveOnly makes all Presences advise, whatever their modes say. Only Rollcall's own heartbeat servers
 	// still fail over.
 	ObserveOnly bool
-	// ID names this replica in the election, such as its pod's name.
+	// ID names this replica in the election. The routes of Handle answer the API server only if it is the name
+	// of the replica's pod.
 	ID     string
 	Logger *slog.Logger
 	// Witness probes servers in place of the agents, while this replica leads and too few agents can probe them.
@@ -99,6 +101,9 @@ type Config struct {
 	// limits its size in memory, in bytes. If one of them is 0, nothing is recorded.
 	RecordingTime   time.Duration
 	RecordingMemory int64
+	// Readers may read the routes of Handle without going through the API server. It lists namespaces, IP
+	// addresses and CIDRs, separated by commas.
+	Readers string
 }
 
 func (c *Config) validate() error {
@@ -132,6 +137,8 @@ type Controllers struct {
 	pauseReconciler *pause.Reconciler
 	apiRetrier      *retry.Retrier
 	explainHandler  *explain.Handler
+	routeGuard      *guard.Guard
+	cachedPods      podStore
 	leaderTasks     []leaderTask
 }
 
@@ -191,6 +198,9 @@ func (c *Controllers) initComponents() (err error) {
 	c.loop.elector, c.loop.pauseReconciler = c.elector, c.pauseReconciler
 	c.explainHandler, err = explain.New(explain.Config{Judge: c, Sessions: sessions.Finder{Store: cfg.Store, Known: c}, ID: cfg.ID})
 	if err != nil {
+		return err
+	}
+	if c.routeGuard, err = c.newRouteGuard(); err != nil {
 		return err
 	}
 	cfg.Store.OnDataLoss(func() { c.loop.Enqueue(core.StoreDataLost{}) })
@@ -279,6 +289,9 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 		// The controller must not make decisions or become the leader until it has loaded all Kubernetes
 		// objects.
 		if err := watchKubernetes(groupCtx, c.manager.GetCache(), c.kindsToWatch(), c.apiRetrier, c.loop); err != nil {
+			return err
+		}
+		if err := c.cachedPods.attach(groupCtx, c.manager.GetCache()); err != nil {
 			return err
 		}
 		c.pauseReconciler.Read(groupCtx)

@@ -46,6 +46,8 @@ type testEnv struct {
 	divertsInSlices bool
 	// watchesServices is Config.WatchServices of the controllers that start next.
 	watchesServices bool
+	// readers is Config.Readers of the controllers that start next.
+	readers string
 
 	mu                sync.Mutex
 	directives        map[string]record.Directive
@@ -74,7 +76,12 @@ func newTestEnv(t *testing.T, servers int) *testEnv {
 func newTestEnvWithZones(t *testing.T, servers int, zones ...string) *testEnv {
 	t.Helper()
 	t.Parallel()
-	cp := controlplane.Borrow(t)
+	return newTestEnvOn(t, controlplane.Borrow(t), servers, zones...)
+}
+
+// newTestEnvOn is like newTestEnvWithZones, but uses the given control plane.
+func newTestEnvOn(t *testing.T, cp *controlplane.ControlPlane, servers int, zones ...string) *testEnv {
+	t.Helper()
 	env := &testEnv{
 		t: t, controlPlane: cp, namespace: cp.CreateNamespace(t, "rollcall"), etcd: storetest.Start(t),
 		agentBootTime: time.Now().UnixNano(), reportsByNode: map[string]wire.AgentReport{}, serversByPod: map[string]*fakeServer{},
@@ -315,7 +322,7 @@ func (env *testEnv) startControllerAs(id string, config *rest.Config) (c *Contro
 	}
 	c, err := New(Config{
 		Store: env.openStore(), RestConfig: config, Namespace: env.namespace, ID: id, DivertsInSlices: env.divertsInSlices,
-		WatchServices: env.watchesServices,
+		WatchServices: env.watchesServices, Readers: env.readers,
 		RecordingTime: 30 * time.Second, RecordingMemory: 1 << 30, // with a RecordingTime of 30 s, a segment lasts 5 s
 		Logger:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("test", env.t.Name(), "replica", id),
 		Registerer: prometheus.NewRegistry(),

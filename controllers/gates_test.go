@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/rest"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -358,14 +357,7 @@ func TestMissingReadinessGatePermissionIsReported(t *testing.T) {
 	env.createGatedPod("web-0", "far", app)
 	env.createServiceSelecting("web", app)
 	env.createWebPresence(divertByReadinessGate)
-	user := "controller-of-" + env.namespace
-	for _, o := range controllerRBACObjects(t, user) {
-		env.create(o)
-		t.Cleanup(func() { _ = env.api.Delete(context.Background(), o) })
-	}
-	config := rest.CopyConfig(env.controlPlane.AdminConfig())
-	config.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: []string{"system:authenticated"}}
-	c, _ := env.startControllerAs("one", config)
+	c, _ := env.startControllerAs("one", env.configWithRoles("rollcall-controller"))
 	env.waitUntilReady(c)
 	env.eventually("the Presence says that a permission is missing", func() bool {
 		return hasCondition(env.getPresence("web"), v1alpha1.ConditionDiverted, "False", v1alpha1.ReasonMayNotSetGates)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -206,13 +205,8 @@ func TestTheControllerExplainsServersAndFindsClients(t *testing.T) {
 	env.createClientsPresence()
 	c, _ := env.startController("one")
 	env.waitUntilReady(c)
-	mux := http.NewServeMux()
-	c.Handle(mux)
-	ask := func(question string) (int, string) {
-		answer := httptest.NewRecorder()
-		mux.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, question, http.NoBody))
-		return answer.Code, answer.Body.String()
-	}
+	routes := serveRoutes(t, c)
+	ask := func(question string) (int, string) { return getFrom(t, "127.0.0.1", routes.URL+question, nil) }
 	server := env.serversByPod["server-1"]
 	env.reportFromZones(server, wire.ProbeHung, "a")
 	env.eventually("the response explains why the server is Suspect", func() bool {

@@ -1,18 +1,9 @@
 package controllers
 
 import (
-	"net/http"
-
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
-
-// Handle adds the HTTP routes of packages explain and recording.
-func (c *Controllers) Handle(mux *http.ServeMux) {
-	c.explainHandler.Register(mux)
-	(&recording.Handler{Recording: c.loop.recording, ID: c.cfg.ID, Leading: c.Leading}).Register(mux)
-}
 
 // Explain returns the state of a server and what it is based on. It returns false if no Presence selects the
 // server.

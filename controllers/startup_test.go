@@ -50,11 +50,12 @@ func TestConfigIsChecked(t *testing.T) {
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	}
 	for name, corrupt := range map[string]func(*Config){
-		"no store":      func(c *Config) { c.Store = nil },
-		"no API server": func(c *Config) { c.RestConfig = nil },
-		"no namespace":  func(c *Config) { c.Namespace = "" },
-		"no name":       func(c *Config) { c.ID = "" },
-		"no logger":     func(c *Config) { c.Logger = nil },
+		"no store":                 func(c *Config) { c.Store = nil },
+		"no API server":            func(c *Config) { c.RestConfig = nil },
+		"no namespace":             func(c *Config) { c.Namespace = "" },
+		"no name":                  func(c *Config) { c.ID = "" },
+		"a reader with a wildcard": func(c *Config) { c.Readers = "team-*" },
+		"no logger":                func(c *Config) { c.Logger = nil },
 	} {
 		t.Run(name+" is refused", func(t *testing.T) {
 			bad := good

@@ -231,14 +231,7 @@ func TestMissingTaintPermissionIsReported(t *testing.T) {
 	env.createServersPresence(v1alpha1.ModeAdvise)
 	env.createNodesPresence(v1alpha1.OnDeadTaint)
 	m := env.addFailableNode()
-	user := "controller-of-" + env.namespace
-	for _, o := range controllerRBACObjects(t, user) {
-		env.create(o)
-		t.Cleanup(func() { _ = env.api.Delete(context.Background(), o) })
-	}
-	config := rest.CopyConfig(env.controlPlane.AdminConfig())
-	config.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: []string{"system:authenticated"}}
-	c, _ := env.startControllerAs("one", config)
+	c, _ := env.startControllerAs("one", env.configWithRoles("rollcall-controller"))
 	env.waitUntilReady(c)
 	m.fail()
 	env.eventually("the node is Dead", func() bool { return env.getPresence("nodes").Status.Counts.Dead == 1 })
@@ -255,27 +248,33 @@ func TestMissingTaintPermissionIsReported(t *testing.T) {
 	}
 }
 
-// controllerRBACObjects returns the objects that give a user the permissions of a controller, as in config/rbac.
-func controllerRBACObjects(t *testing.T, user string) []client.Object {
-	t.Helper()
+// configWithRoles returns the config of a new user who has the given roles of config/rbac.
+func (env *testEnv) configWithRoles(roles ...string) *rest.Config {
+	env.t.Helper()
 	raw, err := os.ReadFile("../config/rbac/roles.yaml")
 	if err != nil {
-		t.Fatal(err)
+		env.t.Fatal(err)
 	}
+	user := strings.Join(roles, "+") + "-of-" + env.namespace
+	combined := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: user}}
 	for document := range bytes.SplitSeq(raw, []byte("\n---\n")) {
-		role := &rbacv1.ClusterRole{}
-		if err := yaml.Unmarshal(document, role); err != nil {
-			t.Fatal(err)
+		var role rbacv1.ClusterRole
+		if err := yaml.Unmarshal(document, &role); err != nil {
+			env.t.Fatal(err)
 		}
-		if role.Name == "rollcall-controller" {
-			role.Name = user
-			return []client.Object{role, &rbacv1.ClusterRoleBinding{
-				ObjectMeta: metav1.ObjectMeta{Name: user},
-				RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: user},
-				Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
-			}}
+		if slices.Contains(roles, role.Name) {
+			combined.Rules = append(combined.Rules, role.Rules...)
 		}
 	}
-	t.Fatal("config/rbac/roles.yaml has no role rollcall-controller")
-	return nil
+	for _, o := range []client.Object{combined, &rbacv1.ClusterRoleBinding{
+		ObjectMeta: metav1.ObjectMeta{Name: user},
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: user},
+		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
+	}} {
+		env.create(o)
+		env.t.Cleanup(func() { _ = env.api.Delete(context.Background(), o) })
+	}
+	config := env.controlPlane.AdminConfig()
+	config.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: []string{"system:authenticated"}}
+	return config
 }

@@ -82,6 +82,8 @@ controller:
     time: 1h
     # -- The most memory for it. A controller keeps less than `recording.time` if that takes more. 0: it records nothing.
     memory: 64Mi
+  # -- Namespaces, IP addresses and CIDRs that may read recordings and evidence directly from a controller: [monitoring, 10.0.8.0/24]. `kubectl presence` needs no entry, because it goes through the API server.
+  readers: []
   # -- More flags for `rollcall controller`, by name: {log-level: debug}.
   extraFlags: {}
   # -- Node selector.

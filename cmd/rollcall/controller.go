@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers"
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
+	"github.com/rollcall-dev/rollcall/internal/controller/readers"
 	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
@@ -29,6 +30,7 @@ func controllerCommand() *cobra.Command {
 		recordingOptions
 		webhookOptions
 		replicaID               string
+		readers                 string
 		gossipUsesHostNetwork   bool
 		newPodsGetReadinessGate bool
 		divertViaEndpointSlices bool
@@ -44,6 +46,9 @@ func controllerCommand() *cobra.Command {
 			o.commonOptions.validate(&c)
 			o.etcdOptions.validate(&c)
 			c.require("id", o.replicaID)
+			if _, err := readers.Parse(o.readers); err != nil {
+				c.addErrorf("readers", "%v", err)
+			}
 			o.installationOptions.validate(&c)
 			o.fallbackObserverOptions.validate(&c)
 			o.recordingOptions.validate(&c)
@@ -82,7 +87,7 @@ func controllerCommand() *cobra.Command {
 						Store: etcdStore, RestConfig: config, Namespace: o.namespace, LabelledOnly: !o.isDefaultInstallation, GossipOnNodes: o.gossipUsesHostNetwork,
 						GatesNewPods: o.newPodsGetReadinessGate, DivertsInSlices: o.divertViaEndpointSlices, NodeFailover: o.enableNodeFailover,
 						ID: o.replicaID, Witness: observer, RecordingTime: o.recordingOptions.retention, RecordingMemory: o.recordingOptions.maxMemoryBytes(),
-						WatchServices: o.watchServices, ObserveOnly: o.observeOnly, Logger: log, Registerer: metrics,
+						WatchServices: o.watchServices, ObserveOnly: o.observeOnly, Readers: o.readers, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
 						return err
@@ -106,7 +111,8 @@ func controllerCommand() *cobra.Command {
 	f.BoolVar(&o.enableNodeFailover, "node-failover", false, "create the Presence nodes with nodes.failover.mode Automatic. It doesn't change a Presence that exists")
 	f.BoolVar(&o.watchServices, "watch-services", false, "derive a Presence from each Service. It advises, unless the label rollcall.dev/mode of the Service or its namespace is Automatic or Off")
 	f.BoolVar(&o.observeOnly, "observe-only", false, "only record what would be done, whatever the modes of Presences say. Rollcall's own heartbeat servers still fail over")
-	f.StringVar(&o.replicaID, "id", hostname, "`name` of this replica in the election of the leader")
+	f.StringVar(&o.replicaID, "id", hostname, "`name` of this replica's pod, and its name in the election of the leader")
+	f.StringVar(&o.readers, "readers", "", "`namespaces`, IP addresses and CIDRs that may read recordings and evidence directly from --http, comma separated. Others must go through the API server")
 	o.installationOptions.addFlags(f)
 	o.fallbackObserverOptions.addFlags(f, "")
 	o.recordingOptions.addFlags(f)

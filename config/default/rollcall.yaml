@@ -3293,6 +3293,12 @@ rules:
     - pods/eviction
     verbs:
     - create
+  - apiGroups:
+    - ""
+    resources:
+    - pods/proxy
+    verbs:
+    - get
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -130,6 +130,9 @@ rules:
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create] # one of Rollcall's own pods, if too many share a node
+  - apiGroups: [""]
+    resources: [pods/proxy]
+    verbs: [get] # its own pod, to see from which addresses the API server connects
 ---
 # For the controller, likewise, if etcd's members have no volumes.
 apiVersion: rbac.authorization.k8s.io/v1

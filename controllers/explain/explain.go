@@ -2,8 +2,9 @@
 // which server a client is connected to (/sessions), and which nodes and servers have problems
 // (/overview). `kubectl presence why`, `who` and `ui` send these requests. The package only reads.
 //
-// These endpoints have no authentication. They therefore list no clients: a request must give
-// the full client ID. The answers contain no user names and no client attributes.
+// The Handler answers everybody, and controllers.Controllers.Handle decides who reaches it. Its readers may
+// lack the permission to watch clients. The endpoints therefore list no clients: a request must give the full
+// client ID. The answers contain no user names and no client attributes.
 package explain
 
 import (

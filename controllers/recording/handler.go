@@ -29,8 +29,8 @@ type State struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// Handler answers requests for the recording of this controller. It has no authentication, like the other
-// routes of this server. NetworkPolicies restrict access.
+// Handler answers requests for the recording of this controller. It answers everybody, and
+// controllers.Controllers.Handle decides who reaches it.
 type Handler struct {
 	Recording *Recording
 	ID        string // name of this controller

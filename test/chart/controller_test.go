@@ -15,6 +15,17 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
+func TestReadersReachTheControllerInBothProfiles(t *testing.T) {
+	t.Parallel()
+	const values = "controller.readers={monitoring,10.0.8.0/24,fd00::/64,10.0.0.1}"
+	for profile, kindAndName := range map[string][2]string{"full": {"Deployment", "rollcall-controller"}, "small": {"StatefulSet", "rollcall-server"}} {
+		workload := renderChart(t, "--set", "profile="+profile, "--set", values).mustFind(t, kindAndName[0], kindAndName[1])
+		if !strings.Contains(fmt.Sprint(workload.Object), " --readers=monitoring,10.0.8.0/24,fd00::/64,10.0.0.1 ") {
+			t.Errorf("in the %s profile, the controller lacks the flag --readers", profile)
+		}
+	}
+}
+
 // The controller needs to patch pods, but it must never be able to change what runs in them.
 func TestControllerCanPatchOnlyAcceptingLabelOfPods(t *testing.T) {
 	c := newTestCluster(t)

@@ -11,6 +11,7 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 		{"a misspelt value", `server: {replica: 3}`, "additional properties 'replica' not allowed"},
 		{"no server", `server: {replicas: 0}`, "at '/server/replicas': minimum: got 0, want 1"},
 		{"no controller", `controller: {replicas: 0}`, "at '/controller/replicas': minimum: got 0, want 1"},
+		{"a reader with a wildcard", `controller: {readers: ["team-*"]}`, "at '/controller/readers/0'"},
 		{"an even number of members", `etcd: {members: 2}`, "at '/etcd/members': value must be one of 1, 3, 5"},
 		{"an ephemeral etcd and endpoints of another", `etcd: {ephemeral: true, endpoints: ["https://etcd.example.com:2379"]}`, "give only one of the two"},
 		{"an endpoint without a port", `etcd: {endpoints: ["https://etcd.example.com"]}`, `etcd.endpoints has "https://etcd.example.com": write https://host:port`},

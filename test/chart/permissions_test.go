@@ -45,7 +45,7 @@ func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 	}
 	forbiddenForAll := []string{
 		"get /secrets " + releaseNamespace, "list /secrets", "create /serviceaccounts/token " + releaseNamespace, "get /configmaps kube-system", "list /configmaps",
-		"create /pods " + releaseNamespace, "delete /pods", "create /pods/exec", "create /pods/eviction", "patch /pods/status", "get /nodes/proxy", "patch /nodes",
+		"create /pods " + releaseNamespace, "delete /pods", "create /pods/exec", "create /pods/eviction", "patch /pods/status", "get /nodes/proxy", "get /pods/proxy default", "patch /nodes",
 		"patch apps/deployments " + releaseNamespace, "patch apps/statefulsets", "patch apps/daemonsets " + releaseNamespace,
 		"create rbac.authorization.k8s.io/rolebindings", "escalate rbac.authorization.k8s.io/clusterroles", "impersonate /users",
 		"patch rollcall.dev/presences", "deletecollection rollcall.dev/presences", "impersonate rollcall.dev/presences/clients",
@@ -55,7 +55,7 @@ func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 		needs     []string
 		refused   []string
 	}{
-		{"controller", []string{"patch rollcall.dev/presences/status", "create rollcall.dev/failovers", "patch /pods", "watch discovery.k8s.io/endpointslices", "patch discovery.k8s.io/endpointslices", "update /configmaps " + releaseNamespace},
+		{"controller", []string{"patch rollcall.dev/presences/status", "create rollcall.dev/failovers", "patch /pods", "watch discovery.k8s.io/endpointslices", "patch discovery.k8s.io/endpointslices", "update /configmaps " + releaseNamespace, "get /pods/proxy " + releaseNamespace},
 			[]string{"patch rollcall.dev/failovers", "patch /services", "create discovery.k8s.io/endpointslices", "delete discovery.k8s.io/endpointslices"}},
 		{"server", []string{"watch rollcall.dev/presences", "create authorization.k8s.io/subjectaccessreviews"}, []string{"list /pods", "list /nodes", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
 		{"agent", []string{"watch rollcall.dev/presences", "watch /pods", "watch /configmaps " + releaseNamespace}, []string{"patch /pods", "update /configmaps " + releaseNamespace, "list /services", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},

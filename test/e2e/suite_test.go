@@ -16,6 +16,7 @@ import (
 func TestFaults(t *testing.T) {
 	env := requireCluster(t)
 	env.installDefaultChart(t, "--set", "server.http.enabled=true")
+	t.Run("strangers-read-nothing", env.testStrangersReadNothing)
 	env.startClientsAndWatchers(t)
 	env.lookups = env.newLookupBackEnd(t)
 	for _, c := range []struct {

@@ -9,6 +9,7 @@ agent.sever.nodeNamespaces: /proc/1/ns
 agent.sever.processes: /proc
 agent.sever.seLinuxType: spc_t
 controller.nodeCondition: false
+controller.readers: []
 controller.recording:
   memory: 64Mi
   time: 1h

@@ -52,6 +52,9 @@ the same pod already has a port called "http". */}}
     {{- end }}
     - --recording-time={{ .Values.controller.recording.time }}
     - --recording-memory={{ .Values.controller.recording.memory }}
+    {{- with .Values.controller.readers }}
+    - {{ printf "--readers=%s" (join "," .) | quote }}
+    {{- end }}
     # If there are too few agents, the leader observes servers too.
     - --node=$(NODE_NAME)
     - --zone=$(POD_ZONE)

@@ -1,0 +1,117 @@
+// Package guard keeps strangers away from the controller's HTTP routes. Package readers has the rule. This
+// package gathers the facts for it, and carries its decisions out.
+package guard
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/internal/controller/readers"
+)
+
+const (
+	// proxyHeader is a header that the API server adds to each request that it forwards to a pod.
+	proxyHeader = "X-Forwarded-Uri"
+	// repeatsParameter counts how often a request has followed the action readers.Repeat.
+	repeatsParameter = "repeats"
+)
+
+// Config configures a Guard. Only Readers is optional.
+type Config struct {
+	Readers readers.List
+	// Namespace and PodName name the controller's own pod.
+	Namespace, PodName string
+	RestConfig         *rest.Config
+	// Pods iterates over the pods of all namespaces. It must not wait for the API server.
+	Pods   iter.Seq[*corev1.Pod]
+	Logger *slog.Logger
+}
+
+// Guard passes on only the requests that package readers admits.
+type Guard struct {
+	cfg Config
+	api *typedcorev1.CoreV1Client
+
+	searchMu sync.Mutex // held during a search
+	searches atomic.Pointer[readers.Searches]
+	barrier  atomic.Pointer[barrier] // that of the latest search
+}
+
+// New returns a Guard. It sends no requests.
+func New(cfg Config) (*Guard, error) {
+	api, err := newSearchClient(cfg.RestConfig)
+	if err != nil {
+		return nil, fmt.Errorf("guard: %w", err)
+	}
+	g := &Guard{cfg: cfg, api: api}
+	g.searches.Store(&readers.Searches{})
+	return g, nil
+}
+
+// Register adds the given paths to mux, and passes the admitted requests for them on to routes. It also adds the
+// route that searches use.
+func (g *Guard) Register(mux *http.ServeMux, routes http.Handler, paths ...string) {
+	mux.HandleFunc("GET "+callerPath, g.serveCaller)
+	for _, path := range paths {
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { g.serve(w, r, routes) })
+	}
+}
+
+func (g *Guard) serve(w http.ResponseWriter, r *http.Request, routes http.Handler) {
+	remote, err := netip.ParseAddrPort(r.RemoteAddr)
+	local, isTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	if err != nil || !isTCP {
+		explain.Refuse(w, http.StatusForbidden, "this request has no IP address, so the controller can't tell who sent it: serve the routes over TCP")
+		return
+	}
+	query := r.URL.Query()
+	repeats, _ := strconv.Atoi(query.Get(repeatsParameter)) // 0 if it is missing
+	request := readers.Request{
+		Caller: readers.Identify(remote.Addr(), g.cfg.Pods), ArrivedAt: time.Now(),
+		ClaimsProxy: r.Header.Get(proxyHeader) != "", Repeats: repeats,
+	}
+	switch action, refusal := g.decide(r.Context(), request, local.Port); action {
+	case readers.Answer:
+		routes.ServeHTTP(w, r)
+	case readers.Repeat:
+		// Released plugins follow a redirect. The location is relative, because proxies put a prefix before the path.
+		query.Set(repeatsParameter, strconv.Itoa(repeats+1))
+		w.Header().Set("Location", "?"+query.Encode())
+		w.Header().Set("Connection", "close") // or else the API server would use this connection again
+		w.WriteHeader(http.StatusTemporaryRedirect)
+	default:
+		explain.Refuse(w, http.StatusForbidden, refusal)
+	}
+}
+
+// decide is readers.Decide, with searches if the decision needs them. Requests that arrive together share them. A
+// search goes on if the client gives up, so that its next request is answered at once.
+func (g *Guard) decide(ctx context.Context, r readers.Request, port int) (action readers.Action, refusal string) {
+	action, refusal = readers.Decide(r, g.cfg.Readers, *g.searches.Load())
+	if action != readers.SearchFirst {
+		return action, refusal
+	}
+	g.searchMu.Lock()
+	defer g.searchMu.Unlock()
+	for _, size := range []searchSize{quickSearch, fullSearch} {
+		known := g.searches.Load()
+		if action, _ := readers.Decide(r, g.cfg.Readers, *known); action == readers.SearchFirst {
+			g.searches.Store(new(known.With(g.search(context.WithoutCancel(ctx), port, size))))
+		}
+	}
+	return readers.Decide(r, g.cfg.Readers, *g.searches.Load())
+}

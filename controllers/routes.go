@@ -1,0 +1,69 @@
+package controllers
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+
+	corev1 "k8s.io/api/core/v1"
+	toolscache "k8s.io/client-go/tools/cache"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+
+	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/controllers/internal/guard"
+	"github.com/rollcall-dev/rollcall/controllers/recording"
+	"github.com/rollcall-dev/rollcall/internal/controller/readers"
+)
+
+// Handle adds the HTTP routes of packages explain and recording. They answer only the API server, localhost and
+// Config.Readers. To recognize the API server, the controller calls its own pod through it. For that, Handle also
+// adds the route /caller, and the controller needs the permission "get pods/proxy" in its namespace.
+func (c *Controllers) Handle(mux *http.ServeMux) {
+	routes := http.NewServeMux()
+	c.explainHandler.Register(routes)
+	(&recording.Handler{Recording: c.loop.recording, ID: c.cfg.ID, Leading: c.Leading}).Register(routes)
+	c.routeGuard.Register(mux, routes, explain.JudgementPath, explain.SessionsPath, explain.OverviewPath, recording.Path, recording.StatePath)
+}
+
+func (c *Controllers) newRouteGuard() (*guard.Guard, error) {
+	list, err := readers.Parse(c.cfg.Readers)
+	if err != nil {
+		return nil, fmt.Errorf("invalid Readers: %w", err)
+	}
+	return guard.New(guard.Config{
+		Readers: list, Namespace: c.cfg.Namespace, PodName: c.cfg.ID, RestConfig: c.cfg.RestConfig, Pods: c.cachedPods.All, Logger: c.cfg.Logger,
+	})
+}
+
+// podStore reads the pods of the manager's cache. Unlike the cache's List, it never waits for the API server, and
+// copies no pod. It is empty until attach has returned.
+type podStore struct {
+	store atomic.Pointer[toolscache.Store]
+}
+
+func (s *podStore) attach(ctx context.Context, objects cache.Cache) error {
+	informer, err := objects.GetInformer(ctx, &corev1.Pod{})
+	if err != nil {
+		return err
+	}
+	shared, hasStore := informer.(toolscache.SharedInformer)
+	if !hasStore {
+		return fmt.Errorf("the informer of pods (%T) has no store", informer)
+	}
+	s.store.Store(new(shared.GetStore()))
+	return nil
+}
+
+// All iterates over the pods of all namespaces.
+func (s *podStore) All(yield func(*corev1.Pod) bool) {
+	store := s.store.Load()
+	if store == nil {
+		return
+	}
+	for _, pod := range (*store).List() {
+		if !yield(pod.(*corev1.Pod)) {
+			return
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// strangerScript asks the controller at the address $1, and prints the last HTTP status of each request. It runs as soon
+// as its pod starts, so the pod's status may still lack its address.
+const strangerScript = `get() { timeout 10 wget -S -O /dev/null "$@" 2>&1 | awk '$1 ~ /^HTTP/ { status = $2 } END { printf "%s ", status }'; }
+get "http://$1/recording"
+get --header 'X-Forwarded-Uri: /recording' "http://$1/recording?repeats=99"
+get "http://$1/overview"
+get "http://$1/metrics"
+get "http://$1/healthz"`
+
+// testStrangersReadNothing checks that a pod of the namespace default gets only metrics and health checks from a
+// controller, while the plugin gets the recording from each of them.
+func (env *testEnv) testStrangersReadNothing(t *testing.T) {
+	ctx, pods := t.Context(), env.kube.CoreV1().Pods(metav1.NamespaceDefault)
+	controllers, err := env.componentPods(ctx, "controller")
+	if err != nil || len(controllers) == 0 {
+		t.Fatalf("found %d controllers: %v", len(controllers), err)
+	}
+	for i := range controllers {
+		out, err := env.runCommand(ctx, "", filepath.Join(env.repoRoot, "bin", "kubectl-presence"), "record", "--replica", controllers[i].Name)
+		if err != nil || !strings.Contains(out, `"snapshot":`) {
+			t.Errorf("the plugin gets no recording from %s: %v", controllers[i].Name, err)
+		}
+	}
+	stranger, err := pods.Create(ctx, &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{GenerateName: "stranger-"},
+		Spec: corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{
+			Name: "wget", Image: "busybox:stable", Command: []string{"sh", "-c", strangerScript, "sh", net.JoinHostPort(controllers[0].Status.PodIP, "8080")},
+		}}},
+	}, metav1.CreateOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		cleanupCtx, cancel := cleanupContext(t)
+		defer cancel()
+		if err := pods.Delete(cleanupCtx, stranger.Name, metav1.DeleteOptions{}); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := poll(ctx, "the stranger's pod to end", 2*time.Minute, func() (bool, error) {
+		pod, err := pods.Get(ctx, stranger.Name, metav1.GetOptions{})
+		if err != nil {
+			return false, err
+		}
+		return pod.Status.Phase == corev1.PodSucceeded, fmt.Errorf("it is %s", describePhase(pod))
+	}); err != nil {
+		t.Fatal(err)
+	}
+	const want = "403 403 403 200 200"
+	if got, err := pods.GetLogs(stranger.Name, &corev1.PodLogOptions{}).DoRaw(ctx); err != nil || strings.TrimSpace(string(got)) != want {
+		t.Errorf("the stranger gets the statuses %q, want %q: %v", got, want, err)
+	}
+}
