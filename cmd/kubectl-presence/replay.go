@@ -23,12 +23,13 @@ func (p *plugin) replayCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replay FILE | replay --now",
 		Short: "Show from a recording what Rollcall saw, decided and did, or would do with other settings",
-		Long: `Run the decisions of a recorded controller again, and print what it saw, which
-servers and nodes it detected as failed, and what it did about them, with the reasons.
+		Long: `Print what a recorded controller saw, which servers and nodes it detected as
+failed, and what it did about them, with the reasons. A last section says where today's
+rules, those of this plugin, decide differently.
 
-With --set or -f, print what other settings would have changed: how much earlier a
-failure is found, how many clients move, and how many alarms are false. An alarm is false
-if the server answers again by itself within 5 seconds.
+With --set or -f, print what other settings would have changed under today's rules: how
+much earlier a failure is found, how many clients move, and how many alarms are false. An
+alarm is false if the server answers again by itself within 5 seconds.
 
 It works without a cluster. FILE comes from "kubectl presence record" and may be
 compressed with gzip. If FILE is "-", the recording is read from the standard input.

@@ -81,6 +81,36 @@ func TestReplayNeedsNoCluster(t *testing.T) {
 	}
 }
 
+func TestReplayKeepsTodaysRulesApartFromWhatHappened(t *testing.T) {
+	recorded, err := os.ReadFile(recordScenario(t, hungServerScenario))
+	if err != nil {
+		t.Fatal(err)
+	}
+	// In these inputs, today's rules see no reason to act. The decisions stay as they are.
+	var other strings.Builder
+	for line := range strings.Lines(string(recorded)) {
+		if !strings.Contains(line, `"decision":`) {
+			line = strings.ReplaceAll(line, `"mode":"Automatic"`, `"mode":"Off"`)
+		}
+		other.WriteString(line)
+	}
+	const action = "Rollcall creates Failover server-1-"
+	_, text, _ := runWithoutCluster(t, other.String(), "replay", "-")
+	happened, opinions, _ := strings.Cut(text, "What today's rules say:")
+	if !strings.Contains(happened, action) || !strings.Contains(happened, "decide differently") || !strings.Contains(opinions, "only recorded   "+action) {
+		t.Errorf("the recorded Failover is missing, or isn't marked:\n%s", text)
+	}
+	_, text, _ = runWithoutCluster(t, other.String(), "replay", "-", "--set", "servers.overload.recovery=6s")
+	for _, want := range []string{"The new settings would have changed nothing", "RECORDED OLD SETTINGS, TODAY'S RULES NEW SETTINGS", "clients moved 100 0 0", "new settings and today's rules:"} {
+		if !strings.Contains(strings.Join(strings.Fields(text), " "), want) {
+			t.Errorf("%q is missing:\n%s", want, text)
+		}
+	}
+	if _, text, _ := runWithoutCluster(t, string(recorded), "replay", "-"); strings.Contains(strings.ToLower(text), "today") {
+		t.Errorf("a recording of today's rules differs from them:\n%s", text)
+	}
+}
+
 func TestReplayErrorNamesUnreadableFile(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct{ name, content, want string }{

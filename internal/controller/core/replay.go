@@ -43,6 +43,19 @@ type RecordingEntry struct {
 	DecisionJSON        json.RawMessage
 }
 
+// Decision returns the effects that the recorded controller started and stopped. A recording has no JudgeResult.
+func (e RecordingEntry) Decision() (d Decision, err error) {
+	var recorded recordedDecision
+	if err := json.Unmarshal(e.DecisionJSON, &recorded); err != nil {
+		return d, fmt.Errorf("a decision can't be read: %w", err)
+	}
+	for _, envelope := range recorded.EffectsToStart {
+		d.EffectsToStart = append(d.EffectsToStart, envelope.Effect)
+	}
+	d.EffectKeysToStop = recorded.EffectKeysToStop
+	return d, nil
+}
+
 // RecordingReader reads a recording.
 type RecordingReader struct {
 	// StartedAt is when the recording began, and Core is the controller's state at that time.

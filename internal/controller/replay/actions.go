@@ -20,6 +20,12 @@ func failoverSubject(fo *v1alpha1.Failover) string {
 	return fo.Namespace + "/" + fo.Spec.Server
 }
 
+// isAction reports whether an effect matters to users.
+func isAction(e effect.Effect) bool {
+	_, matters := describeEffect(e)
+	return matters
+}
+
 // describeEffect returns an effect as an action for the timeline. It returns false for effects that don't
 // matter to users, such as a query or a status update.
 func describeEffect(e effect.Effect) (ControllerAction, bool) {
@@ -30,7 +36,7 @@ func describeEffect(e effect.Effect) (ControllerAction, bool) {
 		if fo.ClosesStuckConnections() {
 			description += " for the connections of a hung process"
 		}
-		return ControllerAction{Subject: failoverSubject(fo), Description: description, Reason: fo.Spec.Evidence}, true
+		return ControllerAction{Subject: failoverSubject(fo), Description: description, Reason: fo.Spec.Evidence, identity: "creates " + string(fo.Spec.Reason)}, true
 	case effect.PutDirective:
 		if e.Directive.RefuseNewClients {
 			return ControllerAction{Subject: e.Server, Description: "has it refuse new clients"}, true

@@ -16,9 +16,12 @@ type Comparison struct {
 	// settings.
 	AsRecorded      FaultSummary `json:"recorded"`
 	WithNewSettings FaultSummary `json:"changed"`
+	// WithTodaysRules summarizes a simulation with today's rules and the recorded settings. It is only set if these
+	// rules decide differently, or the simulation misses a recorded failure. Conclusion then refers to it.
+	WithTodaysRules *FaultSummary `json:"todaysRules,omitempty"`
 	// Faults has each failure that was detected with the recorded settings, the changed settings, or both.
 	Faults []FaultPair `json:"faults"`
-	// Timeline is what would have happened with the other settings.
+	// Timeline is what would have happened with the other settings and today's rules.
 	Timeline *Timeline `json:"story"`
 }
 
@@ -41,6 +44,8 @@ type FaultPair struct {
 	Subject         string `json:"about"`
 	AsRecorded      *Fault `json:"recorded"`
 	WithNewSettings *Fault `json:"changed"`
+	// IsMissedAnyway is true if the simulation misses the recorded failure, also with the recorded settings.
+	IsMissedAnyway bool `json:"missedAnyway,omitempty"`
 }
 
 // DetectionLatency returns how long it took to detect the failure.
@@ -53,7 +58,30 @@ func (r *Recording) Compare(change func(*v1alpha1.Presence) error) (*Comparison,
 	if err != nil {
 		return nil, err
 	}
-	return compareTimelines(r.Timeline(), changed), nil
+	recorded := r.Timeline()
+	changed.Caveats = append(changed.Caveats, recorded.Caveats...)
+	c := compareTimelines(recorded, changed)
+	if !recorded.RulesDiffer() && !slices.ContainsFunc(c.Faults, func(d FaultPair) bool { return d.WithNewSettings == nil }) {
+		return c, nil
+	}
+	// The new settings must not get the credit or the blame for today's rules, or for the simulation.
+	unchanged, err := r.ReplayWith(func(*v1alpha1.Presence) error { return nil })
+	if err != nil {
+		return nil, err
+	}
+	differs := recorded.RulesDiffer()
+	for i := range c.Faults {
+		d := &c.Faults[i]
+		d.IsMissedAnyway = d.WithNewSettings == nil && !slices.ContainsFunc(unchanged.Faults, func(f Fault) bool { return isSameFault(d.AsRecorded, &f) })
+		differs = differs || d.IsMissedAnyway
+	}
+	if differs {
+		c.WithTodaysRules = new(unchanged.Summary())
+		c.Conclusion = c.conclusion(*c.WithTodaysRules)
+		changed.Caveats = append(changed.Caveats, "Even with the recorded settings, today's rules and the simulated clients don't repeat the recording. "+
+			"So the answer compares the new settings with that simulation.")
+	}
+	return c, nil
 }
 
 func compareTimelines(recorded, changed *Timeline) *Comparison {
@@ -75,7 +103,7 @@ func compareTimelines(recorded, changed *Timeline) *Comparison {
 		}
 	}
 	slices.SortStableFunc(c.Faults, func(a, b FaultPair) int { return a.beganAt().Compare(b.beganAt()) })
-	c.Conclusion = c.conclusion(changed.EndedAt.Sub(changed.StartedAt))
+	c.Conclusion = c.conclusion(c.AsRecorded)
 	return c
 }
 
@@ -115,8 +143,8 @@ func (s *Timeline) Summary() FaultSummary {
 }
 
 // conclusion describes in a sentence what the new settings would have changed.
-func (c *Comparison) conclusion(lasted time.Duration) string {
-	before, after := c.AsRecorded, c.WithNewSettings
+func (c *Comparison) conclusion(before FaultSummary) string {
+	after, lasted := c.WithNewSettings, c.Timeline.EndedAt.Sub(c.Timeline.StartedAt)
 	foundBefore, foundAfter := before.Faults-before.FalseAlarms, after.Faults-after.FalseAlarms
 	movedBefore, movedAfter := before.MovedClients-before.NeedlesslyMovedClients, after.MovedClients-after.NeedlesslyMovedClients
 	period := fmt.Sprintf("in %.0f minutes", lasted.Minutes())
@@ -124,7 +152,7 @@ func (c *Comparison) conclusion(lasted time.Duration) string {
 		period = fmt.Sprintf("in %.0f seconds", lasted.Seconds())
 	}
 	switch {
-	case before.Faults+after.Faults == 0:
+	case c.AsRecorded.Faults+before.Faults+after.Faults == 0:
 		return fmt.Sprintf("Yes, as far as the recording shows: nothing failed %s, and the new settings would have led to no false alarm.", period)
 	case after.FalseAlarms > before.FalseAlarms:
 		return fmt.Sprintf("No: the new settings would have led to %s %s instead of %d, and moved %s needlessly.", pluralize(after.FalseAlarms, "false alarm"), period, before.FalseAlarms, pluralize(after.NeedlesslyMovedClients, "client"))

@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -89,17 +90,23 @@ func withPodsReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready boo
 // addEndpointActions adds an action for each pod that leaves its Services or returns. To add each action
 // once, it tracks only one EndpointSlice per pod.
 func (t *timelineBuilder) addEndpointActions(r *assess.Result, e effect.SetOutOfService) {
+	update := func(uid types.UID, name string) {
+		slice, wasOut := t.outOfServiceSliceByPod[uid]
+		switch out := slices.Contains(e.Pods, uid); {
+		case out && !wasOut:
+			t.outOfServiceSliceByPod[uid] = e.Slice
+			t.pendingEntry.Actions = append(t.pendingEntry.Actions, serviceMembershipAction(name, false))
+		case !out && wasOut && slice == e.Slice:
+			delete(t.outOfServiceSliceByPod, uid)
+			t.pendingEntry.Actions = append(t.pendingEntry.Actions, serviceMembershipAction(name, true))
+		}
+	}
 	for i := range r.Inventory.Presences {
 		for _, pod := range r.Inventory.Presences[i].Pods {
-			slice, wasOut := t.outOfServiceSliceByPod[pod.UID]
-			switch out := slices.Contains(e.Pods, pod.UID); {
-			case out && !wasOut:
-				t.outOfServiceSliceByPod[pod.UID] = e.Slice
-				t.pendingEntry.Actions = append(t.pendingEntry.Actions, serviceMembershipAction(pod.Name, false))
-			case !out && wasOut && slice == e.Slice:
-				delete(t.outOfServiceSliceByPod, pod.UID)
-				t.pendingEntry.Actions = append(t.pendingEntry.Actions, serviceMembershipAction(pod.Name, true))
-			}
+			update(pod.UID, pod.Name)
 		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.unselectedServers)) {
+		update(t.recordedStates.podUIDs[name], name)
 	}
 }

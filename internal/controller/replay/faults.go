@@ -22,17 +22,24 @@ type faultSubject struct {
 	isNode bool
 }
 
-// faultTracker collects all detected failures of servers and nodes. The values of both maps are indexes into
-// faults.
+// faultTracker collects all detected failures of servers and nodes. The indexes are those of faults.
 type faultTracker struct {
 	startedAt                  time.Time // the start of the timeline; Failovers that ended before aren't its faults
 	faults                     []Fault
 	ongoingFaultIndexBySubject map[faultSubject]int
 	faultIndexByFailover       map[string]int
+	// earlyFailovers has the last Failover of each server that had no fault at the time. A standby can see a
+	// Failover before the status that shows its fault.
+	earlyFailovers map[string]earlyFailover
+}
+
+type earlyFailover struct {
+	progress FailoverProgress
+	seenAt   time.Time
 }
 
 // observeVerdict starts, updates or ends the Fault of a server or a node, according to its latest verdict.
-func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v verdict.Verdict) {
+func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v memberVerdict) {
 	i, open := f.ongoingFaultIndexBySubject[subj]
 	switch {
 	case v.State.IsFailed() && !open:
@@ -42,13 +49,16 @@ func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v verdic
 		f.ongoingFaultIndexBySubject[subj] = len(f.faults)
 		f.faults = append(f.faults, Fault{
 			Subject: subj.name, IsNode: subj.isNode, BeganAt: v.DetectedAt, DetectedAt: v.Since, State: string(v.State), Reason: v.Reason, Message: v.Message,
-			incarnation: v.Incarnation,
+			ByTodaysRules: v.byTodaysRules, incarnation: v.Incarnation,
 		})
+		if early, ok := f.earlyFailovers[subj.name]; ok && !subj.isNode && !early.seenAt.Before(v.Since) {
+			f.countMovedClients(now, early.progress, FailoverProgress{})
+		}
 	case !open:
 	case !v.State.IsFailed():
 		f.endFault(subj, now)
 	case !v.RecoveringSince.IsZero() && f.faults[i].FalseAlarmReason == "":
-		f.faults[i].checkFalseAlarm(v)
+		f.faults[i].checkFalseAlarm(v.Verdict)
 	}
 }
 
@@ -95,11 +105,12 @@ func (f *faultTracker) observeStuckConnections(now time.Time, fo *v1alpha1.Failo
 }
 
 // countMovedClients counts the clients that a Failover has moved. before is the previous version of the Failover.
-func (f *faultTracker) countMovedClients(fo, before FailoverProgress) {
+func (f *faultTracker) countMovedClients(now time.Time, fo, before FailoverProgress) {
 	i, known := f.faultIndexByFailover[fo.Name]
 	if !known {
 		i, known = f.ongoingFaultIndexBySubject[faultSubject{fo.Server, false}]
 		if !known {
+			f.earlyFailovers[fo.Server] = earlyFailover{fo, now}
 			return
 		}
 		f.faultIndexByFailover[fo.Name] = i

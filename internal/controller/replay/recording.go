@@ -1,6 +1,9 @@
-// Package replay shows what a controller has seen, decided and done, from a recording of its inputs (see
-// internal/controller/core). It runs the controller's own decisions again, with the recorded settings or with others,
-// and needs no cluster.
+// Package replay shows what a controller has seen, decided and done, from a recording (see
+// internal/controller/core). It needs no cluster.
+//
+// Another version of Rollcall may have made the recording. So what happened comes from the recorded decisions. The
+// package also runs today's rules, those of this program, with the recorded settings or with others. It keeps their
+// results apart.
 package replay
 
 import (
@@ -21,6 +24,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
 // Recording holds the inputs that a controller has recorded. It is immutable, so it can be replayed
@@ -30,12 +34,17 @@ type Recording struct {
 	// copy.
 	initialControllerState *core.Core
 	startedAt              time.Time
-	entries                []core.RecordingEntry
+	entries                []recordingEntry
 	// truncationNote describes the part of the recording that couldn't be read. It is empty if the whole
 	// recording was read.
 	truncationNote string
 	// cachedTimeline builds the timeline on first use.
 	cachedTimeline func() *Timeline
+}
+
+type recordingEntry struct {
+	core.RecordingEntry
+	decision core.Decision // empty if the entry is an input
 }
 
 // Read reads a recording, which may be compressed with gzip. If only its beginning can be read, the Timeline
@@ -56,14 +65,21 @@ func Read(from io.Reader) (*Recording, error) {
 	r := &Recording{initialControllerState: lines.Core, startedAt: lines.StartedAt}
 	r.cachedTimeline = sync.OnceValue(r.buildTimeline)
 	for e, err := range lines.Entries() {
+		var decision core.Decision
+		if err == nil && e.Input == nil {
+			decision, err = e.Decision()
+			e.DecisionJSON = nil
+		}
 		switch {
 		case err == nil:
-			r.entries = append(r.entries, e)
+			r.entries = append(r.entries, recordingEntry{e, decision})
+			continue
 		case errors.Is(err, io.ErrUnexpectedEOF):
 			r.truncationNote = fmt.Sprintf("The recording is cut off after %s.", r.endTime().UTC().Format(time.DateTime))
 		default:
 			r.truncationNote = fmt.Sprintf("The recording can only be read until %s: %v.", r.endTime().UTC().Format(time.DateTime), err)
 		}
+		break
 	}
 	return r, nil
 }
@@ -95,34 +111,49 @@ func (r *Recording) Presences() []*v1alpha1.Presence {
 	})
 }
 
-// Timeline returns the events of the recording, with the recorded settings. The result is shared, so callers
-// must not change it.
+// Timeline returns what happened. The result is shared, so callers must not change it.
 func (r *Recording) Timeline() *Timeline { return r.cachedTimeline() }
 
-// buildTimeline runs the recorded controller again, with the recorded settings.
+// buildTimeline builds two timelines, one from the recorded decisions and one from today's rules, and returns the
+// first with the differences. Both take the evidence and the objects from the same Core.
 func (r *Recording) buildTimeline() *Timeline {
-	decider, t, p, outage := r.initialControllerState.Copy(), newTimelineBuilder(r.startedAt), newDecisionThrottle(r.startedAt), storeOutage{}
-	decide := func(at time.Time) {
+	decider, throttle, outage := r.initialControllerState.Copy(), newDecisionThrottle(r.startedAt), storeOutage{}
+	recorded, today, states := newTimelineBuilder(r.startedAt), newTimelineBuilder(r.startedAt), newRecordedStates()
+	recorded.recordedStates = states
+	for _, in := range decider.StateAsInputs() {
+		states.applyInput(in)
+	}
+	decide := func(at time.Time, recordedEffects []effect.Effect) {
 		d := decider.Decide(at, outage.durationAt(at))
-		p.noteDecision(at, d, t.addDecision(d))
+		changed := recorded.addDecision(core.Decision{JudgeResult: d.JudgeResult, EffectsToStart: recordedEffects})
+		throttle.noteDecision(at, d, today.addDecision(d) || changed)
 	}
 	for _, e := range r.entries {
 		if e.Input == nil {
 			outage = storeOutage{e.StoreUnavailableFor, e.At}
-			if e.StoreUnavailableFor > 0 || !p.nextDecisionAt(e.At).After(e.At) {
-				decide(e.At)
+			recorded.noteCanceled(e.decision.EffectKeysToStop)
+			isNews := states.applyEffects(e.At, e.decision.EffectsToStart) || slices.ContainsFunc(e.decision.EffectsToStart, isAction)
+			if isNews || e.StoreUnavailableFor > 0 || !throttle.nextDecisionAt(e.At).After(e.At) {
+				decide(e.At, e.decision.EffectsToStart)
 			}
 			continue
 		}
-		if p.noteInput(e.At, e.Input) {
-			decide(e.At)
+		if throttle.noteInput(e.At, e.Input) {
+			decide(e.At, nil)
 		}
 		decider.Apply(e.At, e.Input)
+		states.applyInput(e.Input)
 		if done, ok := e.Input.(core.EffectDone); ok {
-			t.addEffectResult(e.At, done.Result)
+			recorded.addEffectResult(e.At, done.Result)
 		}
 	}
-	return t.finish(r.endTime(), r.truncationNote)
+	t := recorded.finish(r.endTime(), r.truncationNote)
+	t.TodaysRules = findOpinions(t, today.finish(r.endTime(), ""))
+	if slices.ContainsFunc(t.Faults, func(f Fault) bool { return f.ByTodaysRules }) {
+		t.Caveats = []string{fmt.Sprintf("The recording lacks the states of some servers or nodes, for example because a status names at most %d. "+
+			"Today's rules fill these gaps.", v1alpha1.MaxNotAlive)}
+	}
+	return t
 }
 
 // storeOutage is how long etcd hadn't answered when the recorded controller last decided.

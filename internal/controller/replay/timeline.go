@@ -9,13 +9,16 @@ type Timeline struct {
 	// TruncationNote is a sentence that names the part of the recording that can't be replayed. It is empty
 	// if the whole recording can be replayed.
 	TruncationNote string `json:"missing,omitempty"`
-	// Caveats are warnings about effects of the changed settings that the recording can't show.
+	// Caveats are warnings about what the recording can't show.
 	Caveats []string `json:"unsure,omitempty"`
 	// Entries has one element for each time at which something changed, oldest first. The first entry holds
 	// the complete initial state.
 	Entries []TimelineEntry `json:"moments"`
 	// Faults are the servers and nodes that failed, in the order in which they were found.
 	Faults []Fault `json:"faults"`
+	// TodaysRules lists what the rules of this program say where the recording says something else, or nothing.
+	// Only the timeline of what happened has it.
+	TodaysRules []Opinion `json:"todaysRules,omitempty"`
 }
 
 // TimelineEntry lists the changes at one point in time. Unchanged objects are omitted.
@@ -108,6 +111,9 @@ type ControllerAction struct {
 	Reason      string `json:"why,omitempty"`
 	// Error is set if the action failed. It is empty in the entry that records the start of the action.
 	Error string `json:"error,omitempty"`
+
+	// identity replaces Description in comparisons, if that has details that vary from run to run.
+	identity string
 }
 
 // Fault is one failure of a server or a node.
@@ -132,6 +138,9 @@ type Fault struct {
 	MovedClients int `json:"moved"`
 	// FalseAlarmReason explains why the fault was a false alarm. It is empty for a real fault.
 	FalseAlarmReason string `json:"falseAlarm,omitempty"`
+	// ByTodaysRules is true if the recording lacks the state of the server or node, so that today's rules had
+	// to supply it.
+	ByTodaysRules bool `json:"byTodaysRules,omitempty"`
 
 	incarnation      string
 	clientsWereMoved bool // a Failover has moved clients off the server

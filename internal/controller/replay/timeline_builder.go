@@ -23,6 +23,11 @@ type timelineBuilder struct {
 	pendingEntry       TimelineEntry
 	serverStateChanges int // how many servers have changed state since the last decision
 	faults             faultTracker
+	// recordedStates replaces the states in the decisions with those of the recording. It is nil in a timeline
+	// of today's rules.
+	recordedStates *recordedStates
+	// unselectedServers are the servers that only the recording has, with their Presences.
+	unselectedServers map[string]types.NamespacedName
 
 	presences       map[types.NamespacedName]PresenceState
 	servers         map[string]ServerState
@@ -38,7 +43,7 @@ type timelineBuilder struct {
 
 func newTimelineBuilder(began time.Time) *timelineBuilder {
 	return &timelineBuilder{
-		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{startedAt: began, faults: []Fault{}, ongoingFaultIndexBySubject: map[faultSubject]int{}, faultIndexByFailover: map[string]int{}},
+		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{startedAt: began, faults: []Fault{}, ongoingFaultIndexBySubject: map[faultSubject]int{}, faultIndexByFailover: map[string]int{}, earlyFailovers: map[string]earlyFailover{}},
 		presences: map[types.NamespacedName]PresenceState{}, servers: map[string]ServerState{}, nodes: map[string]NodeState{},
 		reports: map[string][]ObserverReport{}, failovers: map[string]FailoverProgress{}, canceledEffects: map[string]bool{}, lastActions: map[string]string{},
 		outOfServiceSliceByPod: map[types.UID]types.NamespacedName{},
@@ -53,16 +58,26 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	t.pendingEntry.At = r.Controller.Now
 	t.addNodeChanges(r)
 	for key, pop := range r.Groups {
-		if pop.RejectReason != "" || pop.MemberKind == v1alpha1.SubjectClients {
-			continue
-		}
-		t.addPresenceChange(r, key, pop)
-		if pop.MemberKind == v1alpha1.SubjectServers {
+		switch {
+		case pop.MemberKind == v1alpha1.SubjectClients:
+		case pop.RejectReason != "":
+			t.setPresenceState(key, PresenceState{}) // the recorded controller may have accepted it
+		case pop.MemberKind == v1alpha1.SubjectServers:
+			t.addPresenceChange(r, key, pop)
 			t.addServerChanges(r, key, pop)
+		default:
+			t.addPresenceChange(r, key, pop)
 		}
 	}
+	t.unselectedServers = t.recordedStates.unselectedServers(r)
+	for name, key := range t.unselectedServers {
+		t.setServerState(r, key, &verdict.ServerEvidence{Name: name}, verdict.Verdict{})
+	}
 	pruneMissing(t.presences, func(key types.NamespacedName, _ PresenceState) bool { return r.Groups[key] != nil }, nil)
-	pruneMissing(t.servers, func(name string, _ ServerState) bool { _, ok := r.Pod(name); return ok }, func(s ServerState) {
+	pruneMissing(t.servers, func(name string, _ ServerState) bool {
+		_, isSelected := r.Pod(name)
+		return isSelected || t.unselectedServers[name].Name != ""
+	}, func(s ServerState) {
 		delete(t.reports, s.Name)
 		t.pendingEntry.Servers = append(t.pendingEntry.Servers, ServerState{Name: s.Name, Presence: s.Presence, Deleted: true})
 		t.faults.endFault(faultSubject{s.Name, false}, r.Controller.Now)
@@ -78,9 +93,6 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 			t.lastActions[key] = action.Description
 			t.pendingEntry.Actions = append(t.pendingEntry.Actions, action)
 		}
-	}
-	for _, key := range d.EffectKeysToStop {
-		t.canceledEffects[key] = true
 	}
 	changed = t.serverStateChanges+len(t.pendingEntry.Presences)+len(t.pendingEntry.Nodes)+len(t.pendingEntry.Failovers)+len(t.pendingEntry.Actions) > 0
 	t.flush()
@@ -100,6 +112,13 @@ func (t *timelineBuilder) flush() {
 	slices.SortStableFunc(m.Reports, compareByName(func(r ObserverReport) string { return r.Server }))
 	slices.SortFunc(m.Failovers, compareByName(func(f FailoverProgress) string { return f.Name }))
 	t.timeline.Entries = append(t.timeline.Entries, m)
+}
+
+// noteCanceled notes effects that aren't needed any more. Their results have errors that don't matter.
+func (t *timelineBuilder) noteCanceled(keys []string) {
+	for _, key := range keys {
+		t.canceledEffects[key] = true
+	}
 }
 
 // addEffectResult adds an action with an error, if the effect has failed.
@@ -131,16 +150,29 @@ func (t *timelineBuilder) addPresenceChange(r *assess.Result, key types.Namespac
 	if brake := pop.FailoverBrake(r); brake.FailoverStopped {
 		p.FailoverStoppedMessage = brake.Message
 	}
-	if t.presences[key] != p {
+	t.setPresenceState(key, p)
+}
+
+func (t *timelineBuilder) setPresenceState(key types.NamespacedName, today PresenceState) {
+	if p := t.recordedStates.presenceState(key, today); p.Name != "" && t.presences[key] != p {
 		t.presences[key] = p
 		t.pendingEntry.Presences = append(t.pendingEntry.Presences, p)
 	}
 }
 
 func (t *timelineBuilder) addNodeChanges(r *assess.Result) {
-	for name, v := range r.NodeJudgement.Verdicts {
+	var groups []*assess.MemberGroup
+	for _, group := range r.Groups {
+		if group.MemberKind == v1alpha1.SubjectNodes {
+			groups = append(groups, group)
+		}
+	}
+	slices.SortFunc(groups, compareByName(func(g *assess.MemberGroup) string { return g.Key().String() }))
+	for name, today := range r.NodeJudgement.Verdicts {
+		old := t.nodes[name]
+		v := t.recordedStates.nodeVerdict(groups, name, old.State, today)
 		n := NodeState{Name: name, Zone: r.Inventory.Nodes[name].Zone, State: string(v.State), Reason: v.Reason, Message: v.Message}
-		if t.nodes[name] != n {
+		if old != n {
 			t.nodes[name] = n
 			t.pendingEntry.Nodes = append(t.pendingEntry.Nodes, n)
 			t.faults.observeVerdict(faultSubject{name, true}, r.Controller.Now, v)
@@ -153,30 +185,36 @@ func (t *timelineBuilder) addNodeChanges(r *assess.Result) {
 }
 
 func (t *timelineBuilder) addServerChanges(r *assess.Result, key types.NamespacedName, pop *assess.MemberGroup) {
-	presence := key.String()
 	for _, name := range pop.Members {
-		v, e := pop.Judgement.Verdicts[name], pop.Evidence[name]
-		old := t.servers[name]
-		s := ServerState{
-			Name: name, Presence: presence, Node: e.Node, Zone: e.Zone,
-			State: string(v.State), Reason: v.Reason, Message: v.Message, Clients: r.Server(name).Record.TotalSessions(),
-		}
-		if isSimilarCount(s.Clients, old.Clients) {
-			s.Clients = old.Clients
-		}
-		if s != old {
-			if s.State != old.State || s.Reason != old.Reason {
-				t.serverStateChanges++
-			}
-			t.servers[name] = s
-			t.pendingEntry.Servers = append(t.pendingEntry.Servers, s)
-			t.faults.observeVerdict(faultSubject{name, false}, r.Controller.Now, v)
-			if v.State.IsFailed() {
-				t.faults.backdateFaultStart(name, estimateFailureStart(&e, pop.Presence.Spec.Servers.Overload))
-			}
+		e := pop.Evidence[name]
+		e.Name = name
+		if isFailed := t.setServerState(r, key, &e, pop.Judgement.Verdicts[name]); isFailed {
+			t.faults.backdateFaultStart(name, estimateFailureStart(&e, pop.Presence.Spec.Servers.Overload))
 		}
 		t.addReportChanges(name, &e)
 	}
+}
+
+// setServerState adds the state of a server if it has changed, and reports whether the server has failed.
+func (t *timelineBuilder) setServerState(r *assess.Result, presence types.NamespacedName, e *verdict.ServerEvidence, today verdict.Verdict) (isFailed bool) {
+	old := t.servers[e.Name]
+	v := t.recordedStates.serverVerdict(presence, e, old.State, today)
+	s := ServerState{
+		Name: e.Name, Presence: presence.String(), Node: e.Node, Zone: e.Zone,
+		State: string(v.State), Reason: v.Reason, Message: v.Message, Clients: r.Server(e.Name).Record.TotalSessions(),
+	}
+	if isSimilarCount(s.Clients, old.Clients) {
+		s.Clients = old.Clients
+	}
+	if s != old {
+		if s.State != old.State || s.Reason != old.Reason {
+			t.serverStateChanges++
+		}
+		t.servers[e.Name] = s
+		t.pendingEntry.Servers = append(t.pendingEntry.Servers, s)
+	}
+	t.faults.observeVerdict(faultSubject{e.Name, false}, r.Controller.Now, v)
+	return v.State.IsFailed()
 }
 
 // isSimilarCount reports whether two counts of clients differ by less than 5 %.
@@ -243,7 +281,7 @@ func (t *timelineBuilder) addFailoverChanges(r *assess.Result) {
 			if fo.ClosesStuckConnections() {
 				t.faults.observeStuckConnections(r.Controller.Now, fo)
 			}
-			t.faults.countMovedClients(f, old)
+			t.faults.countMovedClients(r.Controller.Now, f, old)
 			t.failovers[f.Name] = f
 			t.pendingEntry.Failovers = append(t.pendingEntry.Failovers, f)
 		}

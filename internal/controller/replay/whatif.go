@@ -64,8 +64,8 @@ type pendingEffect struct {
 	canceled bool
 }
 
-// ReplayWith runs the recorded controller with other settings, and returns what would have happened. Before
-// that, it calls change to change the settings of each Presence. An error of change ends the replay.
+// ReplayWith runs today's rules on the recorded evidence with other settings, and returns what would have happened.
+// Before that, it calls change to change the settings of each Presence. An error of change ends the replay.
 //
 // With other settings, the controller decides differently, so clients move at other times. The timeline has
 // estimates of these times.

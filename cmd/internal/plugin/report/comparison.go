@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
@@ -16,26 +15,21 @@ func FormatComparison(c *replay.Comparison, settings string) string {
 	var b strings.Builder
 	s := c.Timeline
 	fmt.Fprintln(&b, output.SingleLine(c.Conclusion))
-	fmt.Fprintf(&b, "\nNew settings: %s\nRecorded from %s to %s UTC.\n", output.SingleLine(settings), s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
-	for _, caveat := range append([]string{s.TruncationNote}, s.Caveats...) {
-		if caveat != "" {
-			fmt.Fprintln(&b, output.Sentence(caveat))
+	fmt.Fprintf(&b, "\nNew settings: %s\n", output.SingleLine(settings))
+	writePeriodAndCaveats(&b, s)
+	fmt.Fprintln(&b)
+	rows := [][]string{{""}, {"failures found"}, {"false alarms"}, {"found after (median)"}, {"clients on failed servers"}, {"clients moved"}, {"needlessly, because of false alarms"}}
+	addColumn := func(title string, s replay.FaultSummary) {
+		for i, cell := range []any{title, s.Faults, s.FalseAlarms, formatMedianDetectionTime(s), s.AffectedClients, s.MovedClients, s.NeedlesslyMovedClients} {
+			rows[i] = append(rows[i], fmt.Sprint(cell))
 		}
 	}
-	fmt.Fprintln(&b)
-	recorded, changed := c.AsRecorded, c.WithNewSettings
-	row := func(what string, recorded, changed any) []string {
-		return []string{what, fmt.Sprint(recorded), fmt.Sprint(changed)}
+	addColumn("RECORDED", c.AsRecorded)
+	if c.WithTodaysRules != nil {
+		addColumn("OLD SETTINGS, TODAY'S RULES", *c.WithTodaysRules)
 	}
-	b.WriteString(output.Table(sectionIndent,
-		[]string{"", "RECORDED", "NEW SETTINGS"},
-		row("failures found", recorded.Faults, changed.Faults),
-		row("false alarms", recorded.FalseAlarms, changed.FalseAlarms),
-		row("found after (median)", formatMedianDetectionTime(recorded), formatMedianDetectionTime(changed)),
-		row("clients on failed servers", recorded.AffectedClients, changed.AffectedClients),
-		row("clients moved", recorded.MovedClients, changed.MovedClients),
-		row("needlessly, because of false alarms", recorded.NeedlesslyMovedClients, changed.NeedlesslyMovedClients),
-	))
+	addColumn("NEW SETTINGS", c.WithNewSettings)
+	b.WriteString(output.Table(sectionIndent, rows...))
 	if len(c.Faults) > 0 {
 		writeHeading(&b, "Failures")
 		rows := [][]string{{"NAME", "BEGAN", "FOUND AFTER", "NEW SETTINGS", "CLIENTS MOVED", "NEW SETTINGS", "FALSE ALARM"}}
@@ -44,7 +38,7 @@ func FormatComparison(c *replay.Comparison, settings string) string {
 		}
 		b.WriteString(output.Table(sectionIndent, rows...))
 	}
-	writeTimeline(&b, "What would have happened", s)
+	writeTimeline(&b, "What would have happened with the new settings and today's rules", s)
 	return b.String()
 }
 
@@ -60,10 +54,17 @@ func faultComparisonRow(d replay.FaultPair) []string {
 		if f == nil {
 			return "not found", "-"
 		}
-		return formatSeconds(f.DetectionLatency()), fmt.Sprint(f.MovedClients)
+		after = formatSeconds(f.DetectionLatency())
+		if f.ByTodaysRules {
+			after += " (today's rules)"
+		}
+		return after, fmt.Sprint(f.MovedClients)
 	}
 	recordedAfter, recordedMoved := cells(d.AsRecorded)
 	changedAfter, changedMoved := cells(d.WithNewSettings)
+	if d.IsMissedAnyway {
+		changedAfter = "not found with either"
+	}
 	f := cmp.Or(d.WithNewSettings, d.AsRecorded)
 	return []string{d.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), recordedAfter, changedAfter, recordedMoved, changedMoved, formatFalseAlarm(f.FalseAlarmReason)}
 }

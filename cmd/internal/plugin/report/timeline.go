@@ -12,16 +12,40 @@ import (
 // timeOfDayLayout is the format of times in a recording's output.
 const timeOfDayLayout = "15:04:05.000"
 
-// FormatTimeline formats a replayed recording: the faults first, then all events in chronological order.
+// FormatTimeline formats a replayed recording: the faults first, then all events in chronological order, and last
+// what today's rules say.
 func FormatTimeline(s *replay.Timeline) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Recorded from %s to %s UTC.\n", s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
-	if s.TruncationNote != "" {
-		fmt.Fprintln(&b, output.Sentence(s.TruncationNote))
+	writePeriodAndCaveats(&b, s)
+	if s.RulesDiffer() {
+		fmt.Fprintln(&b, "Today's rules, those of this plugin, decide differently. The last section says where.")
 	}
 	writeFaults(&b, s)
 	writeTimeline(&b, "What happened", s)
+	writeOpinions(&b, s.TodaysRules)
 	return b.String()
+}
+
+func writePeriodAndCaveats(b *strings.Builder, s *replay.Timeline) {
+	fmt.Fprintf(b, "Recorded from %s to %s UTC.\n", s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
+	for _, caveat := range append([]string{s.TruncationNote}, s.Caveats...) {
+		if caveat != "" {
+			fmt.Fprintln(b, output.Sentence(caveat))
+		}
+	}
+}
+
+func writeOpinions(b *strings.Builder, all []replay.Opinion) {
+	if len(all) == 0 {
+		return
+	}
+	labels := map[replay.OpinionKind]string{replay.OnlyRecorded: "only recorded", replay.OnlyToday: "only today", replay.BlockedToday: "today"}
+	var rows [][]string
+	for _, o := range all {
+		rows = append(rows, []string{o.At.UTC().Format(timeOfDayLayout), o.Subject, labels[o.Kind], strings.TrimSuffix(o.Description+": "+o.Reason, ": ")})
+	}
+	writeHeading(b, "What today's rules say")
+	b.WriteString(output.Table(sectionIndent, rows...))
 }
 
 func writeTimeline(b *strings.Builder, title string, s *replay.Timeline) {
@@ -42,6 +66,9 @@ func writeFaults(b *strings.Builder, s *replay.Timeline) {
 		ended := "-"
 		if !f.EndedAt.IsZero() {
 			ended = f.EndedAt.UTC().Format(timeOfDayLayout)
+		}
+		if f.ByTodaysRules {
+			f.State += " (today's rules)"
 		}
 		rows = append(rows, []string{f.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), formatSeconds(f.DetectionLatency()), f.State, fmt.Sprint(f.AffectedClients), ended, formatFalseAlarm(f.FalseAlarmReason)})
 	}
