@@ -271,8 +271,8 @@ func TestTheValueHandoverGrantsItsPrivileges(t *testing.T) {
 func TestASevererThatPausesServersRequestsMoreCPU(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
-		"agent.sever.handover=false": "10m",
-		"agent.sever.handover=true":  "100m",
+		"agent.sever.handover=false":                                       "10m",
+		"agent.sever.handover=true":                                        "100m",
 		"agent.sever.handover=true,agent.sever.resources.limits.cpu=50m":   "10m",
 		"agent.sever.handover=true,agent.sever.resources.requests.cpu=20m": "20m",
 		"agent.sever.handover=true,agent.sever.resources=null":             "0",

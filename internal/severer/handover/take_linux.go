@@ -37,7 +37,8 @@ func (p *pod) findSocket(inode uint32) (s serverSocket, err error) {
 		return s, err
 	}
 	maps.DeleteFunc(p.lifetimes, func(_ int, lifetime context.Context) bool { return lifetime.Err() != nil })
-	if s.lifetime = p.lifetimes[s.MainProcess]; s.lifetime != nil {
+	s.lifetime = p.lifetimes[s.MainProcess]
+	if s.lifetime != nil {
 		return s, nil
 	}
 	if s.lifetime, err = takeover.LifetimeOf(p.lifetime, s.MainProcess); err == nil {

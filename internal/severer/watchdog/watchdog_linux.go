@@ -40,7 +40,8 @@ func (w *Watchdog) update(moreHolds int) {
 	if w.feeder != nil {
 		w.feeder.Stop()
 	}
-	if w.holds += moreHolds; w.holds == 0 {
+	w.holds += moreHolds
+	if w.holds == 0 {
 		w.timer.Reset(0)
 		return
 	}
