@@ -19,6 +19,8 @@ type testCase struct {
 	profile profile
 	// network is the lab's LAB_NETWORK. The default is the bridge plugin.
 	network string
+	// hasVM is true if the lab needs a virtual machine beside its other nodes.
+	hasVM bool
 	// server is the Deployment web. others start before it, and have no Presence of the case.
 	server server
 	others []server
@@ -66,13 +68,16 @@ func (c *testCase) runsAlone() bool {
 	return c.weight != light || c.prepare != nil || c.fault.chooseNode != nil || c.needs.isChangedByCase()
 }
 
-// lab names the lab that a case needs, as NODES/NETWORK.
+// lab names the lab that a case needs, as NODES/NETWORK. With a virtual machine, NODES ends in +vm.
 func (c *testCase) lab() string {
-	nodes := zoneCount
+	nodes, vm := zoneCount, ""
 	if c.fault.isOfZone {
 		nodes *= 2
 	}
-	return fmt.Sprintf("%d/%s", nodes, cmp.Or(c.network, "bridge"))
+	if c.hasVM {
+		vm = "+vm"
+	}
+	return fmt.Sprintf("%d%s/%s", nodes, vm, cmp.Or(c.network, "bridge"))
 }
 
 // expectations returns those of the case, and the one that all cases have.

@@ -140,13 +140,15 @@ func chooseAnotherVictim(ctx context.Context, s *side) error {
 	return nil
 }
 
-// chooseLocalVictim chooses a pod on the clients' node.
-func chooseLocalVictim(ctx context.Context, s *side) error {
-	pods, err := s.pods(ctx, "web")
-	i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return p.Spec.NodeName == clientNode })
-	if i < 0 {
-		return errors.Join(err, fmt.Errorf("%s has no pod on %s", s.namespace, clientNode))
+// chooseVictimOn chooses a pod on a node.
+func chooseVictimOn(node string) step {
+	return func(ctx context.Context, s *side) error {
+		pods, err := s.pods(ctx, "web")
+		i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return p.Spec.NodeName == node })
+		if i < 0 {
+			return errors.Join(err, fmt.Errorf("%s has no pod on %s", s.namespace, node))
+		}
+		s.victims = append(s.victims, victim{&pods[i], pods[i].Name})
+		return nil
 	}
-	s.victims = append(s.victims, victim{&pods[i], pods[i].Name})
-	return nil
 }

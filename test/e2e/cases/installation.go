@@ -21,6 +21,8 @@ const (
 	notInstalled installation = "none"
 	// withExtras are the Helm values with which Rollcall may restart pods and hand requests over, and watches all Services.
 	withExtras installation = "controller.evictServers=true,controller.watchServices=true,agent.sever.handover=true"
+	// withoutTolerations has handover, and keeps agents and severers off nodes with a taint.
+	withoutTolerations installation = "agent.sever.handover=true,agent.tolerations=null"
 	// lastRelease is the chart and the image that hack/e2e has built in bin/e2e-release.
 	lastRelease installation = "released"
 	// unknownInstallation must be replaced before the next case.
@@ -42,7 +44,7 @@ func (p profile) helmValues() string {
 
 // rank is the order in which the installations get their turn.
 func (i installation) rank() int {
-	return slices.Index([]installation{notInstalled, asInReadme, withExtras, lastRelease}, i)
+	return slices.Index([]installation{notInstalled, asInReadme, withExtras, withoutTolerations, lastRelease}, i)
 }
 
 // isChangedByCase reports whether the cases that begin with this installation install or upgrade Rollcall.
@@ -78,6 +80,11 @@ func (c *cluster) install(ctx context.Context, want installation, tc *testCase) 
 		command += fmt.Sprintf(`
 kubectl wait presence/nodes -n %[1]s --for create
 kubectl patch presence nodes -n %[1]s --type merge -p '{"spec": {"nodes": {"failover": {"mode": "Automatic"}}}}'`, systemNamespace)
+	}
+	if want == withoutTolerations { // as in the chart's README. A node without an agent would be Unknown
+		command += fmt.Sprintf(`
+kubectl wait presence/nodes -n %[1]s --for create
+kubectl patch presence nodes -n %[1]s --type merge -p '{"spec": {"nodes": {"selector": {"matchExpressions": [{"key": %[2]q, "operator": "DoesNotExist"}]}}}}'`, systemNamespace, vmKey)
 	}
 	return c.run(ctx, "%s", command)
 }

@@ -28,6 +28,7 @@ var (
 	compare     = flag.Bool("handover", false, "run the cases that compare the handover with its rivals instead")
 	compareGRPC = flag.Bool("grpc", false, "run the cases that compare the libraries and proxies of gRPC instead")
 	onCilium    = flag.Bool("cilium", false, "run the cases on Cilium instead")
+	onVM        = flag.Bool("vm", false, "run the case on a virtual machine with systemd, cgroups v2 and AppArmor instead")
 	list        = flag.Bool("list", false, "only list the cases")
 	listLabs    = flag.Bool("labs", false, "only list the labs that the cases need, as NODES/NETWORK")
 	asksRelease = flag.Bool("needs-release", false, "only print whether a case needs the image of the last release")
@@ -124,6 +125,8 @@ func selectCases(patterns []string) ([]testCase, error) {
 		all = grpcComparisonCases()
 	case *onCilium:
 		all = ciliumCases()
+	case *onVM:
+		all = vmCases
 	}
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(all, func(c testCase) bool { return matches(pattern, c) }) {

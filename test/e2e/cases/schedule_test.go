@@ -8,7 +8,7 @@ import (
 
 func TestBatchesHaveEachCaseOnceAndKeepHeavyOnesApart(t *testing.T) {
 	var cases []*testCase
-	for _, c := range slices.Concat(allCases(), ciliumCases()) {
+	for _, c := range slices.Concat(allCases(), ciliumCases(), vmCases) {
 		cases = append(cases, &c)
 	}
 	const maxPods = 24
@@ -50,7 +50,7 @@ func TestFailedCasesAndTheirLabsComeFirst(t *testing.T) {
 // A case's name is also that of its result's file.
 func TestEachCaseHasItsOwnName(t *testing.T) {
 	isTaken := map[string]bool{}
-	for _, c := range slices.Concat(allCases(), ciliumCases()) {
+	for _, c := range slices.Concat(allCases(), ciliumCases(), vmCases) {
 		if isTaken[c.name] {
 			t.Errorf("two cases are named %s", c.name)
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// server is a Deployment and its Service. Its pods run a program of this machine.
+// server is a Deployment and its Service. Its pods run a program of this machine, or an image.
 type server struct {
 	// name is the name of both objects. The default is web.
 	name string
@@ -14,10 +14,12 @@ type server struct {
 	text string
 	// script is a shell script that starts the program. It finds our programs in $PROGRAMS, and may write to $SCRATCH.
 	script string
+	// image replaces the script. The pods then see no files of this machine.
+	image string
 	// replicas is the number of pods. The default is 3.
 	replicas int
-	// container are fields of the container, as YAML.
-	container []string
+	// pod and container are fields of the pod's spec and of the container, as YAML.
+	pod, container []string
 	// limits are the resource limits of the container, such as "cpu: 200m".
 	limits string
 	// servicePorts are more ports of the Service than TCP 8080.

@@ -24,7 +24,7 @@ import (
 // kubeProxyDelay is how long kube-proxy may take to follow an EndpointSlice.
 const kubeProxyDelay = 2 * time.Second
 
-// The Service comes first, so that the pods of later servers find its address in $NAME_SERVICE_HOST. The pods
+// The Service comes first, so that the pods of later servers find its address in $NAME_SERVICE_HOST. Pods with a script
 // change their root to the node's file system, where they find the programs of this machine.
 var manifestTemplate = template.Must(template.New("").Parse(`
 {{- if .HasService}}
@@ -53,13 +53,17 @@ spec:
       {{- range .PodFields}}
       {{.}}
       {{- end}}
+      {{- if not .Image}}
       volumes: [{name: host, hostPath: {path: /}}]
+      {{- end}}
       containers:
         - name: main
-          image: busybox:stable
+          image: {{or .Image "busybox:stable"}}
           imagePullPolicy: IfNotPresent
+          {{- if not .Image}}
           command: [chroot, /host, /bin/sh, -c, {{printf "%q" .Script}}]
           volumeMounts: [{name: host, mountPath: /host}]
+          {{- end}}
           resources: {requests: {cpu: 50m}, limits: { {{- .Limits -}} }}
           ports: [{name: app, containerPort: 8080}, {name: health, containerPort: 9091}]
           {{- range .Container}}
@@ -95,7 +99,8 @@ func (s *side) apply(ctx context.Context, sv server, flags string) error {
 	}
 	var manifest strings.Builder
 	if err := manifestTemplate.Execute(&manifest, map[string]any{
-		"Name": name, "Labels": labels, "Replicas": sv.podCount(), "Script": s.environment() + sv.script, "Container": sv.container, "PodFields": podFields,
+		"Name": name, "Labels": labels, "Replicas": sv.podCount(), "Script": s.environment() + sv.script, "Image": sv.image,
+		"Container": sv.container, "PodFields": append(podFields, sv.pod...),
 		"Limits": sv.limits, "HasService": !sv.hasNoService, "ServiceType": serviceType, "ServicePorts": sv.servicePorts, "HasAffinity": sv.hasAffinity,
 	}); err != nil {
 		return err

@@ -142,7 +142,7 @@ var workingPodCases = []testCase{
 func busyZone(name, text string, watch time.Duration, steps ...step) testCase {
 	return testCase{
 		name: name, weight: heavy, server: node.exporting("COST=50").times(6), clients: []clients{fresh(140).each(5 * time.Second)},
-		prelude: inOrder(kubectl(`patch service web -p '{"spec": {"trafficDistribution": "PreferSameZone"}}'`), wait(8*time.Second), chooseLocalVictim),
+		prelude: inOrder(kubectl(`patch service web -p '{"spec": {"trafficDistribution": "PreferSameZone"}}'`), wait(8*time.Second), chooseVictimOn(clientNode)),
 		fault:   ofPod("the clients' zone has two pods at 70 % load, and one "+text, steps...), watch: watch,
 		want: []expectation{harmless, returnsToService},
 	}
