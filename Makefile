@@ -18,8 +18,10 @@ ASSETS = echo "Looking for etcd and kube-apiserver" >&2 && go run ./hack/assets
 # Runs `go test`, and lists the skipped tests. With CI=true, they fail the run. Property tests
 # draw the same inputs in every run: `make explore` draws others. nft is in /usr/sbin.
 TEST   = dir=$$($(ASSETS)) && KUBEBUILDER_ASSETS="$$dir" RAPID_SEED=1 PATH="$$PATH:/usr/sbin" go run ./hack/testrun
-# The container engine that `make image` uses.
-ENGINE ?= docker
+# The container engine of `make image`. auto is docker, podman or buildah, whichever answers. none writes an archive.
+ENGINE ?= auto
+# The processor architecture of the image, such as arm64. The default is that of this machine.
+ARCH   ?=
 # The image that the chart installs by default.
 IMAGE  ?= ghcr.io/rollcall-dev/rollcall:$(shell sed -n 's/^appVersion: //p' charts/rollcall/Chart.yaml)
 # Arguments for `make demo`, `make test`, `make measure` and `make sim`.
@@ -165,14 +167,9 @@ sim: ## Run the simulator's scenarios, and 1,000 random ones.
 	go test ./internal/sim/heartbeats -count 1 -timeout 1h -run TestProperties -rapid.checks 1000
 
 .PHONY: image
-image: ## Build the container image with docker (or ENGINE), or else into bin/rollcall-image.tar.
-	@if $(ENGINE) info >/dev/null 2>&1; then set -x; \
-		$(ENGINE) build -t $(IMAGE) --build-arg VERSION="v$$(go run ./hack/version)" $(if $(BASE_BUILD),--build-arg BASE_BUILD=$(BASE_BUILD)) \
-			$(if $(BASE_RUN),--build-arg BASE_RUN=$(BASE_RUN)) . && \
-		$(ENGINE) image inspect --format '$(IMAGE): {{.Size}} bytes' $(IMAGE); \
-	else \
-		go run ./hack/image -o $(BIN)/rollcall-image.tar -t $(IMAGE); \
-	fi
+image: ## Build the image with docker, podman or buildah, or else into bin/rollcall-image.tar. Takes ARCH=arm64.
+	@go run ./hack/image -engine '$(ENGINE)' -arch '$(ARCH)' -t '$(IMAGE)' -o $(BIN)/rollcall-image.tar \
+		-base-build '$(BASE_BUILD)' -base-run '$(BASE_RUN)'
 
 .PHONY: release
 release: $(TOOLS)/helm $(TOOLS)/goreleaser $(TOOLS)/cyclonedx-gomod ## Build all files of a release into dist/. PLATFORMS=linux/amd64 is quick.

@@ -1,7 +1,10 @@
-// Command image builds Rollcall's container image without a container engine. It writes an archive for
+// Command image builds Rollcall's container image. By default, it needs no container engine, and writes an archive for
 // `docker load`, `ctr images import` or `kind load image-archive`:
 //
 //	go run ./hack/image -o bin/rollcall-image.tar -t registry.example/rollcall:dev -arch amd64
+//
+// With -engine, as in `make image`, the image ends up in that engine. The engine builds the Dockerfile if it can, and
+// otherwise loads the archive.
 //
 // With -entrypoint, it builds an image of other files, for the lab:
 //
@@ -14,9 +17,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -25,17 +30,28 @@ import (
 	"github.com/rollcall-dev/rollcall/hack/checkout"
 )
 
+// options are the flags for Rollcall's own image.
+type options struct {
+	out, imageName, archs, engine string
+	// baseBuild and baseRun replace the base images of the Dockerfile.
+	baseBuild, baseRun string
+}
+
 func main() {
-	out := flag.String("o", "bin/rollcall-image.tar", "`file` to write")
-	imageName := flag.String("t", "", "`name` of the image. Default: the image that the chart installs")
-	archs := flag.String("arch", runtime.GOARCH, "processor `architectures`, separated by commas")
+	var o options
+	flag.StringVar(&o.out, "o", "bin/rollcall-image.tar", "`file` to write")
+	flag.StringVar(&o.imageName, "t", "", "`name` of the image. Default: the image that the chart installs")
+	flag.StringVar(&o.archs, "arch", "", "processor `architectures`, separated by commas. Default: that of this machine")
+	flag.StringVar(&o.engine, "engine", noEngine, "`command` of the container engine that gets the image, or auto")
+	flag.StringVar(&o.baseBuild, "base-build", "", "`image` with Go, in which an engine compiles")
+	flag.StringVar(&o.baseRun, "base-run", "", "`image` to which an engine adds the program")
 	entrypoint := flag.String("entrypoint", "", "`path` of the program to run, in an image of other files")
 	flag.Parse()
 	var err error
 	if *entrypoint == "" {
-		err = writeRollcallImage(context.Background(), *out, *imageName, strings.Split(*archs, ","))
+		err = buildRollcallImage(context.Background(), o)
 	} else {
-		err = writeLabImage(*out, *imageName, *entrypoint, flag.Args())
+		err = writeLabImage(o.out, o.imageName, *entrypoint, flag.Args())
 	}
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "image: %v\n", err)
@@ -43,15 +59,59 @@ func main() {
 	}
 }
 
-func writeRollcallImage(ctx context.Context, out, imageName string, archs []string) error {
+func buildRollcallImage(ctx context.Context, o options) error {
 	c, err := checkout.Find(ctx)
 	if err != nil {
 		return err
 	}
-	tag, err := name.NewTag(cmp.Or(imageName, c.ImageRepository+":"+c.ImageTag))
+	tag, err := name.NewTag(cmp.Or(o.imageName, c.ImageRepository+":"+c.ImageTag))
 	if err != nil {
 		return fmt.Errorf("-t: %w", err)
 	}
+	e, err := findEngine(ctx, o.engine)
+	if err != nil {
+		return err
+	}
+	archs, build := parseArchs(o.archs), e.buildCommand(ctx)
+	switch {
+	case e != nil && len(archs) > 1:
+		return fmt.Errorf("%s gets an image for one architecture. For several, set ENGINE=%s to write an archive", e, noEngine)
+	case build != nil:
+		return e.run(ctx, append(build, dockerfileArgs(c, o, tag, archs[0])...)...)
+	case o.baseRun != "" && o.baseRun != "scratch":
+		return errors.New("only Docker with buildx, podman and buildah can build on BASE_RUN. Use one of them, or leave BASE_RUN out")
+	}
+	if err := writeRollcallArchive(ctx, c, o.out, tag, archs); err != nil || e == nil {
+		return err
+	}
+	return e.run(ctx, "load", "--input", o.out)
+}
+
+// parseArchs returns Go's names of the architectures in a list. It also knows those of uname, which many shells have in
+// the variable ARCH.
+func parseArchs(list string) []string {
+	return strings.Split(strings.NewReplacer("x86_64", "amd64", "aarch64", "arm64").Replace(cmp.Or(list, runtime.GOARCH)), ",")
+}
+
+// dockerfileArgs returns the arguments of an engine's build. The image gets its full name, because podman and buildah
+// would put a short one under localhost, where no kubelet looks for it.
+func dockerfileArgs(c checkout.Checkout, o options, tag name.Tag, arch string) []string {
+	platform := "linux/" + arch
+	args := []string{"--tag=" + fullImageName(tag), "--platform=" + platform, "--build-arg=IMAGE_PLATFORM=" + platform, "--build-arg=VERSION=v" + c.Version}
+	if o.baseBuild != "" {
+		args = append(args, "--build-arg=BASE_BUILD="+o.baseBuild)
+	}
+	if o.baseRun != "" {
+		args = append(args, "--build-arg=BASE_RUN="+o.baseRun)
+	}
+	labels := imageLabels(c)
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		args = append(args, "--label="+key+"="+labels[key])
+	}
+	return append(args, c.Root)
+}
+
+func writeRollcallArchive(ctx context.Context, c checkout.Checkout, out string, tag name.Tag, archs []string) (err error) {
 	images := make([]v1.Image, len(archs))
 	for i, arch := range archs {
 		if images[i], err = buildImage(ctx, c, arch); err != nil {
@@ -98,10 +158,14 @@ func buildImage(ctx context.Context, c checkout.Checkout, arch string) (v1.Image
 	if err != nil {
 		return nil, err
 	}
-	return newRollcallImage(binary, arch, c.CommitTime, map[string]string{
+	return newRollcallImage(binary, arch, c.CommitTime, imageLabels(c))
+}
+
+func imageLabels(c checkout.Checkout) map[string]string {
+	return map[string]string{
 		"org.opencontainers.image.source":   "https://github.com/rollcall-dev/rollcall",
 		"org.opencontainers.image.version":  c.Version,
 		"org.opencontainers.image.revision": c.Commit,
 		"org.opencontainers.image.licenses": "Apache-2.0",
-	})
+	}
 }
