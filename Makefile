@@ -171,6 +171,10 @@ image: ## Build the image with docker, podman or buildah, or else into bin/rollc
 	@go run ./hack/image -engine '$(ENGINE)' -arch '$(ARCH)' -t '$(IMAGE)' -o $(BIN)/rollcall-image.tar \
 		-base-build '$(BASE_BUILD)' -base-run '$(BASE_RUN)'
 
+.PHONY: test-image
+test-image: ## Build the image with buildah and podman, and run the programs for arm64 under QEMU. Needs root.
+	@dir=$$($(ASSETS)) && KUBEBUILDER_ASSETS="$$dir" hack/image-tests
+
 .PHONY: release
 release: $(TOOLS)/helm $(TOOLS)/goreleaser $(TOOLS)/cyclonedx-gomod ## Build all files of a release into dist/. PLATFORMS=linux/amd64 is quick.
 	hack/release/build $(PLATFORMS)
