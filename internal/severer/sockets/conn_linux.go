@@ -297,6 +297,10 @@ func (c *DiagConn) destroy(id socketID) error {
 // CanDestroy returns ErrDestroyUnsupported if this kernel can't close connections, and there is no fallback. To find
 // out, it tries to close a socket that doesn't exist, which needs no privileges.
 func (c *DiagConn) CanDestroy() error {
+	// A kernel that can't list sockets gives the same error as one that doesn't find the socket.
+	if err := c.List(context.Background(), Query{LocalPort: 1, States: []State{Listen}, Families: []Family{FamilyIPv4}}, func(Socket) error { return nil }); err != nil {
+		return err
+	}
 	nonexistent := wildcardSocketID(familyIPv4, 1)
 	nonexistent.raw[socketIDSize-1] = 1 // no socket has this cookie
 	err := c.destroy(nonexistent)
