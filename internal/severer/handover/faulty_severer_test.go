@@ -46,7 +46,7 @@ func runDrainer(namespacesDir string) error {
 		return err
 	}
 	go n.Run(ctx)
-	go p.diag.RunInNamespace(func() error { return stopAfterEachNewSocket(p) })
+	go stopAtSystemCalls()
 	fmt.Println("ready")
 	for {
 		var conns []sockets.Socket
@@ -56,18 +56,35 @@ func runDrainer(namespacesDir string) error {
 	}
 }
 
-// stopAfterEachNewSocket waits for a line of input. From then on, it creates the severer's sockets in the pod, and stops
-// this process a random moment after each. A takeover follows its sockets, and is too short to be hit by chance.
-func stopAfterEachNewSocket(p *pod) error {
+// stopAtSystemCalls waits for a line of input. From then on, it stops this process before every third connect or
+// shutdown, on average. A takeover makes these calls, and is too short to be hit by chance.
+func stopAtSystemCalls() {
 	fmt.Scanln()
-	timer, event := int32(0), [16]int32{2: int32(unix.SIGSTOP)} // struct sigevent
-	unix.RawSyscall(unix.SYS_TIMER_CREATE, unix.CLOCK_MONOTONIC, uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&timer)))
-	for create := range p.calls {
-		create()
-		delay := unix.ItimerSpec{Value: unix.NsecToTimespec(1 + rand.Int64N(int64(time.Millisecond)>>rand.IntN(4)))}
-		unix.RawSyscall6(unix.SYS_TIMER_SETTIME, uintptr(timer), 0, uintptr(unsafe.Pointer(&delay)), 0, 0, 0)
+	const isEqual = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
+		{Code: isEqual, K: unix.SYS_CONNECT, Jt: 2},
+		{Code: isEqual, K: unix.SYS_SHUTDOWN, Jt: 1},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_USER_NOTIF},
 	}
-	return nil
+	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
+		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_TSYNC|unix.SECCOMP_FILTER_FLAG_TSYNC_ESRCH,
+		uintptr(unsafe.Pointer(&unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})))
+	if errno != 0 {
+		panic(os.NewSyscallError("seccomp", errno))
+	}
+	for {
+		var call [10]uint64 // struct seccomp_notif, which begins with its ID
+		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&call))); errno != 0 {
+			continue
+		}
+		if rand.IntN(3) == 0 {
+			unix.Kill(os.Getpid(), unix.SIGSTOP)
+		}
+		answer := [3]uint64{call[0], 0, unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE << 32} // struct seccomp_notif_resp
+		unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&answer)))
+	}
 }
 
 // A place is where the severer is when its fault begins.
@@ -200,9 +217,14 @@ func (r *faultyRun) stopSeverer(at place) {
 		fmt.Fprintln(r.severer.input)
 		stop = r.severer.awaitStop
 	}
-	giveUp := time.AfterFunc(patience, func() { r.Errorf("The severer was never in a %s", at); r.severer.Process.Kill() })
+	var stops atomic.Int64
+	giveUp := time.AfterFunc(patience, func() {
+		r.Errorf("None of %d stops has found the severer in a %s", stops.Load(), at)
+		r.severer.Process.Kill()
+	})
 	defer giveUp.Stop()
 	for r.must(stop()); at != anywhere && r.place() != at; r.must(stop()) {
+		stops.Add(1)
 		r.must(r.severer.Process.Signal(syscall.SIGCONT))
 	}
 }
@@ -246,7 +268,7 @@ func (r *faultyRun) isPaused() bool {
 
 func TestAPodOutlivesASevererThatStopsOrDies(t *testing.T) { runFaults(t, 6) }
 
-// BenchmarkFaultySeverer takes about ten minutes. Two thirds of its faults begin inside a pause or a takeover.
+// BenchmarkFaultySeverer takes about five minutes. Two thirds of its faults begin inside a pause or a takeover.
 func BenchmarkFaultySeverer(b *testing.B) {
 	for b.Loop() {
 		r := runFaults(b, 200)
