@@ -111,7 +111,11 @@ func freezeDuringPause(process string) error {
 
 func TestAPauseEndsAlthoughTheSevererIsFrozen(t *testing.T) {
 	server, expect := startEcho(t)
-	err := command(t, "frozen", strconv.Itoa(server.Process.Pid)).Run()
+	severer := command(t, "frozen", strconv.Itoa(server.Process.Pid))
+	must(t, severer.Start())
+	giveUp := time.AfterFunc(time.Minute, func() { t.Error("the server is still paused"); severer.Process.Kill() })
+	defer giveUp.Stop()
+	err := severer.Wait()
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
 		t.Fatalf("the severer has ended with %v, want SIGKILL", err)
 	}
