@@ -30,7 +30,7 @@ func (n *Node) newReset(diag *sockets.DiagConn) func(context.Context, sockets.So
 // returns their number. It looks at all pods, because they may no longer be targets. Call it before the first round.
 func (n *Node) CloseLeftovers(ctx context.Context) (closed int, err error) {
 	if n.problem != nil {
-		return 0, nil
+		return 0, nil //nolint:nilerr // a node without handover has no leftovers, and its problem is reported elsewhere
 	}
 	err = sockets.ForEachNamespace(ctx, n.namespacesDir, func(ns *os.File) error {
 		diag, err := sockets.Open(ns)

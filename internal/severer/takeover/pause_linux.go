@@ -149,7 +149,7 @@ func (p *pause) awaitThread(thread int) error {
 			return ErrNotPaused
 		}
 		if unix.PtraceInterrupt(thread) != nil {
-			return nil // the thread with this ID isn't seized, so stopThreads tries again
+			return nil //nolint:nilerr // the thread with this ID isn't seized, so stopThreads tries again
 		}
 		sleepBriefly()
 	}
