@@ -86,7 +86,11 @@ type Counts struct {
 }
 
 // Tally has the requests of one group. Its numbers wrap around.
-type Tally struct{ Ended, Failed uint32 }
+type Tally struct {
+	Ended, Failed uint32
+	// WaitMillis is the sum of the waits for all answers and abandoned requests. Each wait is rounded down.
+	WaitMillis uint32
+}
 
 // WaitLimit returns the longest wait in a bucket of Counts.AnswerWaits.
 func WaitLimit(bucket int) time.Duration { return time.Millisecond << bucket }
@@ -123,4 +127,5 @@ func (c *Counts) addTimes(other *Counts, factor int) {
 func (t *Tally) addTimes(other Tally, factor uint32) {
 	t.Ended += factor * other.Ended
 	t.Failed += factor * other.Failed
+	t.WaitMillis += factor * other.WaitMillis
 }

@@ -176,6 +176,16 @@ func TestWaitsAndGroups(t *testing.T) {
 	}
 }
 
+func TestWhichTimeIsAWait(t *testing.T) {
+	for _, trace := range outcomestest.Times() {
+		t.Run(trace.Name, func(t *testing.T) {
+			p := newPod(t, load(t), outcomes.Target{})
+			p.connect("10.0.1.1:40000").run(trace.Steps...)
+			must(t, trace.Check(p.counts()))
+		})
+	}
+}
+
 func TestOnlyOpenRequestsWait(t *testing.T) {
 	p := newPod(t, load(t), outcomes.Target{})
 	p.connect("10.0.1.1:1").run(accept(), ask) // its client goes without a packet

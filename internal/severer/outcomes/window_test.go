@@ -21,7 +21,7 @@ func TestTheWindowHasTheLastTenSeconds(t *testing.T) {
 		total.ByAddress[0].Ended += 5
 		if second >= 25 && second < 28 {
 			total.Abandoned, total.AbandonWaitMicros, total.Dropped = total.Abandoned+1, total.AbandonWaitMicros+5e6, total.Dropped+1
-			total.ByAddress[1].addTimes(Tally{2, 2}, 1)
+			total.ByAddress[1].addTimes(Tally{2, 2, 0}, 1)
 		}
 		w.Add(start.Add(time.Duration(second)*time.Second), &total, second == 25)
 	}
@@ -51,8 +51,8 @@ func TestSlowAnswersOutlastTheWindow(t *testing.T) {
 
 func TestBehindAProxyEachConnectionIsAClient(t *testing.T) {
 	total := Counts{Answered: 4, Errors: 30}
-	total.ByAddress[0], total.ByAddress[1] = Tally{30, 30}, Tally{4, 0} // the proxy, and some monitoring
-	total.ByConn[0], total.ByConn[1], total.ByConn[2] = Tally{20, 20}, Tally{10, 10}, Tally{4, 0}
+	total.ByAddress[0], total.ByAddress[1] = Tally{30, 30, 0}, Tally{4, 0, 0} // the proxy, and some monitoring
+	total.ByConn[0], total.ByConn[1], total.ByConn[2] = Tally{20, 20, 0}, Tally{10, 10, 0}, Tally{4, 0, 0}
 	var w Window
 	if w.Add(start, &total, false); w.Sum().OthersEnded != 14 || w.Sum().OthersFailed != 10 {
 		t.Errorf("got %+v, want 10 failures of 14 without the worst connection", w.Sum())
@@ -61,7 +61,7 @@ func TestBehindAProxyEachConnectionIsAClient(t *testing.T) {
 
 func TestIgnoredDropsAreNoFailuresOfOtherClients(t *testing.T) {
 	// One client abandons 30 requests. Another abandons 2, and the severer resets 10 of its requests.
-	reading := Counts{Abandoned: 32, Dropped: 10, ByAddress: [Groups]Tally{{30, 30}, {12, 12}}}
+	reading := Counts{Abandoned: 32, Dropped: 10, ByAddress: [Groups]Tally{{30, 30, 0}, {12, 12, 0}}}
 	total := reading
 	var w Window
 	if w.Add(start, &total, true); w.Sum().OthersFailed != 2 {

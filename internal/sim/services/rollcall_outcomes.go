@@ -142,7 +142,7 @@ func (t *tap) onClientEnd(now time.Duration, client netip.AddrPort) {
 	if c.waitsAt(now) && now-c.askedAt >= minTimeout {
 		t.counts.Abandoned++
 		t.counts.AbandonWaitMicros += uint64((now - c.askedAt).Microseconds())
-		t.countByAddressAndConn(client, true)
+		t.countByAddressAndConn(client, now-c.askedAt, true)
 	}
 	c.waits, c.isAbandoned, c.askedAt = false, true, now
 }
@@ -159,7 +159,7 @@ func (t *tap) onServerEnd(now time.Duration, client netip.AddrPort) {
 	// A server without file descriptors closes a new connection before its request arrives. That counts as dropped.
 	if isRefusal := c.isNew && now-c.sentAt < time.Second; isRefusal && !c.isOneWay || c.waitsAt(now) && !c.isShort {
 		t.counts.Dropped++
-		t.countByAddressAndConn(client, true)
+		t.countByAddressAndConn(client, 0, true)
 	}
 	c.isClosedByServer = true
 }
@@ -179,13 +179,14 @@ func (t *tap) countAnswer(client netip.AddrPort, wait time.Duration, status int)
 	}
 	t.counts.AnswerWaits[bucket]++
 	t.counts.AnswerWaitMicros += uint64(wait.Microseconds())
-	t.countByAddressAndConn(client, status >= 500 && t.DoErrorsFail)
+	t.countByAddressAndConn(client, wait, status >= 500 && t.DoErrorsFail)
 }
 
-func (t *tap) countByAddressAndConn(client netip.AddrPort, hasFailed bool) {
+func (t *tap) countByAddressAndConn(client netip.AddrPort, wait time.Duration, hasFailed bool) {
 	address := int(client.Addr().As4()[3])
 	for _, group := range []*outcomes.Tally{&t.counts.ByAddress[address%outcomes.Groups], &t.counts.ByConn[int(client.Port())%outcomes.Groups]} {
 		group.Ended++
+		group.WaitMillis += uint32(wait.Milliseconds())
 		if hasFailed {
 			group.Failed++
 		}

@@ -16,6 +16,11 @@ func TestTheModelCountsAsTheKernelsProgramDoes(t *testing.T) {
 			t.Errorf("%s: got %+v, want %+v", trace.Name, got, trace.Want)
 		}
 	}
+	for _, trace := range outcomestest.Times() {
+		if err := trace.Check(&runTrace(trace.Steps).counts); err != nil {
+			t.Error(err)
+		}
+	}
 	for _, trace := range outcomestest.Waits() {
 		if waits, _ := runTrace(trace.Steps).Waits(serverPort); outcomestest.WaitResultOf(waits) != trace.Want {
 			t.Errorf("%s: got %+v, want %+v", trace.Name, waits, trace.Want)

@@ -17,7 +17,7 @@ static __always_inline __u32 group_of(__u32 value)
 	return value * 2654435769U >> (32 - GROUP_BITS);
 }
 
-static __always_inline void tally_request(const struct packet *p, int has_failed)
+static __always_inline void tally_request(const struct packet *p, __u32 wait_millis, int has_failed)
 {
 	const __u32 *words = p->key.client.words;
 	__u32 address = __builtin_bswap32(words[0] ^ words[1] ^ words[2] ^ words[3]);
@@ -26,6 +26,10 @@ static __always_inline void tally_request(const struct packet *p, int has_failed
 
 	__sync_fetch_and_add(&by_address->ended, 1);
 	__sync_fetch_and_add(&by_conn->ended, 1);
+	if (wait_millis) {
+		__sync_fetch_and_add(&by_address->wait_millis, wait_millis);
+		__sync_fetch_and_add(&by_conn->wait_millis, wait_millis);
+	}
 	if (has_failed) {
 		__sync_fetch_and_add(&by_address->failed, 1);
 		__sync_fetch_and_add(&by_conn->failed, 1);
@@ -50,7 +54,7 @@ static __noinline void count_answer(const struct packet *p, __u64 wait, enum ans
 	__sync_fetch_and_add(bucket, 1);
 	__sync_fetch_and_add(&counts->answer_wait_micros, wait / MICROSECOND);
 	__sync_fetch_and_add(answer == SUCCESS ? &counts->answered : answer == ERROR ? &counts->errors : &counts->shed, 1);
-	tally_request(p, answer != SUCCESS && p->server->errors_fail);
+	tally_request(p, wait / MILLISECOND, answer != SUCCESS && p->server->errors_fail);
 }
 
 static __noinline void count_abandoned(const struct packet *p, __u64 wait)
@@ -59,7 +63,7 @@ static __noinline void count_abandoned(const struct packet *p, __u64 wait)
 		return;
 	__sync_fetch_and_add(&p->server->counts.abandoned, 1);
 	__sync_fetch_and_add(&p->server->counts.abandon_wait_micros, wait / MICROSECOND);
-	tally_request(p, 1);
+	tally_request(p, wait / MILLISECOND, 1);
 }
 
 static __noinline void count_dropped(const struct packet *p)
@@ -67,7 +71,7 @@ static __noinline void count_dropped(const struct packet *p)
 	if (p->is_probe)
 		return;
 	__sync_fetch_and_add(&p->server->counts.dropped, 1);
-	tally_request(p, 1);
+	tally_request(p, 0, 1);
 }
 
 // Another processor may have dated the request after this one has read the clock.

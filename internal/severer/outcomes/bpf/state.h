@@ -22,7 +22,7 @@ struct address {
 };
 
 struct tally {
-	__u32 ended, failed;
+	__u32 ended, failed, wait_millis;
 };
 
 struct counts {

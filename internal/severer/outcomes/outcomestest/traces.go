@@ -3,6 +3,7 @@
 package outcomestest
 
 import (
+	"fmt"
 	"strings"
 	"time"
 
@@ -75,6 +76,40 @@ func Waits() []WaitTrace {
 		{"it closes one", []Step{accept, ask, leave, {s, ServerCloses, ""}}, WaitResult{}},
 		{"it finishes one", []Step{accept, ask, leave, answer(s)}, WaitResult{HasAnswered: true}},
 		{"a cancelled handler writes an error", []Step{accept, ask, leave, answer(ms)}, WaitResult{}},
+	}
+}
+
+// TimeTrace is the life of one connection, and how long its client has waited in all.
+type TimeTrace struct {
+	Name  string
+	Steps []Step
+	Want  time.Duration
+}
+
+// Check compares each sum of waits with Want. It rounds to seconds, because the kernel's clock runs on during a test.
+func (t TimeTrace) Check(c *outcomes.Counts) error {
+	total := time.Duration(c.AnswerWaitMicros+c.AbandonWaitMicros) * time.Microsecond
+	var byAddress, byConn time.Duration
+	for i := range outcomes.Groups {
+		byAddress += time.Duration(c.ByAddress[i].WaitMillis) * time.Millisecond
+		byConn += time.Duration(c.ByConn[i].WaitMillis) * time.Millisecond
+	}
+	for _, sum := range []time.Duration{total, byAddress, byConn} {
+		if sum.Round(time.Second) != t.Want {
+			return fmt.Errorf("%s: got %v in all, %v by address and %v by connection, want %v", t.Name, total, byAddress, byConn, t.Want)
+		}
+	}
+	return nil
+}
+
+// Times returns the traces that show which time counts as a wait.
+func Times() []TimeTrace {
+	const s = time.Second
+	accept, ask, answer := Step{0, Accept, ""}, Step{s, ClientSends, Request}, Step{2 * s, ServerSends, Answer}
+	return []TimeTrace{
+		{"a wait ends when the answer begins", []Step{accept, ask, answer, answer, ask, answer}, 4 * s},
+		{"an abandoned request has waited", []Step{accept, ask, {5 * s, ClientCloses, ""}, answer}, 5 * s},
+		{"a dropped one adds nothing", []Step{accept, ask, {5 * s, ServerCloses, ""}}, 0},
 	}
 }
 
