@@ -22,11 +22,11 @@ import (
 )
 
 type options struct {
-	seed                      uint64
-	only, scene               string
-	worlds                    int
-	recurring, impatient      bool
-	rebalance, verbose, write bool
+	seed                          uint64
+	only, scene, family           string
+	worlds                        int
+	onSlowAnswers, handover, list bool
+	rebalance, verbose, write     bool
 }
 
 func main() {
@@ -34,8 +34,10 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 1, "`seed` for all random decisions")
 	flag.StringVar(&o.only, "only", "", "run only these `scenarios` with heartbeat servers, separated by commas")
 	flag.IntVar(&o.worlds, "worlds", 0, "compare this `number` of random worlds with their twins, from -seed on")
-	flag.BoolVar(&o.recurring, "recurring", false, "give the random worlds stalls that come back, and long requests one after another")
-	flag.BoolVar(&o.impatient, "impatient", false, "give the random worlds clients with short timeouts, and pods that hang in part")
+	flag.StringVar(&o.family, "family", defaultFamily, "draw the random worlds from the family with this `name`: "+familyNames())
+	flag.BoolVar(&o.onSlowAnswers, "on-slow-answers", false, "set failover.onSlowAnswers in the worlds and scenes")
+	flag.BoolVar(&o.handover, "handover", false, "set failover.handover to HTTP in the worlds and scenes")
+	flag.BoolVar(&o.list, "list", false, "with -worlds, list each world with its result")
 	flag.StringVar(&o.scene, "scene", "", "compare the scene with this `name` with its twin, or all")
 	flag.BoolVar(&o.rebalance, "rebalance", false, "measure how Rollcall evens long-lived connections")
 	flag.BoolVar(&o.verbose, "v", false, "print the timeline of the world of -seed, or of -scene. With -worlds, list those that miss a target")
@@ -57,14 +59,16 @@ func run(o options) error {
 		return fmt.Errorf("unexpected argument %q: see -help", flag.Arg(0))
 	case modes[true] > 1:
 		return errors.New("choose one of -only, -worlds, -rebalance, and -v or -scene")
-	case o.write && (o.recurring || o.impatient || o.only != "" || o.verbose && o.worlds == 0 || o.scene != ""):
-		return errors.New("-write needs a whole table: leave out -only, -recurring, -impatient, -scene and -v")
+	case families[o.family] == nil:
+		return fmt.Errorf("there is no family %q. Choose one of: %s", o.family, familyNames())
+	case o.write && (o.family != defaultFamily || o.onSlowAnswers || o.handover || o.only != "" || o.verbose && o.worlds == 0 || o.scene != ""):
+		return errors.New("-write needs a whole table: leave out -only, -family, -on-slow-answers, -handover, -scene and -v")
 	case o.rebalance:
 		return runRebalance(o)
 	case o.worlds != 0:
 		return runWorlds(o)
 	case o.scene == "all":
-		table, err := sceneTable()
+		table, err := sceneTable(o)
 		fmt.Print(table)
 		return err
 	case o.verbose && o.worlds == 0 || o.scene != "":

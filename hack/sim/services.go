@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -31,15 +32,38 @@ type comparison struct {
 	services.Result
 }
 
+func (c comparison) String() string {
+	return fmt.Sprintf("seed %d: %s, %d harmed, %d Failovers, waited %.0f s (twin %.0f s), %d errors (twin %d), "+
+		"%d early resets, %d begun lost, %d served closed, hang of %.0f s: %s",
+		c.Seed, c.Verdict(), c.Harmed, c.Failovers, c.With.Waited.Seconds(), c.Twin.Waited.Seconds(), c.With.Errors(), c.Twin.Errors(),
+		c.EarlyResets, c.LostBegun, c.ClosedServed, min(c.With.HangEndedAfter, c.Duration).Seconds(), c.World)
+}
+
+func (c comparison) missesTarget() bool {
+	return c.Verdict() == services.Worse || c.EarlyResets+c.LostBegun+c.ClosedServed > 0 || c.With.HangEndedAfter > readHangLimit
+}
+
+const defaultFamily = "mixed"
+
+// families has the functions that draw a world from a seed.
+var families = map[string]func(seed uint64) services.World{
+	defaultFamily: services.RandomWorld,
+	"recurring":   services.RecurringWorld,
+	"impatient":   services.ImpatientWorld,
+	"slow":        services.SlowWorld,
+	"no-fault":    services.FaultlessWorld,
+	"hot":         services.HotWorld,
+}
+
+func familyNames() string { return strings.Join(slices.Sorted(maps.Keys(families)), ", ") }
+
 // world returns the random world of a seed.
-func (o options) world(seed uint64) services.World {
-	switch {
-	case o.recurring:
-		return services.RecurringWorld(seed)
-	case o.impatient:
-		return services.ImpatientWorld(seed)
-	}
-	return services.RandomWorld(seed)
+func (o options) world(seed uint64) services.World { return o.withSettings(families[o.family](seed)) }
+
+// withSettings adds the settings of the flags to a world's Presence.
+func (o options) withSettings(w services.World) services.World {
+	w.OnSlowAnswers, w.HandsOver = o.onSlowAnswers, o.handover
+	return w
 }
 
 // showWorld prints one random world or one scene, with its timeline.
@@ -55,7 +79,7 @@ func showWorld(o options) error {
 		if i < 0 {
 			return fmt.Errorf("there is no scene %q. Choose one of: %s", o.scene, strings.Join(names, ", "))
 		}
-		w = scenes[i].World
+		w = o.withSettings(scenes[i].World)
 	}
 	var timeline io.Writer
 	fmt.Println(w)
@@ -92,9 +116,8 @@ func runWorlds(o options) error {
 		return err
 	}
 	for _, c := range all {
-		if o.verbose && (c.Verdict() == services.Worse || c.EarlyResets+c.LostBegun+c.ClosedServed > 0 || c.With.HangEndedAfter > readHangLimit) {
-			fmt.Printf("seed %d: %s, %d harmed, %d Failovers, %d early resets, %d begun lost, %d served closed, hang of %.0f s: %s\n",
-				c.Seed, c.Verdict(), c.Harmed, c.Failovers, c.EarlyResets, c.LostBegun, c.ClosedServed, min(c.With.HangEndedAfter, c.Duration).Seconds(), c.World)
+		if o.list || o.verbose && c.missesTarget() {
+			fmt.Println(c)
 		}
 	}
 	text := fmt.Sprintf("%d random worlds, from seed %d on, took %v. Each ran with Rollcall, and as a twin without it. "+
@@ -102,7 +125,7 @@ func runWorlds(o options) error {
 		"The worst worlds. `go run ./hack/sim -seed N -v` prints the timeline of one.\n\n%s",
 		o.worlds, o.seed, time.Since(began).Round(time.Second), verdictTable(all), factTable(all), worstTable(all))
 	if o.write {
-		scenes, err := sceneTable()
+		scenes, err := sceneTable(o)
 		if err != nil {
 			return err
 		}
@@ -229,10 +252,10 @@ func worstTable(all []comparison) string {
 	return results.Table(rows)
 }
 
-func sceneTable() (string, error) {
+func sceneTable(o options) (string, error) {
 	rows := [][]string{{"scene", "worse", "Failovers", "errors", "in the twin", "begun requests lost", "still waiting", "longest wait (s)", "in the twin"}}
 	for n, scene := range services.Scenes(0) {
-		all, err := compareAll(sceneSeeds, func(i int) services.World { return services.Scenes(uint64(i) + 1)[n].World })
+		all, err := compareAll(sceneSeeds, func(i int) services.World { return o.withSettings(services.Scenes(uint64(i) + 1)[n].World) })
 		if err != nil {
 			return "", err
 		}

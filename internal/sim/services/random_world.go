@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"time"
@@ -17,7 +18,16 @@ const (
 
 // RandomWorld returns the world of a seed. A change of this function changes all worlds, and so the recorded
 // results.
-func RandomWorld(seed uint64) World {
+func RandomWorld(seed uint64) World { return randomWorld(seed, Fault{}) }
+
+// SlowWorld returns the Service of a RandomWorld with a pod that becomes slow, and stays so.
+func SlowWorld(seed uint64) World { return randomWorld(seed, Fault{Kind: Slow, Length: Forever}) }
+
+// FaultlessWorld returns the Service of a RandomWorld without a fault. Its load may still be too high.
+func FaultlessWorld(seed uint64) World { return randomWorld(seed, Fault{Kind: NoFault}) }
+
+// randomWorld draws a world. Its fault has the Kind and the Length of given, unless these are zero.
+func randomWorld(seed uint64, given Fault) World {
 	d := dice{newRandom(seed, forWorld, 0)}
 	w := World{
 		Seed: seed, Nodes: oneOf(d, 3, 3, 4), Pods: oneOf(d, 2, 3, 3, 4), Server: d.server(),
@@ -26,7 +36,7 @@ func RandomWorld(seed uint64) World {
 		AgentDelay: oneOf(d, 0, d.duration(time.Millisecond, 20*time.Millisecond)),
 		Presence:   oneOf(d, probedPresence, probedPresence, probedPresence, kernelPresence),
 	}
-	w.Clients, w.Fault = d.clients(w), d.fault(w.Server)
+	w.Clients, w.Fault = d.clients(w), d.fault(w.Server, given)
 	w.Duration = w.Fault.At + w.Fault.Length + afterFault
 	if w.Fault.Length == Forever {
 		w.Duration = w.Fault.At + afterHang
@@ -41,7 +51,7 @@ func RandomWorld(seed uint64) World {
 func RecurringWorld(seed uint64) World {
 	w, d := RandomWorld(seed), dice{newRandom(seed, forWorld, 1)}
 	for w.Fault.Length == Forever || !w.Fault.isStall() {
-		w.Fault = d.fault(w.Server)
+		w.Fault = d.fault(w.Server, Fault{})
 	}
 	f := &w.Fault
 	f.Repeats, f.Every = 1+d.IntN(5), f.Length+d.duration(time.Second, 30*time.Second)
@@ -65,6 +75,29 @@ func ImpatientWorld(seed uint64) World {
 	if d.IntN(2) == 0 {
 		w.Fault.Kind, w.Fault.Size, w.Fault.HitsOneWorker = BrokenRoute, oneOf(d, 1, 2, 3), false
 	}
+	return w
+}
+
+// HotWorld returns a world without a fault, in which 70 to 100 % of the clients start on one pod and keep their
+// connections, as after a scale-up. They ask for 105 to 200 % of that pod's time, and at most 70 % of the Service's.
+func HotWorld(seed uint64) World {
+	w, d := FaultlessWorld(seed), dice{newRandom(seed, forWorld, 3)}
+	for w.Server.Kind == SyncWorkers { // these keep no connection
+		w.Server = d.server()
+	}
+	others := Clients{
+		Kind: oneOf(d, KeptAlive, Pool), Every: d.duration(500*time.Millisecond, 3*time.Second), Varies: oneOf(d, true, false),
+		Wait: oneOf(d, 0, d.duration(5*time.Millisecond, 200*time.Millisecond)), Timeout: w.Clients[0].Timeout,
+	}
+	all := d.logUniform(20, maxRequestRate) * others.Every.Seconds()
+	others.Count = int(0.3 * d.Float64() * all)
+	hotCount := int(all) - others.Count
+	onVictim := float64(hotCount) + float64(others.Count)/float64(w.Pods)
+	victimLoad := d.logUniform(1.05, min(2, 0.7*float64(w.Pods)*onVictim/all))
+	others.Compute = scale(others.Every, victimLoad*float64(w.Server.Workers)/onVictim)
+	hot := others
+	hot.Count, hot.StartsOnVictim = hotCount, true
+	w.Clients, w.Duration = []Clients{hot, others}, afterHang
 	return w
 }
 
@@ -123,8 +156,9 @@ func (d dice) clients(w World) (groups []Clients) {
 	return groups
 }
 
-// fault returns a fault of 1 to 59 s, or in one of four worlds one that doesn't end.
-func (d dice) fault(s Server) Fault {
+// fault returns a fault of 1 to 59 s, or in one of four worlds one that doesn't end. The Kind and the Length of
+// given replace the random ones, unless they are zero.
+func (d dice) fault(s Server, given Fault) Fault {
 	f := Fault{
 		Kind: oneOf(d, NoFault, Stop, Block, LongRequests, Deadlock, Slow, Draining), At: d.duration(15*time.Second, 30*time.Second),
 		Length: d.duration(time.Second, longestStall-time.Second),
@@ -132,6 +166,7 @@ func (d dice) fault(s Server) Fault {
 	if d.IntN(4) == 0 {
 		f.Length = Forever
 	}
+	f.Kind, f.Length = cmp.Or(given.Kind, f.Kind), cmp.Or(given.Length, f.Length)
 	switch f.Kind {
 	case NoFault:
 		f.Length = afterFault

@@ -27,6 +27,8 @@ type World struct {
 	Presence string
 	// SeverAfter is added to the Presence as failover.sever.after. Zero: the default.
 	SeverAfter time.Duration
+	// OnSlowAnswers adds "failover.onSlowAnswers: true" to the Presence, and HandsOver adds "failover.handover: HTTP".
+	OnSlowAnswers, HandsOver bool
 }
 
 // The Presences of the worlds. The first is that of the README.
@@ -205,7 +207,11 @@ func (w World) IsProbed() bool { return w.Presence != kernelPresence }
 func (w World) String() string {
 	var clients []string
 	for _, c := range w.Clients {
-		clients = append(clients, fmt.Sprint(c.Count, " ", c.Kind))
+		group := fmt.Sprint(c.Count, " ", c.Kind)
+		if c.StartsOnVictim {
+			group += " on one pod"
+		}
+		clients = append(clients, group)
 	}
 	text := fmt.Sprintf("%s; %d pods, %s ×%d, %.0f %% load; clients: %s", w.Fault,
 		w.Pods, w.Server.Kind, w.Server.Workers, 100*w.Load(), strings.Join(clients, ", "))
