@@ -21,6 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sweep"
+	"github.com/rollcall-dev/rollcall/internal/severer/traffic"
 )
 
 func severCommand() *cobra.Command {
@@ -131,6 +132,7 @@ func severCommand() *cobra.Command {
 					}
 					group.Go(func() error { return cluster.Run(ctx) })
 					group.Go(func() error { return kernel.Run(ctx) })
+					httpServer.HandleFunc("GET "+traffic.Path, kernel.ServeTraffic)
 					sweepConfig.Reporter, sweepConfig.ObserverAddresses, history = kernel, cluster.Observers, kernel
 				}
 				sweeper, err := sweep.New(sweepConfig)

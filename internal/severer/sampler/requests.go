@@ -44,6 +44,7 @@ func (w *serverWatcher) startCounting() {
 func (w *serverWatcher) stopCounting() {
 	if tap := w.requests.tap; tap != nil {
 		w.requestMetrics.remove(tap)
+		w.traffic.forget(w.target.Server)
 		w.history.set(w.target.UID, podHistory{})
 		if err := tap.Close(); err != nil {
 			w.log.Warn("Can't stop counting the requests of a server", "server", w.target.Server, "error", err)
@@ -74,6 +75,7 @@ func (w *serverWatcher) readRequests(now time.Time) {
 	if count, _ := r.waits.AtLeast(minNeglectTime); count > 0 {
 		w.stuckFinder.hasLongRequest = true
 	}
+	w.traffic.record(w.target.Server, now, &r.total, len(r.waits.Open))
 }
 
 // hasUnusualSilence reports whether the server has answered none of its waiting clients for longer than in any recent

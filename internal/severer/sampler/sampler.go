@@ -139,6 +139,7 @@ type Sampler struct {
 	serversByProbeResult *prometheus.GaugeVec
 	serversByPressure    *prometheus.GaugeVec
 	movable              *prometheus.GaugeVec // nil in the simulator
+	traffic              *nodeTraffic         // nil in the simulator
 	requestMetrics       *requestMetrics      // nil in the simulator
 
 	mu               sync.Mutex
@@ -170,7 +171,7 @@ func New(cfg Config) (*Sampler, error) {
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
 	}, func() float64 { return float64(s.pauseDetector.PauseCount()) })
-	s.requestMetrics, s.movable = newRequestMetrics(cfg.Logger), newMovableGauge()
+	s.requestMetrics, s.traffic, s.movable = newRequestMetrics(cfg.Logger), newNodeTraffic(), newMovableGauge()
 	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal, s.requestMetrics, s.movable} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
@@ -323,7 +324,7 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 
 func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	w := &serverWatcher{
-		target: t, source: s.source, handover: s.cfg.Handover, requestMetrics: s.requestMetrics, movable: s.movable,
+		target: t, source: s.source, handover: s.cfg.Handover, requestMetrics: s.requestMetrics, traffic: s.traffic, movable: s.movable,
 		openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers, nodeSources: s.cfg.NodeSources,
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },

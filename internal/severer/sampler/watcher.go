@@ -72,6 +72,7 @@ type serverWatcher struct {
 	source            *timing.Source       // nil, except in the simulator
 	handover          *handover.Node       // may be nil
 	requestMetrics    *requestMetrics      // may be nil
+	traffic           *nodeTraffic         // may be nil
 	movable           *prometheus.GaugeVec // may be nil
 	openNamespace     func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
 	observerAddresses func() map[netip.Addr]bool

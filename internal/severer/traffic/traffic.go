@@ -1,0 +1,35 @@
+// Package traffic defines what a severer tells kubectl presence about the current requests of its node's pods.
+//
+// The plugin asks the severers themselves, because the counts in etcd change only when a decision needs them. Everybody
+// who can read a severer's metrics can read a Report too, so it must only summarize what the metrics show.
+package traffic
+
+// Path is the route of a Report, on the severer's port for metrics.
+const Path = "/requests"
+
+// Report has the pods of one node whose requests are counted.
+type Report struct {
+	// Servers is keyed by "namespace/pod".
+	Servers map[string]Summary `json:"servers"`
+}
+
+// Summary describes the requests on a pod's main port, in about the last wire.RequestWindow.
+type Summary struct {
+	PerSecond float64 `json:"perSecond"`
+	// Ended counts all requests. Failed is the sum of the next four, which wire.RequestCounts explains.
+	Ended     uint64 `json:"ended"`
+	Failed    uint64 `json:"failed"`
+	Abandoned uint64 `json:"abandoned"`
+	Dropped   uint64 `json:"dropped"`
+	Errors    uint64 `json:"errors"`
+	Shed      uint64 `json:"shed"`
+	// Waiting counts the requests that are still open.
+	Waiting int `json:"waiting"`
+	// P50Millis and P90Millis estimate how soon 50 % and 90 % of the ended requests got an answer. Each is zero if
+	// fewer got one, or if no request has ended.
+	P50Millis float64 `json:"p50Millis,omitempty"`
+	P90Millis float64 `json:"p90Millis,omitempty"`
+}
+
+// IsIdle reports whether the pod had no requests.
+func (s *Summary) IsIdle() bool { return s.Ended == 0 && s.Waiting == 0 }
