@@ -63,6 +63,11 @@ func startFakeAPIProxy(t *testing.T, controllers map[string]http.Handler) (kubec
 		path := "/api/v1/namespaces/system/pods/" + name + ":8080/proxy"
 		api.Handle(path+"/", http.StripPrefix(path, c))
 	}
+	return startFakeAPI(t, api)
+}
+
+func startFakeAPI(t *testing.T, api http.Handler) (kubeconfig string) {
+	t.Helper()
 	s := httptest.NewServer(api)
 	t.Cleanup(s.Close)
 	kubeconfig = filepath.Join(t.TempDir(), "config")

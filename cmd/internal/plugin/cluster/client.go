@@ -1,5 +1,5 @@
-// Package cluster is the plugin's client for the Kubernetes API and for Rollcall's controllers. Its errors tell
-// the user what to do.
+// Package cluster is the plugin's client for the Kubernetes API and for Rollcall's controllers and severers. Its
+// errors tell the user what to do.
 package cluster
 
 import (

@@ -24,9 +24,9 @@ import (
 
 const (
 	controllerQueryTimeout = 5 * time.Second
-	// maxResponseBytes limits the size of a controller's response.
+	// maxResponseBytes limits the size of a controller's or a severer's response.
 	maxResponseBytes = 4 << 20
-	// httpPortName is the name of the container port of a controller's HTTP server.
+	// httpPortName is the name of the container port of a controller's or a severer's HTTP server.
 	httpPortName, defaultHTTPPort = "http", 8080
 	// colocatedControllerPortName is the name of the controller's HTTP port when the controller shares a pod
 	// with a heartbeat server.
@@ -154,6 +154,12 @@ func controllerPort(pod *corev1.Pod) (port int, ok bool) {
 	if isDedicated {
 		name = httpPortName
 	}
+	port, ok = namedPort(pod, name)
+	return port, ok || isDedicated
+}
+
+// namedPort returns the number of a container port. If the pod lacks it, it returns defaultHTTPPort and false.
+func namedPort(pod *corev1.Pod, name string) (int, bool) {
 	for _, container := range pod.Spec.Containers {
 		for _, port := range container.Ports {
 			if port.Name == name {
@@ -161,7 +167,7 @@ func controllerPort(pod *corev1.Pod) (port int, ok bool) {
 			}
 		}
 	}
-	return defaultHTTPPort, isDedicated
+	return defaultHTTPPort, false
 }
 
 // queryControllerAtURL sends an HTTP query directly to the controller at base, bypassing the API server.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -38,6 +39,8 @@ type Backend struct {
 	// ClusterFlags are the flags of the command line that select the cluster.
 	ClusterFlags   []string
 	RecordingCache *RecordingCache
+
+	lastSnapshot atomic.Pointer[Snapshot]
 }
 
 // Handler returns the routes of the API.
@@ -74,6 +77,10 @@ func (d *Backend) Handler() http.Handler {
 	mux.HandleFunc("GET /preview", func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		v, err := d.PreviewAction(r.Context(), Action{q.Get("verb"), q.Get("kind"), q.Get("namespace"), q.Get("name")})
+		writeJSONResponse(w, v, err)
+	})
+	mux.HandleFunc("GET /requests", func(w http.ResponseWriter, r *http.Request) {
+		v, err := d.readRequests(r.Context(), r.URL.Query()["server"])
 		writeJSONResponse(w, v, err)
 	})
 	mux.HandleFunc("GET /hangs", d.handleHangs)
@@ -179,6 +186,7 @@ func (d *Backend) ReadSnapshot(ctx context.Context) (*Snapshot, error) {
 	s.Issues = findIssues(s.Presences, s.Failovers, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
 	s.replaceHangsByCount()
 	s.AllMembersAlive = s.AreAllMembersAlive()
+	d.lastSnapshot.Store(s)
 	return s, nil
 }
 

@@ -58,6 +58,21 @@ export interface Server extends Member {
   exempt?: string
 }
 
+export interface Requests {
+  perSecond: number
+  ended: number
+  failed: number
+  abandoned: number
+  dropped: number
+  errors: number
+  shed: number
+  waiting: number
+  p50Millis?: number
+  p90Millis?: number
+}
+
+export interface RequestReport { pods: { name: string; requests?: Requests }[]; notes: string[] }
+
 export interface Zone { name: string; nodes: number; notAlive?: Member[] }
 
 export interface Move { failover: string; rate: number; receivers: { server: string; weight: number }[] }

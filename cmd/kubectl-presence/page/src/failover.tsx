@@ -74,7 +74,7 @@ function Pace({ failover: f, now }: { failover: Type; now: Situation }) {
   return (
     <p>
       {move.rate > 0 ? `${many(Math.round(move.rate), 'client')} per second. ` : 'No clients move now. '}
-      {slowest > 0 && `The slowest receiver answers in ${took(slowest)}. Clients move faster while all receivers answer fast.`}
+      {slowest > 0 && `The slowest receiver answers probes in ${took(slowest)}. Clients move faster while all receivers answer fast.`}
     </p>
   )
 }
@@ -89,7 +89,7 @@ function Receivers({ failover: f, now }: { failover: Type; now: Situation }) {
     <section>
       <h2 id="receivers">Where they go</h2>
       <table aria-labelledby="receivers">
-        <thead><tr><th scope="col">Server</th><th scope="col" class="number">Gets</th><th scope="col" class="number">Has now</th><th scope="col" class="number">Answers in</th></tr></thead>
+        <thead><tr><th scope="col">Server</th><th scope="col" class="number">Gets</th><th scope="col" class="number">Has now</th><th scope="col" class="number">Probe time</th></tr></thead>
         <tbody>{targets.map(t => {
           const s = servers.find(s => s.name === t.server)
           return (

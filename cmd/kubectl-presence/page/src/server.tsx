@@ -5,6 +5,7 @@ import { get, type Action, type AnswerTimes, type Observer, type Report } from '
 import { Chart } from './chart'
 import { useLive } from './live'
 import { Advice, levelOf, Sign } from './parts'
+import { ServerRequests } from './requests'
 import { count, milliseconds, span, split, stop, took } from './text'
 
 export function Server({ name, run }: { name: string; run: (a: Action) => void }) {
@@ -39,6 +40,7 @@ export function Server({ name, run }: { name: string; run: (a: Action) => void }
           {j.changes.map(s => <p key={s}>{s}</p>)}
         </section>}
       {r.unasked && <p class="notice">The reports of its observers are missing, and the state is as old as its last change if no controller runs. {r.unasked}</p>}
+      <ServerRequests server={name} />
       {j && <Answers server={name} limit={milliseconds(j.evidence.answerTime)} />}
       {j && <Observers all={j.evidence.observers} at={j.at} />}
       {j && <Evidence of={j.evidence} />}
@@ -58,7 +60,7 @@ function Answers({ server, limit }: { server: string; limit: number }) {
   const lines = Object.entries(times?.observers ?? {}).slice(0, 3).map(([name, points]) => ({ name, points: steps(points, to, 2 * limit) }))
   return (
     <section>
-      <h2>Answer times in the last hour</h2>
+      <h2>Probe times in the last hour</h2>
       {fault ? <p class="notice">{fault}</p> : !times ? <p class="quiet">Downloading them …</p>
         : <Chart label={`Limit: ${took(limit)}.`} lines={lines} from={Date.parse(times.began)} to={to} say={ms => ms < 2 * limit ? took(ms) : `${took(ms)} or more, or no answer`} />}
     </section>
@@ -82,7 +84,7 @@ const Observers = ({ all, at }: { all: Observer[]; at: string }) => (
   <section>
     <h2 id="observers">What its observers report</h2>
     <table aria-labelledby="observers">
-      <thead><tr><th scope="col">Observer</th><th scope="col">Report</th><th scope="col" class="number">Answers in</th><th scope="col" class="wide">Zone</th></tr></thead>
+      <thead><tr><th scope="col">Observer</th><th scope="col">Report</th><th scope="col" class="number">Probe time</th><th scope="col" class="wide">Zone</th></tr></thead>
       <tbody>
         {all.map(o => (
           <tr key={o.name}>

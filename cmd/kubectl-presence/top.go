@@ -1,0 +1,110 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/top"
+	"github.com/rollcall-dev/rollcall/controllers/explain"
+)
+
+// topOptions are the flags and the argument of kubectl presence top.
+type topOptions struct {
+	presenceListOptions
+	maxNodes int
+}
+
+func (p *plugin) topCommand() *cobra.Command {
+	var o topOptions
+	cmd := &cobra.Command{
+		Use:   "top [PRESENCE]",
+		Short: "Show each pod's requests per second, failures and answer times",
+		Long: `Show the requests of each watched pod in the last 10 s, on servers.port and without
+probes. This also works in the mode Advise. PRESENCE can also be the name of a Service.
+
+FAILED is the share of requests that were abandoned by the client, dropped by the server,
+or answered with a 5xx status. -o wide tells them apart. P50 and P90 estimate how soon
+50 % and 90 % of the requests got the first byte of an answer. They say "unanswered" if
+fewer got one. WAITING is the number of open requests.
+
+The command asks a controller and the severers, Rollcall's pods that count requests on each
+node. You need the permissions "list pods" and "get pods/proxy" in Rollcall's namespace.`,
+		Example: `  kubectl presence top -A
+  kubectl presence top web -n shop -o wide`,
+		RunE: func(cmd *cobra.Command, _ []string) error { return p.printTop(cmd.Context(), o) },
+	}
+	o.addFlags(cmd, "pods")
+	cmd.Flags().IntVar(&o.maxNodes, "max-nodes", top.DefaultMaxNodes, "Ask at most this many nodes. Each costs two requests to the API server")
+	return cmd
+}
+
+func (p *plugin) printTop(ctx context.Context, o topOptions) error {
+	if o.maxNodes < 1 {
+		return fmt.Errorf("--max-nodes %d is too low: use 1 or more", o.maxNodes)
+	}
+	c, err := p.newClusterClient()
+	if err != nil {
+		return err
+	}
+	presences, scope, err := o.listPresences(ctx, c)
+	if err != nil {
+		return err
+	}
+	servers, err := p.fetchServers(ctx, c, presences)
+	if err != nil {
+		return err
+	}
+	query := top.Query{Servers: servers, Presences: presences, Installation: p.installation, MaxNodes: o.maxNodes, Fetch: c.FetchTraffic}
+	found := query.Read(ctx)
+	switch {
+	case ctx.Err() != nil:
+		return exit.Failuref("interrupted")
+	case o.format == "json" || o.format == "yaml":
+		return output.Print(p.stdout, o.format, found)
+	case len(found.Pods) == 0:
+		fmt.Fprintf(p.stdout, "Rollcall watches no pod in %s. To see what it watches: kubectl get presence -A\n", output.SingleLine(scope))
+	default:
+		fmt.Fprint(p.stdout, top.Format{IsWide: o.format == "wide", AllNamespaces: o.allNamespaces}.Text(found))
+	}
+	return nil
+}
+
+// fetchServers asks the controllers for the pods of these Presences, and sorts them by Presence and name. If only some
+// installations fail, it prints a warning for each.
+func (p *plugin) fetchServers(ctx context.Context, c *cluster.Client, presences []v1alpha1.Presence) ([]explain.Server, error) {
+	systemNamespaces := map[string]string{} // keyed by Presence
+	for _, presence := range presences {
+		systemNamespaces[presence.Namespace+"/"+presence.Name] = p.installation.ForPresence(&presence).Namespace
+	}
+	var servers []explain.Server
+	var errs []error
+	for _, namespace := range slices.Compact(slices.Sorted(maps.Values(systemNamespaces))) {
+		installation := p.installation
+		installation.Namespace = namespace
+		overview, err := installation.FetchOverview(ctx, c)
+		if err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		servers = append(servers, slices.DeleteFunc(overview.Servers, func(s explain.Server) bool { return systemNamespaces[s.Presence] != namespace })...)
+	}
+	if len(servers) == 0 && len(errs) > 0 {
+		return nil, exit.Failuref("can't list the watched pods: %w", errs[0])
+	}
+	for _, err := range errs {
+		fmt.Fprintln(p.stderr, "warning: some pods are missing:", output.SingleLine(err.Error()))
+	}
+	slices.SortFunc(servers, func(a, b explain.Server) int {
+		return cmp.Or(cmp.Compare(a.Presence, b.Presence), cmp.Compare(a.Name, b.Name))
+	})
+	return servers, nil
+}
