@@ -48,6 +48,8 @@ type tap struct {
 	// interfaceIndex is 0 if the pod has its addresses on several interfaces.
 	interfaceIndex int
 	flows          *httpflow.Table
+	// recordings get the data of the connections with a gate.
+	recordings map[httpflow.Key]*httpflow.Recording
 	// releaseFilter releases the eBPF filter of package outcomes. It is nil if the socket has the filter of
 	// attachFilter.
 	releaseFilter func()
@@ -108,6 +110,7 @@ func (c *capture) addTap(t *tap, target Target) error {
 	defer c.mu.Unlock()
 	// The kernel doubles the size. The call fails in a user namespace, and the socket then keeps the default size.
 	_ = unix.SetsockoptInt(t.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, tapBufferSize/2)
+	_ = unix.SetsockoptInt(t.fd, unix.SOL_PACKET, unix.PACKET_AUXDATA, 1) // without it, the recordings stay empty
 	allProtocols := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ALL))
 	address := &unix.SockaddrLinklayer{Protocol: allProtocols, Ifindex: t.interfaceIndex}
 	if err := errors.Join(c.setFilter(t, target), unix.Bind(t.fd, address), c.register(t.fd)); err != nil {
@@ -115,6 +118,7 @@ func (c *capture) addTap(t *tap, target Target) error {
 		return fmt.Errorf("capture the pod's packets: %w", err)
 	}
 	t.flows = httpflow.NewTable(httpflow.NamesOf(target.DNSName, target.Addresses), &c.budget)
+	t.recordings = map[httpflow.Key]*httpflow.Recording{}
 	c.taps[int32(t.fd)] = t
 	return nil
 }
@@ -167,6 +171,9 @@ func (c *capture) readPackets(t *tap, limit int) (read int) {
 		for i := range n {
 			if s, ok := httpflow.ParseSegment(b.packets[i][:b.headers[i].size], b.sources[i].Pkttype == unix.PACKET_OUTGOING); ok {
 				t.flows.Add(s, now)
+				if r := t.recordings[s.Key]; r != nil && b.isIntact(i) {
+					r.Add(s)
+				}
 			}
 		}
 	}
@@ -182,6 +189,16 @@ type packetBatch struct {
 	vectors [packetsPerRead]unix.Iovec
 	sources [packetsPerRead]unix.RawSockaddrLinklayer
 	packets [packetsPerRead][maxPacketSize]byte
+	details [packetsPerRead]struct {
+		unix.Cmsghdr
+		unix.TpacketAuxdata
+	}
+}
+
+// isIntact reports whether TCP would trust a packet without computing its checksum: that has been verified, or the
+// packet has never been on a wire.
+func (b *packetBatch) isIntact(i int) bool {
+	return b.headers[i].Controllen > 0 && b.details[i].Status&(unix.TP_STATUS_CSUM_VALID|unix.TP_STATUS_CSUMNOTREADY) != 0
 }
 
 // read fills the batch, and returns the number of packets. It returns 0 after an error. That is safe, because package
@@ -190,6 +207,8 @@ func (b *packetBatch) read(fd int) int {
 	for i := range b.headers {
 		b.vectors[i] = unix.Iovec{Base: &b.packets[i][0], Len: maxPacketSize}
 		b.headers[i].Msghdr = unix.Msghdr{Name: (*byte)(unsafe.Pointer(&b.sources[i])), Namelen: unix.SizeofSockaddrLinklayer, Iov: &b.vectors[i], Iovlen: 1}
+		b.headers[i].Control = (*byte)(unsafe.Pointer(&b.details[i]))
+		b.headers[i].SetControllen(int(unsafe.Sizeof(b.details[i])))
 	}
 	n, _, errno := unix.Syscall6(unix.SYS_RECVMMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.headers)), packetsPerRead, unix.MSG_DONTWAIT, 0, 0)
 	if errno != 0 {

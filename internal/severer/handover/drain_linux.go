@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -57,8 +58,11 @@ func (p *pod) protocolOf(s sockets.Socket) Protocol {
 // Drain tries the connections in order, and returns the cookies of those that it has drained. A later call may succeed
 // with the others.
 //
+// With o.IncludesBusy, busy HTTP/1.x connections fill the rest of o.Limit. Like those with a GOAWAY, they count at once,
+// and leave the server later: at the end of the running answer. If that fails, a later call may return them again.
+//
 // Call Drain every few seconds for as long as the severer should hold idle connections, even if conns is empty. Without
-// a call for maxOrderAge, the severer closes them.
+// a call for maxOrderAge, the severer closes them, and leaves the busy ones to the server.
 func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drained []uint64, err error) {
 	p, err := n.beginRound(o.UID)
 	if err != nil {
@@ -67,6 +71,7 @@ func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drai
 	defer p.roundMu.Unlock()
 	p.holding.renew(o.Receivers)
 	var goAways []goAway
+	var busy []sockets.Socket
 	for len(conns) > 0 && len(drained)+len(goAways) < o.Limit {
 		var current []sockets.Socket
 		count := min(len(conns), o.Limit-len(drained)-len(goAways))
@@ -75,17 +80,23 @@ func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drai
 		}
 		conns = conns[count:]
 		for _, s := range current {
+			if p.gating.conns[s.Cookie] != nil {
+				continue
+			}
 			if g, isReady := p.prepareGoAway(s); isReady {
 				goAways = append(goAways, g)
 			} else if holdErr := p.holdIdle(o, s); holdErr == nil {
 				drained = append(drained, s.Cookie)
-			} else if !errors.Is(holdErr, errNotNow) {
+			} else if errors.Is(holdErr, errNotNow) {
+				busy = append(busy, s)
+			} else {
 				err = holdErr
 			}
 		}
 	}
 	sent, sendErr := p.sendGoAways(goAways)
-	return append(drained, sent...), errors.Join(err, sendErr)
+	gated, gateErr := p.gateBusy(o, busy, o.Limit-len(drained)-len(sent))
+	return slices.Concat(drained, sent, gated), errors.Join(err, sendErr, gateErr)
 }
 
 // beginRound returns the pod with its roundMu locked.

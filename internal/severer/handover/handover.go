@@ -60,6 +60,9 @@ type Order struct {
 	Receivers map[uint16][]netip.AddrPort
 	// Limit is how many handovers or drains the round may begin.
 	Limit int
+	// IncludesBusy lets Drain also move HTTP/1.x connections with a running request. Set it only for a pod that still
+	// answers, because Drain reports such a connection before its answer has ended.
+	IncludesBusy bool
 	// MinWait is how long a request must have been unread before it is handed over or refused.
 	MinWait time.Duration
 	// MaxSilence is how long a client and its receiver may both send nothing. Then both get a reset.

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 )
@@ -35,14 +36,15 @@ type script struct {
 	taken           atomic.Int32
 }
 
-func newScript(t *testing.T) *script {
-	n := newNetwork(t)
+func newScript(t *testing.T) *script { return newScriptWith(t, newNetwork(t), nil) }
+
+func newScriptWith(t testing.TB, n *network, counter *outcomes.Counter) *script {
 	// In this /proc, the test itself is a process of the pod.
 	proc, id := t.TempDir(), fmt.Sprint(os.Getpid())
 	namespace, err := os.Readlink(fmt.Sprint("/proc/self/fd/", n.pod.Fd()))
 	n.must(errors.Join(err, os.MkdirAll(filepath.Join(proc, id, "ns"), 0o700), os.Symlink(id, proc+"/self"),
 		os.Symlink(namespace, proc+"/self/ns/net"), os.Symlink("/proc/self/fd", proc+"/self/fd")))
-	s := &script{network: n, node: n.startNode(proc, nil), order: newOrder(), hung: namespacetest.Listen(t, n.pod, "tcp", ":80"), receivers: namespacetest.Listen(t, n.outside, "tcp", receiverAddress)}
+	s := &script{network: n, node: n.startNode(proc, counter), order: newOrder(), hung: namespacetest.Listen(t, n.pod, "tcp", ":80"), receivers: namespacetest.Listen(t, n.outside, "tcp", receiverAddress)}
 	s.order.OnTaken = func() { s.taken.Add(1) }
 	return s
 }

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxHeld limits the idle connections that the severer holds. It leaves half of the node's slots to the requests of
-	// hung pods.
+	// maxHeld limits the connections that the severer holds, or has put a gate on. It leaves half of the node's slots to
+	// the requests of hung pods.
 	maxHeld = maxRelays / 2
 	// An idle connection is held for up to maxOrderAge after the last call of Drain that had receivers. The
 	// connection's goroutine checks that limit every holdCheckInterval.
@@ -88,14 +88,27 @@ func (p *pod) checkReachable(to netip.AddrPort) error {
 	return errNotNow
 }
 
-// holdIdle takes an HTTP/1.x connection from the server between two requests. It starts a goroutine that waits for the
-// next request, and hands it over. The caller holds roundMu.
+// holdIdle takes an HTTP/1.x connection from the server if it is between two requests. The caller holds roundMu.
 func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	var r request
 	var prospect Prospect
 	p.withFlows(func(flows *httpflow.Table) { r, prospect = assessHandover(flows, s) })
+	if prospect != Idle || !r.isAfterAnswer() {
+		return errNotNow
+	}
+	return p.withHeldSlot(o, s, func() error { return p.hold(o, r, nil) })
+}
+
+// isAfterAnswer reports whether the last answer was to an ordinary request, and the socket's queues are empty.
+func (r request) isAfterAnswer() bool {
+	return r.Last == httpflow.ForService && r.ReadQueue == 0 && r.WriteQueue == 0
+}
+
+// withHeldSlot calls use if the connection has a receiver, and one of the node's heldSlots is free. Unless it fails, use
+// keeps that slot.
+func (p *pod) withHeldSlot(o Order, s sockets.Socket, use func() error) error {
 	receivers := o.Receivers[s.Local.Port()]
-	if prospect != Idle || r.Last != httpflow.ForService || s.ReadQueue > 0 || len(receivers) == 0 {
+	if len(receivers) == 0 {
 		return errNotNow
 	}
 	if err := p.checkReachable(receivers[0]); err != nil {
@@ -104,27 +117,39 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	if !p.node.heldSlots.TryAcquire(1) {
 		return errNotNow
 	}
-	slot := p.takeSlot(s.Cookie, 0)
-	if slot == nil {
+	err := use()
+	if err != nil {
 		p.node.heldSlots.Release(1)
+	}
+	if errors.Is(err, takeover.ErrChanged) {
 		return errNotNow
 	}
-	release := func() { slot.release(); p.node.heldSlots.Release(1) }
-	client, lifetime, err := p.takeFromHolder(s, r.point(0), slot)
+	return err
+}
+
+// hold takes a connection from the server. It starts a goroutine that waits for the next request, hands it over, and
+// then releases the caller's slot of heldSlots. discarded is the beginning of that request, if a gate has kept it from
+// the server. The caller holds roundMu.
+func (p *pod) hold(o Order, r request, discarded []byte) error {
+	s, at := r.Socket, r.point(0)
+	slot := p.takeSlot(s.Cookie, len(discarded))
+	if slot == nil {
+		return errNotNow
+	}
+	at.Discarded = len(discarded)
+	client, lifetime, err := p.takeFromHolder(s, at, slot)
 	if err != nil {
-		release()
-		if errors.Is(err, takeover.ErrChanged) {
-			return errNotNow
-		}
+		slot.release()
 		return err
 	}
 	p.node.counter.Ignore(s.Local, s.Remote)
 	o.OnTaken()
 	go func() {
-		defer release()
+		defer p.node.heldSlots.Release(1)
+		defer slot.release()
 		defer func() { _ = client.Close() }() // a relay has closed it already
-		x := &exchange{client: client, maxSilence: o.MaxSilence}
-		if !p.awaitRequest(lifetime, x, s.Local.Port(), o.MaxHold) {
+		x := &exchange{client: client, unread: discarded, maxSilence: o.MaxSilence}
+		if len(discarded) == 0 && !p.awaitRequest(lifetime, x, s.Local.Port(), o.MaxHold) {
 			closeGently(client)
 			o.OnEnd(ErrNoRequest)
 			return
@@ -136,7 +161,7 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 }
 
 // relayNextRequest passes on the request that begins with x.unread. If the receivers whose turn it is can't be reached,
-// it falls back to the first receiver, which is the one that holdIdle checks with checkReachable.
+// it falls back to the first receiver, which is the one that checkReachable has tried.
 func (p *pod) relayNextRequest(ctx context.Context, x *exchange, receivers []netip.AddrPort, slot *slot) error {
 	r, err := x.readFirstRequest(p.names, x.maxSilence)
 	if err != nil || r.Kind != httpflow.ForService && r.Kind != httpflow.Upgrade || len(receivers) == 0 {

@@ -155,7 +155,9 @@ var loadCounter = sync.OnceValue(outcomes.Load)
 
 // startCountingNode also has the eBPF program, which HTTP/2 needs. The IPv6 clients have the kubelet's address, as those
 // of a NodePort do.
-func (n *network) startCountingNode() *Node {
+func (n *network) startCountingNode() *Node { return n.startNode("/proc", n.startCounter()) }
+
+func (n *network) startCounter() *outcomes.Counter {
 	if !namespacetest.IsRealRoot() {
 		n.Skip("this process may not load an eBPF program: run the tests as root")
 	}
@@ -164,7 +166,7 @@ func (n *network) startCountingNode() *Node {
 	tap, err := counter.Watch(func(f func() error) error { return sockets.RunInNamespace(n.pod, f) }, target)
 	n.must(err)
 	n.Cleanup(func() { n.must(tap.Close()) })
-	return n.startNode("/proc", counter)
+	return counter
 }
 
 func (n *network) startNode(procDir string, counter *outcomes.Counter) *Node {

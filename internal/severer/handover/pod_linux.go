@@ -56,6 +56,7 @@ type pod struct {
 	lifetimes map[int]context.Context
 	pauser    pauser
 	holding   holding
+	gating    gating
 
 	mu sync.Mutex
 	// busy has the cookies of the connections with a slot. relays counts the pod's slots.
@@ -85,6 +86,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 		return nil, errors.Join(err, ns.Close())
 	}
 	p.holding.dialResults = map[netip.AddrPort]dialResult{}
+	p.gating = gating{conns: map[uint64]*gatedConn{}, failedAt: map[uint64]time.Time{}}
 	p.diag.SetFilter(func(s *sockets.Socket) bool { return !n.owns(s.Cookie) })
 	inode, err := p.diag.NamespaceInode()
 	if err == nil {

@@ -74,8 +74,8 @@ func (x *exchange) readFirstRequest(pod httpflow.Names, timeout time.Duration) (
 	if err := x.client.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return httpflow.Request{}, err
 	}
-	var read bytes.Buffer
-	head, err := readHead(bufio.NewReader(io.TeeReader(io.MultiReader(bytes.NewReader(x.unread), x.client), &read)))
+	read := bytes.NewBuffer(bytes.Clone(x.unread))
+	head, err := readHead(bufio.NewReader(io.MultiReader(bytes.NewReader(x.unread), io.TeeReader(x.client, read))))
 	if err != nil {
 		return httpflow.Request{}, err
 	}

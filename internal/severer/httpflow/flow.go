@@ -35,6 +35,9 @@ type Boundary struct {
 	// IsAnswering is true while a final response has begun, and its end isn't known yet, as with a chunked body. The
 	// end of a response with Content-Length is known from its head.
 	IsAnswering bool
+	// IsClientSending is true if more data may arrive before the next answer ends, because a request is incomplete, or
+	// the client pipelines.
+	IsClientSending bool
 	// ReceivedAt is when the client's last data was seen.
 	ReceivedAt time.Time
 }
@@ -54,6 +57,7 @@ func (f *flow) boundary() Boundary {
 		b.Next = f.unanswered[0]
 	}
 	b.IsAnswering = len(f.unanswered) == 0 && f.out.next > b.Written
+	b.IsClientSending = f.in.isWithinMessage() || len(f.in.ends) > 1
 	return b
 }
 

@@ -204,3 +204,16 @@ func TestAPacketOfBIGTCPHasNoLength(t *testing.T) {
 		}
 	}
 }
+
+func TestAClientSendsUntilItsOnlyRequestIsWhole(t *testing.T) {
+	for sent, want := range map[string]bool{
+		"": false, get: false, post + holdsGet + get: false, post + chunked + "0\r\n\r\n": false,
+		post: true, post + holdsGet + "GET": true, post + chunked: true, get + get: true,
+	} {
+		w := newWire(1 << 20)
+		w.play(7, ">"+get, "<"+ok, ">"+sent)
+		if b, isFollowed := w.Boundary(testKey); !isFollowed || b.IsClientSending != want {
+			t.Errorf("After %q, the boundary is %+v", sent, b)
+		}
+	}
+}

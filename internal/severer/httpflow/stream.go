@@ -27,6 +27,8 @@ type stream struct {
 	firstSeq uint32
 	next     uint64
 	expects  part
+	// seen is the offset after the last byte that has arrived.
+	seen uint64
 	// partial has the beginning of the expected part, while the rest of that part is on its way.
 	partial []byte
 	// ends has the offsets at which messages end. flow.add removes each one when the matching message in the other
@@ -44,7 +46,9 @@ func (s *stream) add(seq uint32, data []byte, parse headParser) bool {
 	if behind < 0 || uint64(behind) > s.next {
 		return false
 	}
-	for start := s.next - uint64(behind); s.next-start < uint64(len(data)); {
+	start := s.next - uint64(behind)
+	s.seen = max(s.seen, start+uint64(len(data)))
+	for s.next-start < uint64(len(data)) {
 		text, isWhole := s.collect(data[s.next-start:])
 		beginsWithLetter := text[0] >= 'A' && text[0] <= 'Z'
 		if len(text) > MaxHeadSize || s.expects == head && !beginsWithLetter || isWhole && !s.advance(text, parse) {
@@ -52,6 +56,10 @@ func (s *stream) add(seq uint32, data []byte, parse headParser) bool {
 		}
 	}
 	return true
+}
+
+func (s *stream) isWithinMessage() bool {
+	return s.seen < s.next || s.expects != head || len(s.partial) > 0
 }
 
 // collect consumes data up to the end of the expected part, and returns what it has of that part.

@@ -53,12 +53,17 @@ func (s state) connect(fd int) error {
 	if err := unix.Connect(fd, socketAddress(s.Remote)); err != nil {
 		return os.NewSyscallError("connect the new socket", err)
 	}
+	repairOff := unix.TCP_REPAIR_OFF
+	if s.Discarded > 0 {
+		// The usual window probe would acknowledge bytes that the old socket lacks, and Take may still return to that.
+		repairOff = unix.TCP_REPAIR_OFF_NO_WP
+	}
 	// The fields of struct tcp_repair_window are snd_wl1, snd_wnd, max_window, rcv_wnd and rcv_wup.
 	window, err := binary.Append(nil, binary.NativeEndian, []uint32{s.expectedSeq, s.info.Snd_wnd, s.info.Snd_wnd, math.MaxUint16, s.expectedSeq})
 	return os.NewSyscallError("restore the connection", errors.Join(err,
 		unix.SetsockoptTCPRepairOpt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_OPTIONS, negotiatedOptions(s.info)),
 		unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_WINDOW, string(window)),
-		setRepair(fd, unix.TCP_REPAIR_OFF),
+		setRepair(fd, repairOff),
 		// Without SO_REUSEADDR, this socket would keep a restarted server from binding its port.
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)))
 }

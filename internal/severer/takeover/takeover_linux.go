@@ -37,6 +37,9 @@ type Point struct {
 	// MaxUnread limits the bytes that Take returns. If it is zero, the connection must have no unread bytes. Otherwise
 	// it must have at least one.
 	MaxUnread int
+	// Discarded counts the client's next bytes, which a gate has kept from the socket, and which the caller has got in
+	// another way. The new socket acknowledges them, and continues after them.
+	Discarded int
 }
 
 // Take moves a connection from old, the server's socket, to the socket replacement. It returns the connection, and the
@@ -74,7 +77,7 @@ func replace(old, replacement, shield int, at Point) (unread []byte, err error) 
 	if err := errors.Join(err, boundErr); err != nil {
 		return nil, err
 	}
-	unread, next := make([]byte, size), state{at, info, at.ReadSeq + uint32(size)}
+	unread, next := make([]byte, size), state{at, info, at.ReadSeq + uint32(size+at.Discarded)}
 	err = inOrder(
 		func() error { return next.prepare(replacement, old) },
 		func() error {

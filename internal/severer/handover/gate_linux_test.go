@@ -1,0 +1,273 @@
+package handover
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+func newBusyScript(t testing.TB) *script {
+	n := newNetwork(t)
+	s := newScriptWith(t, n, n.startCounter())
+	s.order.IncludesBusy = true
+	return s
+}
+
+// busy returns a connection with a running request.
+func (s *script) busy(address string) (client, server peer) {
+	client, server = s.keptAlive(address)
+	client.tell(server, post)
+	return client, server
+}
+
+// whileSevererHangs keeps the severer from looking at its gates.
+func (s *script) whileSevererHangs(f func()) {
+	p, _ := s.node.findPod(podUID)
+	p.roundMu.Lock()
+	defer p.roundMu.Unlock()
+	f()
+}
+
+func (s *script) awaitNoGates() {
+	s.await("the end of all gates", func() bool { return s.node.heldSlots.TryAcquire(maxHeld) })
+	s.node.heldSlots.Release(maxHeld)
+}
+
+func (s *script) expectDrained(want int) {
+	s.Helper()
+	if count, err := s.drain(); count != want || err != nil {
+		s.Fatalf("The severer has drained %d connections, want %d. The error is %v", count, want, err)
+	}
+}
+
+func (p peer) control(f func(fd int) error) {
+	raw, err := p.Conn.(*net.TCPConn).SyscallConn()
+	p.n.must(err)
+	p.n.must(raw.Control(func(fd uintptr) { p.n.must(f(int(fd))) }))
+}
+
+func TestABusyConnectionMovesAtTheEndOfItsAnswer(t *testing.T) {
+	for size, address := range map[int]string{0: podAddress, 1: podAddressIPv6, 1000: podAddress, 100000: podAddressIPv6} {
+		t.Run(fmt.Sprint(size*10, " bytes"), func(t *testing.T) {
+			rest := fmt.Sprintf("Content-Length: %d\r\n\r\n%s", size*10, strings.Repeat("0123456789", size))
+			s := newBusyScript(t)
+			client, server := s.busy(address)
+			s.drainOne()
+			server.tell(client, "HTTP/1.1 200 OK\r\n"+rest)
+			go io.WriteString(client, postHead+rest)
+			server.expectEnd(io.EOF)
+			receiver := s.accept(s.receivers)
+			receiver.expect(postHead + rest)
+			receiver.send(answer)
+			client.expect(closedAnswer)
+			client.expectEnd(io.EOF)
+		})
+	}
+}
+
+func TestABusyConnectionAlsoLeavesWithoutAnotherRequest(t *testing.T) {
+	s := newBusyScript(t)
+	client, server := s.busy(podAddress)
+	s.drainOne()
+	server.tell(client, answer)
+	server.expectEnd(io.EOF)
+}
+
+func TestEachBusyConnectionCountsOnceAgainstTheLimit(t *testing.T) {
+	s := newBusyScript(t)
+	for range 4 {
+		s.busy(podAddress)
+	}
+	s.order.Limit = 1
+	s.drainOne()
+	s.order.Limit = 2
+	for _, want := range []int{2, 1, 0} {
+		s.expectDrained(want)
+	}
+}
+
+func TestAGateOpensWithoutTheSeverer(t *testing.T) {
+	s := newBusyScript(t)
+	client, server := s.busy(podAddress)
+	s.drainOne()
+	s.whileSevererHangs(func() {
+		server.tell(client, answer)
+		// The request and the FIN share a segment.
+		client.control(func(fd int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_CORK, 1) })
+		client.send(post)
+		s.must(client.Conn.(*net.TCPConn).CloseWrite())
+		server.expect(post)
+		server.expectEnd(io.EOF)
+		server.tell(client, answer)
+		server.Close()
+		client.expectEnd(io.EOF)
+	})
+	s.awaitNoGates()
+}
+
+func TestAGateDelaysAPipeliningClientOnce(t *testing.T) {
+	s := newBusyScript(t)
+	client, server := s.busy(podAddress)
+	s.drainOne()
+	client.tell(server, post)
+	s.awaitNoGates()
+	server.tell(client, answer)
+	s.expectDrained(0)
+}
+
+func TestARequestForThePodItselfPassesTheGate(t *testing.T) {
+	const scrape = "GET /metrics HTTP/1.1\r\nHost: 10.0.0.1\r\n\r\n"
+	s := newBusyScript(t)
+	client, server := s.busy(podAddress)
+	s.drainOne()
+	s.whileSevererHangs(func() { server.tell(client, answer); client.send(scrape) })
+	server.expect(scrape)
+	server.tell(client, answer)
+}
+
+func TestAGateEndsWithItsOrder(t *testing.T) {
+	s := newBusyScript(t)
+	client, server := s.busy(podAddress)
+	s.drainOne()
+	s.order.Receivers = nil
+	s.expectDrained(0)
+	s.awaitNoGates()
+	server.tell(client, answer)
+	client.tell(server, post)
+	s.order.Receivers = newOrder().Receivers
+	s.expectDrained(1)
+}
+
+func TestUploadsAndSocketsWithAFilterGetNoGate(t *testing.T) {
+	s := newBusyScript(t)
+	s.busy(podAddress)
+	s.drainOne()
+	_, filtered := s.busy(podAddress)
+	filtered.control(func(fd int) error {
+		passAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: maxPacketSize}}
+		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, passAll)
+	})
+	client, server := s.keptAlive(podAddress)
+	client.tell(server, strings.TrimSuffix(post, "hi"))
+	s.expectDrained(0)
+	client.tell(server, "hi")
+	s.expectDrained(1)
+}
+
+func TestEachRequestRunsOnceWhileBusyClientsAreDrained(t *testing.T) {
+	n, log := newNetwork(t), t.TempDir()+"/log"
+	node, order := n.startCountingNode(), newOrder()
+	order.IncludesBusy = true
+	n.start(n.pod, "server", "hung", log)
+	n.start(n.outside, "server", "receiver", log)
+	var sent, moved, finished atomic.Int64
+	var clients sync.WaitGroup
+	const clientCount = 16
+	for id := range clientCount {
+		clients.Go(func() {
+			defer finished.Add(1)
+			sockets.RunInNamespace(n.outside, func() error {
+				c := numberingClient{address: []string{podAddress, podAddressIPv6}[id%2], random: rand.NewChaCha8([32]byte{byte(id)})}
+				defer c.hangUp()
+				for !t.Failed() && (int(sent.Load()) < *posts || moved.Load() == 0) {
+					if server, err := c.post(sent.Add(1)); err != nil {
+						t.Error(err)
+					} else if server == "receiver" {
+						moved.Add(1)
+					}
+				}
+				return nil
+			})
+		})
+	}
+	defer clients.Wait()
+	n.await("the last answer", func() bool {
+		_, err := node.Drain(t.Context(), order, node.clients(t))
+		n.must(err)
+		return finished.Load() == clientCount
+	})
+	text, err := os.ReadFile(log)
+	runs := slices.Sorted(strings.Lines(string(text)))
+	if distinct := len(slices.Compact(runs)); len(runs) != distinct || distinct != int(sent.Load()) {
+		t.Errorf("%d of %d requests have run %d times (%v)", distinct, sent.Load(), len(runs), err)
+	}
+	t.Logf("%d requests, %d moved", sent.Load(), moved.Load())
+}
+
+// BenchmarkDrain drains 20 clients from a pod that answers in about 300 ms. A client gives up after 20 answers.
+func BenchmarkDrain(b *testing.B) {
+	for _, includesBusy := range []bool{false, true} {
+		for _, pause := range []time.Duration{0, time.Millisecond, 5 * time.Millisecond, 50 * time.Millisecond} {
+			b.Run(fmt.Sprintf("busy=%t/pause=%v", includesBusy, pause), func(b *testing.B) {
+				for b.Loop() {
+					s := newBusyScript(b)
+					s.order.IncludesBusy = includesBusy
+					s.measureDrain(b, pause)
+				}
+				b.ReportMetric(0, "ns/op")
+			})
+		}
+	}
+}
+
+func (s *script) measureDrain(b *testing.B, pause time.Duration) {
+	const clientCount, maxAnswers = 20, 20
+	ctx, cancel := context.WithCancel(b.Context())
+	var slowAnswers atomic.Int64
+	go http.Serve(s.hung, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		timing.Sleep(ctx, 250*time.Millisecond+rand.N(100*time.Millisecond))
+		slowAnswers.Add(1)
+		io.WriteString(w, digest("/", nil))
+	}))
+	go http.Serve(s.receivers, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Server", "receiver")
+		io.WriteString(w, digest("/", nil))
+	}))
+	var clients sync.WaitGroup
+	var mu sync.Mutex
+	var waits []time.Duration
+	for range clientCount {
+		c := s.connect(podAddress)
+		clients.Go(func() {
+			defer c.Close()
+			for range maxAnswers {
+				began := time.Now()
+				if server, err := ask(c, "/", nil); err != nil {
+					b.Error(err)
+				} else if server == "receiver" {
+					mu.Lock()
+					waits = append(waits, time.Since(began))
+					mu.Unlock()
+					return
+				}
+				timing.Sleep(ctx, pause)
+			}
+		})
+	}
+	go func() { clients.Wait(); cancel() }()
+	for ; ctx.Err() == nil; timing.Sleep(ctx, 50*time.Millisecond+rand.N(100*time.Millisecond)) {
+		_, err := s.drain()
+		s.must(err)
+	}
+	b.ReportMetric(float64(len(waits)), "moved")
+	b.ReportMetric(float64(slowAnswers.Load())/clientCount, "slow-answers/client")
+	if slices.Sort(waits); len(waits) > 0 {
+		b.ReportMetric(waits[len(waits)/2].Seconds()*1000, "ms-median")
+		b.ReportMetric(slices.Max(waits).Seconds()*1000, "ms-max")
+	}
+}
