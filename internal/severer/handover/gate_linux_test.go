@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -78,6 +79,20 @@ func TestABusyConnectionMovesAtTheEndOfItsAnswer(t *testing.T) {
 			client.expectEnd(io.EOF)
 		})
 	}
+}
+
+func TestTheRequestAtAGateNeedsNoRetransmission(t *testing.T) {
+	s := newBusyScript(t)
+	client, server := s.busy(podAddress)
+	s.drainOne()
+	s.whileSevererHangs(func() {
+		server.tell(client, answer)
+		client.send(post)
+		client.control(func(fd int) error { // the socket sends no more packets
+			return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, math.MaxInt32)
+		})
+	})
+	s.accept(s.receivers).expect(post)
 }
 
 func TestABusyConnectionAlsoLeavesWithoutAnotherRequest(t *testing.T) {
