@@ -6,6 +6,8 @@
 //	sim -scene NAME -v   a scene from the real cluster. The scene "all" is a table of all
 //	sim -rebalance       long-lived connections after a scale-up or a rollout
 //
+// -family, -on-slow-answers and -handover change the worlds. -worlds N -slow-pods compares these settings in one table.
+//
 // With -write, it also replaces the table's file in test/results. Run it in the root of the repository then.
 package main
 
@@ -22,11 +24,11 @@ import (
 )
 
 type options struct {
-	seed                          uint64
-	only, scene, family           string
-	worlds                        int
-	onSlowAnswers, handover, list bool
-	rebalance, verbose, write     bool
+	seed                                uint64
+	only, scene, family                 string
+	worlds                              int
+	onSlowAnswers, handover, list       bool
+	slowPods, rebalance, verbose, write bool
 }
 
 func main() {
@@ -37,6 +39,7 @@ func main() {
 	flag.StringVar(&o.family, "family", defaultFamily, "draw the random worlds from the family with this `name`: "+familyNames())
 	flag.BoolVar(&o.onSlowAnswers, "on-slow-answers", false, "set failover.onSlowAnswers in the worlds and scenes")
 	flag.BoolVar(&o.handover, "handover", false, "set failover.handover to HTTP in the worlds and scenes")
+	flag.BoolVar(&o.slowPods, "slow-pods", false, "with -worlds, measure failover.onSlowAnswers in three families, with and without handover")
 	flag.BoolVar(&o.list, "list", false, "with -worlds, list each world with its result")
 	flag.StringVar(&o.scene, "scene", "", "compare the scene with this `name` with its twin, or all")
 	flag.BoolVar(&o.rebalance, "rebalance", false, "measure how Rollcall evens long-lived connections")
@@ -63,6 +66,8 @@ func run(o options) error {
 		return fmt.Errorf("there is no family %q. Choose one of: %s", o.family, familyNames())
 	case o.write && (o.family != defaultFamily || o.onSlowAnswers || o.handover || o.only != "" || o.verbose && o.worlds == 0 || o.scene != ""):
 		return errors.New("-write needs a whole table: leave out -only, -family, -on-slow-answers, -handover, -scene and -v")
+	case o.slowPods:
+		return runSlowPods(o)
 	case o.rebalance:
 		return runRebalance(o)
 	case o.worlds != 0:

@@ -105,13 +105,18 @@ func compareAll(n int, world func(i int) services.World) ([]comparison, error) {
 	return all, cmp.Or(errs...)
 }
 
+// compareWorlds runs the random worlds that the flags ask for.
+func (o options) compareWorlds() ([]comparison, error) {
+	if o.worlds <= 0 {
+		return nil, errors.New("-worlds must be above 0")
+	}
+	return compareAll(o.worlds, func(i int) services.World { return o.world(o.seed + uint64(i)) })
+}
+
 // runWorlds compares random worlds with their twins. The result for test/results also has the scenes.
 func runWorlds(o options) error {
-	if o.worlds < 0 {
-		return errors.New("-worlds must be above 0")
-	}
 	began := time.Now()
-	all, err := compareAll(o.worlds, func(i int) services.World { return o.world(o.seed + uint64(i)) })
+	all, err := o.compareWorlds()
 	if err != nil {
 		return err
 	}
@@ -180,13 +185,17 @@ func verdictTable(all []comparison) string {
 	rows := [][]string{{"worlds", "count", "better", "equal", "worse", "with a Failover"}}
 	for _, name := range names {
 		_, label, _ := strings.Cut(name, " ")
-		row := []string{label, fmt.Sprint(len(groups[name]))}
-		for _, v := range []services.Verdict{services.Better, services.Equal, services.Worse} {
-			row = append(row, share(groups[name], func(c comparison) bool { return c.Verdict() == v }))
-		}
-		rows = append(rows, append(row, share(groups[name], func(c comparison) bool { return c.Failovers > 0 })))
+		rows = append(rows, append([]string{label, fmt.Sprint(len(groups[name]))}, verdictCells(groups[name])...))
 	}
 	return results.Table(rows)
+}
+
+// verdictCells returns the shares of worlds that are better, equal and worse, and of those with a Failover.
+func verdictCells(all []comparison) (cells []string) {
+	for _, v := range []services.Verdict{services.Better, services.Equal, services.Worse} {
+		cells = append(cells, share(all, func(c comparison) bool { return c.Verdict() == v }))
+	}
+	return append(cells, share(all, func(c comparison) bool { return c.Failovers > 0 }))
 }
 
 func filter(all []comparison, keep func(comparison) bool) []comparison {

@@ -31,7 +31,8 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 
 	reported := make(chan wire.Observation, 100)
 	w := &serverWatcher{
-		target: Target{Server: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
+		handover: noHandover,
+		target:   Target{Server: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 		openNamespace: func(ctx context.Context, a []netip.Addr) (podSockets, error) {
 			return uncounted(sever.Enter(ctx, dir, a))
 		},

@@ -9,10 +9,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
+
+// noHandover is the Node of a severer without the privileges.
+var noHandover *handover.Node
 
 const listenerInode = 9999
 
@@ -103,7 +107,8 @@ func (p *fakePodSockets) Close() error {
 func newTestWatcher(p *fakePodSockets) (w *serverWatcher, reported *[]wire.Observation) {
 	reported = &[]wire.Observation{}
 	w = &serverWatcher{
-		target: Target{Server: "shop/web-0", UID: "u", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}},
+		handover: noHandover,
+		target:   Target{Server: "shop/web-0", UID: "u", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}},
 		openNamespace: func(context.Context, []netip.Addr) (podSockets, error) {
 			if errors.Is(p.listErr, sockets.ErrNoNamespace) {
 				return nil, p.listErr

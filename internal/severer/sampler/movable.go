@@ -1,10 +1,22 @@
 package sampler
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
+
+// handoverReader has the methods of handover.Node that a watcher uses.
+type handoverReader interface {
+	Problem(types.UID) error
+	Protocol(types.UID, sockets.Socket) handover.Protocol
+	DequeuedAt(types.UID) time.Time
+	PausedAt(types.UID) time.Time
+}
 
 func newMovableGauge() *prometheus.GaugeVec {
 	return prometheus.NewGaugeVec(prometheus.GaugeOpts{

@@ -276,7 +276,8 @@ func BenchmarkNode(b *testing.B) {
 		}
 		namespacetest.BindMount(b, pod, sub, "cni")
 		w := &serverWatcher{
-			target: Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
+			handover: noHandover,
+			target:   Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 			openNamespace: func(ctx context.Context, a []netip.Addr) (podSockets, error) {
 				return uncounted(sever.Enter(ctx, sub, a))
 			},

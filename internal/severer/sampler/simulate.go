@@ -23,13 +23,14 @@ func Simulate(host simhost.Host, localObjects, observerPods client.Reader) simho
 	s.openNamespace = func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
 		return host.Kernel.Enter(addresses)
 	}
-	return &simulatedSampler{Sampler: s, cluster: k, running: map[string]runningWatcher{}}
+	return &simulatedSampler{Sampler: s, cluster: k, handover: host.Handover, running: map[string]runningWatcher{}}
 }
 
 // simulatedSampler takes the place of the goroutines of a Sampler and its KubeCluster.
 type simulatedSampler struct {
 	*Sampler
 	cluster  *KubeCluster
+	handover handoverReader
 	running  map[string]runningWatcher
 	watchers []*simulatedWatcher // in the order of their start
 }
@@ -59,6 +60,7 @@ func (s *simulatedSampler) Step(ctx context.Context) (next time.Time) {
 }
 
 func (s *simulatedSampler) startWatcher(w *serverWatcher) (stop func()) {
+	w.handover = s.handover
 	s.watchers = append(s.watchers, &simulatedWatcher{w, w.start()})
 	return func() {
 		s.watchers = slices.DeleteFunc(s.watchers, func(o *simulatedWatcher) bool { return o.serverWatcher == w })

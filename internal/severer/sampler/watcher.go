@@ -12,7 +12,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
@@ -69,8 +68,8 @@ type podSockets interface {
 // serverWatcher observes the sockets and cgroups of one server. Only one goroutine uses it.
 type serverWatcher struct {
 	target            Target
-	source            *timing.Source       // nil, except in the simulator
-	handover          *handover.Node       // may be nil
+	source            *timing.Source // nil, except in the simulator
+	handover          handoverReader
 	requestMetrics    *requestMetrics      // may be nil
 	traffic           *nodeTraffic         // may be nil
 	movable           *prometheus.GaugeVec // may be nil

@@ -29,6 +29,9 @@ type fakeTaker struct {
 	err      error
 }
 
+func (fakeTaker) DequeuedAt(types.UID) time.Time { return time.Time{} }
+func (fakeTaker) PausedAt(types.UID) time.Time   { return time.Time{} }
+
 func (f fakeTaker) Round(context.Context, handover.Order) (int, error) { return 0, f.err }
 
 func (f fakeTaker) Prospect(_ types.UID, s sockets.Socket) handover.Prospect {

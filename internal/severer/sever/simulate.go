@@ -35,7 +35,7 @@ func Simulate(ctx context.Context, host simhost.Host, api client.Client, history
 		return nil, err
 	}
 	simulated := &simulatedSeverer{severer: s}
-	s.ctx, s.source, s.findProcesses = ctx, host.Source, host.Kernel.InNamespace
+	s.ctx, s.source, s.findProcesses, s.taker = ctx, host.Source, host.Kernel.InNamespace, host.Handover
 	s.startJob = func(ctx context.Context, j *severJob) {
 		simulated.jobs = append(simulated.jobs, &simulatedJob{severJob: j, ctx: ctx})
 	}

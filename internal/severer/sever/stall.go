@@ -65,7 +65,7 @@ func (j *severJob) measureStall(ctx context.Context, order *v1alpha1.SeverOrder,
 	history := j.severer.history
 	for number, port := range ports {
 		port.AnsweredAt, port.HasProxy = history.AnsweredAt(order.PodUID, number, now), j.connLister.HasSidecar()
-		port.PausedAt = j.severer.cfg.Handover.PausedAt(order.PodUID)
+		port.PausedAt = j.severer.taker.PausedAt(order.PodUID)
 		s.metersByPort[number].End(port)
 		stall := s.metersByPort[number].Stall()
 		stall.MaxLength = now.Sub(s.noStallBefore)
@@ -96,7 +96,7 @@ func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, no
 			s.metersByPort[number] = &meter.Meter{}
 		}
 		s.metersByPort[number].Begin(now, earlierWork)
-		ports[number] = meter.Port{QueueLength: listeners.Queued, IsStopped: isStopped, DequeuedAt: j.severer.cfg.Handover.DequeuedAt(order.PodUID)}
+		ports[number] = meter.Port{QueueLength: listeners.Queued, IsStopped: isStopped, DequeuedAt: j.severer.taker.DequeuedAt(order.PodUID)}
 	}
 	return ports, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
@@ -27,6 +28,7 @@ type Host struct {
 	Installation v1alpha1.Installation
 	Source       *timing.Source
 	Kernel       Kernel
+	Handover     Handover
 	// Collector receives the sampler's observations.
 	Collector *report.Collector
 	// WriteStatus writes the severer's part of a Failover's status.
@@ -52,6 +54,19 @@ type Namespace interface {
 	CountRequests(outcomes.Target) (outcomes.Tap, error)
 	Destroy(ctx context.Context, s sockets.Socket) error
 	Close() error
+}
+
+// Handover takes connections from the pods of a node. Its methods are those of handover.Node. The Kernel must not list
+// a connection that was taken.
+type Handover interface {
+	Round(context.Context, handover.Order) (int, error)
+	Drain(context.Context, handover.Order, []sockets.Socket) ([]uint64, error)
+	Refuse(ctx context.Context, o handover.Order, s sockets.Socket, mayFail bool) (bool, error)
+	Prospect(types.UID, sockets.Socket) handover.Prospect
+	Protocol(types.UID, sockets.Socket) handover.Protocol
+	Problem(types.UID) error
+	DequeuedAt(types.UID) time.Time
+	PausedAt(types.UID) time.Time
 }
 
 // Stepper is a program that runs only when it is called.

@@ -139,9 +139,9 @@ func (c *client) send(r *request) {
 		if r.conn == nil {
 			c.end(r, refused)
 		}
-	case r.conn.isOpen:
+	case r.conn.isOpen, r.conn.relay != nil:
 		r.conn.send(r)
-	default: // the connection was reset while it was idle, and the client hasn't noticed
+	default: // the connection has ended while it was idle, and the client hasn't noticed
 		c.end(r, wasReset)
 	}
 	if c.Timeout > 0 {
@@ -193,7 +193,9 @@ func (c *client) onAnswer(conn *conn, r *request) {
 		r.waited, r.nextEventAt = r.waited+max(0, now-r.nextEventAt), now+c.Every
 		return
 	}
-	if !r.closesConn && conn.pod.kind() != SyncWorkers { // a sync worker says "Connection: close"
+	if conn.isDraining {
+		conn.leave()
+	} else if !r.closesConn && conn.pod.kind() != SyncWorkers { // a sync worker says "Connection: close"
 		c.idle = append(c.idle, conn)
 	}
 	c.end(r, answered)
@@ -208,6 +210,32 @@ func (c *client) onLost(conn *conn) {
 	if conn == c.channel {
 		c.channel = nil
 		c.reconnectSoon()
+	}
+}
+
+// onGoAway makes a Channel connect again at once. Its open request stays on the old connection.
+func (c *client) onGoAway(conn *conn) {
+	if conn != c.channel {
+		return
+	}
+	if c.openRequestOn(conn) == nil {
+		c.idle = remove(c.idle, conn)
+		conn.leave()
+	}
+	c.connect()
+}
+
+// onRefused makes a Channel repeat the request that a GOAWAY has refused, if its new connection is free.
+func (c *client) onRefused(conn *conn) {
+	switch r := c.openRequestOn(conn); {
+	case r == nil:
+	case c.channel == nil, c.openRequestOn(c.channel) != nil:
+		c.end(r, refused)
+	default:
+		r.conn, c.idle = c.channel, nil
+		if r.conn.isOpen {
+			r.conn.send(r)
+		}
 	}
 }
 

@@ -23,7 +23,7 @@ type caller interface {
 	onConnected(*conn)
 	// onAnswer is also called for each event of a stream.
 	onAnswer(*conn, *request)
-	// onLost means that the connection was reset, or that the kernel gave up connecting.
+	// onLost means that the connection was reset, or closed while it was idle, or that the kernel gave up connecting.
 	onLost(*conn)
 }
 
@@ -50,6 +50,11 @@ type conn struct {
 	// stallAtReset is how long the server had stalled when the connection was reset.
 	stallAtReset time.Duration
 
+	// relay is set while the severer has the connection in place of the server. isOpen is then false.
+	relay *relay
+	// isDraining is true after a GOAWAY or "Connection: close" from the severer. The caller then sends no more requests.
+	isDraining bool
+
 	owner *process // nil in the accept queue
 	// unread is the request that the server has yet to read, and serving the one that it works on.
 	unread, serving *request
@@ -74,7 +79,7 @@ func (s *simulation) dialAfter(delay time.Duration, from netip.Addr, to *pod, p 
 
 func (c *conn) handshake() {
 	p, s := c.pod, c.pod.sim
-	switch isFull := len(p.acceptQueue) > s.world.Server.Backlog; {
+	switch isFull := p.isAcceptQueueFull(); {
 	case c.hasCallerLeft:
 	case isFull && c.synRetries == maxSYNRetries:
 		c.caller.onLost(c)
@@ -90,8 +95,26 @@ func (c *conn) handshake() {
 	}
 }
 
+func (c *conn) isChannel() bool {
+	owner, isClient := c.caller.(*client)
+	return isClient && owner.Kind == Channel
+}
+
+// isProbe reports whether the connection is for a health check, of the kubelet or of an agent.
+func (c *conn) isProbe() bool {
+	if x, isRelay := c.caller.(*relay); isRelay {
+		return x.client.isProbe()
+	}
+	_, isClient := c.caller.(*client)
+	return !isClient
+}
+
 // send delivers a request to the pod's kernel.
 func (c *conn) send(r *request) {
+	if c.relay != nil {
+		c.relay.onRequest(r)
+		return
+	}
 	c.unread, c.lastReceiveAt = r, c.pod.sim.now
 	c.segmentsReceived++
 	c.pod.tap.onClientData(c.pod.sim.now, c.remote, requestSize)
@@ -100,7 +123,12 @@ func (c *conn) send(r *request) {
 
 // closeWrite sends a FIN. The kernel counts it as one byte.
 func (c *conn) closeWrite() {
-	if c.isOpen && !c.hasFIN {
+	switch {
+	case c.hasFIN:
+	case c.relay != nil:
+		c.hasFIN = true
+		c.relay.onClientEnd()
+	case c.isOpen:
 		c.hasFIN = true
 		c.pod.tap.onClientEnd(c.pod.sim.now, c.remote)
 		c.receive(1)
@@ -129,6 +157,10 @@ func (c *conn) write(r *request, size uint64) {
 	c.bytesSent, c.lastSendAt = c.bytesSent+size, c.pod.sim.now
 	c.segmentsSent++
 	c.pod.tap.onServerData(c.pod.sim.now, c.remote, http.StatusOK)
+	c.deliverAnswer(r)
+}
+
+func (c *conn) deliverAnswer(r *request) {
 	c.pod.sim.after(roundTrip, func() {
 		if !c.hasCallerLeft {
 			c.caller.onAnswer(c, r)
@@ -152,6 +184,10 @@ func (c *conn) close() {
 func (c *conn) reset() {
 	c.wasStalled, c.stallAtReset = c.pod.isStalledFor(c), c.pod.stallLength(c)
 	c.close()
+	c.deliverLoss()
+}
+
+func (c *conn) deliverLoss() {
 	c.pod.sim.after(roundTrip, func() {
 		if !c.hasCallerLeft {
 			c.caller.onLost(c)

@@ -18,9 +18,13 @@
 //   - The Kubernetes API, etcd, the controller's executor, and the delivery of reports and probe lists. They only
 //     add a fixed delay, and never fail.
 //   - An agent's probe, which is a modelled request and has no HTTP text.
+//   - The eBPF program that counts requests.
+//   - Package handover, with its limits: handovers, held connections, relays and GOAWAY. The real severer decides when
+//     to use them. The model misses no packet, and takes a connection in no time.
 //
 // These are left out: cgroups and CPU limits, servers that compete for a processor, packet loss, failed nodes,
-// sidecars, TLS, HTTP/2, liveness probes, evictions, derived Presences, and clients that repeat a request.
+// sidecars, TLS, concurrent calls on one connection, liveness probes, evictions, derived Presences, and clients that
+// repeat a failed request.
 //
 // Only the files rollcall*.go import Rollcall. The others know nothing of its policy, so a new policy can be
 // compared with the old one on the same seeds.

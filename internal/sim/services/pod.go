@@ -68,6 +68,15 @@ func (p *pod) setReady(isReady bool) {
 	}
 }
 
+func (s *simulation) podAt(address netip.Addr) *pod {
+	return s.pods[slices.IndexFunc(s.pods, func(p *pod) bool { return p.address == address })]
+}
+
+func (p *pod) isAcceptQueueFull() bool { return len(p.acceptQueue) > p.sim.world.Server.Backlog }
+
+// isReachable reports whether a handshake with the pod would succeed now.
+func (p *pod) isReachable() bool { return !p.isDeleted && !p.isAcceptQueueFull() }
+
 func (p *pod) String() string { return p.name }
 
 // The networks of the addresses.

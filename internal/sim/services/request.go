@@ -47,6 +47,8 @@ type request struct {
 	isRefusedByServer bool
 	// wasStalled is true if the request ended without an answer while a fault kept its server from serving it.
 	wasStalled bool
+	// rescuedAt is when the severer took the unread request from a server that a fault held up, or zero.
+	rescuedAt time.Duration
 	// firstAnswerAt is zero without an answer. For a stream, nextEventAt is when the next event is due.
 	firstAnswerAt, nextEventAt time.Duration
 	// waited is how much longer an answered request took than compute and wait together. Without an answer, the
@@ -69,6 +71,9 @@ func (r *request) finish(how outcome, now time.Duration) {
 		r.waited = now - r.sentAt
 	}
 	if c := r.conn; c != nil && how != answered {
+		for c.relay != nil && c.relay.server != nil {
+			c = c.relay.server
+		}
 		r.wasStalled = c.wasStalled || how != wasReset && c.pod.isStalledFor(c)
 	}
 }

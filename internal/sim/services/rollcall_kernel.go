@@ -96,7 +96,7 @@ func (n namespace) Refresh(_ context.Context, connections []sockets.Socket, visi
 		if s.State == sockets.Listen {
 			continue // as if the lookup missed this listener, which can happen when sockets share a port
 		}
-		if c := n.connOf(s); c.isOpen && stateOf(c) == sockets.Established {
+		if c := n.pod.sim.connOf(s); c.isOpen && stateOf(c) == sockets.Established {
 			visit(socketOf(c, true))
 		}
 	}
@@ -107,7 +107,7 @@ func (n namespace) Destroy(_ context.Context, s sockets.Socket) error {
 	if s.State == sockets.Listen {
 		return sockets.ErrNotConnected
 	}
-	c := n.connOf(s)
+	c := n.pod.sim.connOf(s)
 	if !c.isOpen {
 		return sockets.ErrSocketGone
 	}
@@ -116,7 +116,7 @@ func (n namespace) Destroy(_ context.Context, s sockets.Socket) error {
 	return nil
 }
 
-func (n namespace) connOf(s sockets.Socket) *conn { return n.pod.sim.conns[s.Cookie-firstConnID] }
+func (s *simulation) connOf(socket sockets.Socket) *conn { return s.conns[socket.Cookie-firstConnID] }
 
 func stateOf(c *conn) sockets.State {
 	if c.hasFIN {

@@ -112,16 +112,15 @@ func presenceObject(w World) (*v1alpha1.Presence, error) {
 	if err := yaml.Unmarshal([]byte(w.Presence), &fields); err != nil {
 		return nil, fmt.Errorf("read the Presence: %w", err)
 	}
-	if failover, isSet := fields["failover"].(map[string]any); isSet {
-		if w.OnSlowAnswers {
-			failover["onSlowAnswers"] = true
-		}
-		if w.HandsOver {
-			failover["handover"] = "HTTP"
-		}
-	}
 	if err := addDefaults(fields, schema); err != nil {
 		return nil, err
+	}
+	failover := fields["failover"].(map[string]any) // the CRD has a default
+	if w.OnSlowAnswers {
+		failover["onSlowAnswers"] = true
+	}
+	if w.HandsOver {
+		failover["handover"] = "HTTP"
 	}
 	text, err := json.Marshal(fields)
 	if err != nil {

@@ -108,8 +108,12 @@ func (s *simulation) hangEndedAfter() time.Duration {
 func (c *client) servedAgainAt() (at time.Duration, wasHeldUp bool) {
 	var heldUntil time.Duration
 	for _, r := range c.sent {
-		if r.wasStalled && r.kind != longRequest { // a long request is the stall's cause
+		switch {
+		case r.kind == longRequest: // it is the stall's cause
+		case r.wasStalled:
 			heldUntil = max(heldUntil, r.endedAt)
+		default:
+			heldUntil = max(heldUntil, r.rescuedAt)
 		}
 	}
 	at = Forever

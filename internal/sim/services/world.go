@@ -86,9 +86,9 @@ type ClientKind string
 const (
 	// Fresh opens a connection for each request.
 	Fresh ClientKind = "fresh"
-	// KeptAlive reuses its connection. It notices a reset only when its next request fails.
+	// KeptAlive reuses its connection. It notices that the connection has ended only when its next request fails.
 	KeptAlive ClientKind = "kept-alive"
-	// Pool reuses its connections, and drops an idle one as soon as it is reset.
+	// Pool reuses its connections, and drops an idle one as soon as it ends.
 	Pool ClientKind = "pooled"
 	// Channel always has a connection, as gRPC does. It sends its requests at a fixed interval.
 	Channel ClientKind = "channel"
@@ -96,7 +96,7 @@ const (
 	Stream ClientKind = "stream"
 )
 
-// Clients is a group of equal clients. They never repeat a request.
+// Clients is a group of equal clients. They repeat a request only if a GOAWAY refuses it.
 type Clients struct {
 	Kind  ClientKind
 	Count int

@@ -1,0 +1,201 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// These constants have the same names and values as in package handover, which explains them.
+const (
+	maxRelays, maxHeld, maxDials   = 512, 256, 2
+	maxStandstill, maxProbeDelay   = 2 * time.Second, 250 * time.Millisecond
+	maxOrderAge, holdCheckInterval = 3 * time.Second, 500 * time.Millisecond
+	dialResultTTL, minStreamTime   = 10 * time.Second, 30 * time.Second
+	closeGrace, goAwayGrace        = time.Second, 250 * time.Millisecond
+)
+
+var (
+	errStandstill  = errors.New("the severer can't take the connections")
+	errUnreachable = errors.New("the pod can't reach its peers")
+	errUnfinished  = errors.New("the receiver's answer didn't reach the client")
+)
+
+// nodeHandover models handover.Node. It has seen each connection from its start. A Channel speaks HTTP/2 as grpc-go
+// does, and all other clients speak HTTP/1.1.
+type nodeHandover struct {
+	sim  *simulation
+	pods map[types.UID]*podHandover
+	// relays counts the connections that the severer has. held counts those of them that it took while they were idle.
+	relays, held int
+}
+
+// podHandover is the state of a nodeHandover for one pod.
+type podHandover struct {
+	*nodeHandover
+	receiverIndex        int
+	dequeuedAt, pausedAt time.Time
+	// standstillSince is since when rounds find requests and take none, or zero.
+	standstillSince, lastRoundAt time.Duration
+	// Idle connections are held until holdsUntil, and their requests go to holdReceivers.
+	holdReceivers []netip.AddrPort
+	holdsUntil    time.Duration
+	// checkedAt is when the severer last tested that it can reach a receiver.
+	checkedAt map[netip.AddrPort]time.Duration
+	goAwayAt  map[*conn]time.Duration
+}
+
+func newNodeHandover(s *simulation) *nodeHandover {
+	return &nodeHandover{sim: s, pods: map[types.UID]*podHandover{}}
+}
+
+func (n *nodeHandover) forPod(uid types.UID) *podHandover {
+	if n.pods[uid] == nil {
+		n.pods[uid] = &podHandover{nodeHandover: n, checkedAt: map[netip.AddrPort]time.Duration{}, goAwayAt: map[*conn]time.Duration{}}
+	}
+	return n.pods[uid]
+}
+
+func (n *nodeHandover) Problem(types.UID) error            { return nil }
+func (n *nodeHandover) DequeuedAt(uid types.UID) time.Time { return n.forPod(uid).dequeuedAt }
+func (n *nodeHandover) PausedAt(uid types.UID) time.Time   { return n.forPod(uid).pausedAt }
+
+func (n *nodeHandover) Prospect(_ types.UID, s sockets.Socket) handover.Prospect {
+	if s.TCPInfo == nil {
+		return handover.None
+	}
+	return prospectOf(n.sim.connOf(s))
+}
+
+func prospectOf(c *conn) handover.Prospect {
+	switch {
+	case !c.isOpen, c.hasFIN, c.serving != nil, c.isChannel(), c.isProbe():
+		return handover.None
+	case c.unread == nil:
+		return handover.Idle
+	}
+	return handover.Waiting
+}
+
+// Round hands over the requests in the accept queue, and then those on accepted connections, the oldest first.
+func (n *nodeHandover) Round(_ context.Context, o handover.Order) (begun int, err error) {
+	h, p := n.forPod(o.UID), n.sim.podAt(o.Pod.Addresses[0])
+	if len(o.Receivers[serverPort]) == 0 {
+		return 0, h.checkStandstill(false)
+	}
+	due := slices.DeleteFunc(slices.Clone(p.conns), func(c *conn) bool {
+		return c.owner == nil || prospectOf(c) != handover.Waiting || n.sim.now-c.lastReceiveAt < o.MinWait
+	})
+	slices.SortStableFunc(due, func(a, b *conn) int { return cmp.Compare(a.lastReceiveAt, b.lastReceiveAt) })
+	queued := countReachableRequests(p, o)
+	begun, err = min(queued, o.Limit), h.checkStandstill(queued+len(due) > 0)
+	h.dequeue(p, o, begun)
+	for _, c := range due {
+		if begun >= o.Limit || n.relays == maxRelays {
+			break
+		}
+		begun++
+		if to := h.nextReceiver(o.Receivers[serverPort]); to != nil {
+			h.handOver(c, to, o)
+		}
+	}
+	return begun, err
+}
+
+func mayPipeBack(c *conn, o handover.Order) bool {
+	return c.remote.Addr() == c.pod.address || o.TrustedObservers[c.remote.Addr()]
+}
+
+// countReachableRequests counts the requests in the accept queue that are ahead of the kubelet's probes. It returns zero
+// until a request is due, and while the queue has a client that can't be handed over.
+func countReachableRequests(p *pod, o handover.Order) (count int) {
+	var arrivals []time.Duration
+	probedAt := Forever
+	for _, c := range p.acceptQueue {
+		switch {
+		case !c.isOpen, c.hasFIN, mayPipeBack(c, o):
+		case c.isProbe():
+			probedAt = min(probedAt, c.lastReceiveAt)
+		case prospectOf(c) == handover.Waiting:
+			arrivals = append(arrivals, c.lastReceiveAt)
+		default:
+			return 0
+		}
+	}
+	for _, at := range arrivals {
+		if p.sim.now-arrivals[0] >= o.MinWait && probedAt-at > maxProbeDelay {
+			count++
+		}
+	}
+	return count
+}
+
+// dequeue accepts connections in place of the server, until it has handed over count requests whose clients wait.
+func (h *podHandover) dequeue(p *pod, o handover.Order, count int) {
+	for count > 0 && h.relays < maxRelays {
+		h.dequeuedAt = epoch.Add(h.sim.now)
+		to := h.nextReceiver(o.Receivers[serverPort])
+		if to == nil {
+			return
+		}
+		c := p.acceptQueue[0]
+		p.acceptQueue = p.acceptQueue[1:]
+		switch {
+		case !c.isOpen:
+		case mayPipeBack(c, o):
+			h.take(c, o.MaxSilence, func(error) {}).dial(p)
+		case c.isProbe(), c.isChannel(), c.unread == nil: // the caller has left
+			c.detach()
+		case c.hasFIN: // the severer can't tell a client that has left from one that has only finished sending
+			h.handOver(c, to, o)
+		default:
+			h.handOver(c, to, o)
+			count--
+		}
+	}
+}
+
+func (h *podHandover) handOver(c *conn, to *pod, o handover.Order) {
+	h.sim.note("severer: hands a request over from %s to %s", c.pod, to)
+	if c.pod.isStalledFor(c) {
+		c.unread.rescuedAt = h.sim.now
+	}
+	h.standstillSince = 0
+	o.OnTaken()
+	h.take(c, o.MaxSilence, o.OnEnd).dial(to)
+}
+
+// nextReceiver returns the receiver whose turn it is, or the next one. It returns nil if neither can be reached.
+func (h *podHandover) nextReceiver(receivers []netip.AddrPort) *pod {
+	h.receiverIndex++
+	for i := range maxDials {
+		if p := h.sim.podAt(receivers[(h.receiverIndex+i)%len(receivers)].Addr()); p.isReachable() {
+			return p
+		}
+	}
+	return nil
+}
+
+// checkStandstill records a round. It returns an error once requests have waited for maxStandstill, and none was taken.
+func (h *podHandover) checkStandstill(hasWork bool) error {
+	now := h.sim.now
+	if hasFailed := h.lastRoundAt-h.standstillSince >= maxStandstill; now-h.lastRoundAt > maxStandstill || !hasWork && !hasFailed {
+		h.standstillSince = 0
+	}
+	h.lastRoundAt = now
+	if hasWork {
+		h.standstillSince = cmp.Or(h.standstillSince, now)
+	}
+	if h.standstillSince > 0 && now-h.standstillSince >= maxStandstill {
+		return errStandstill
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package services
+
+import (
+	"errors"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/testsize"
+)
+
+func TestHandoverSavesTheClientsOfAStoppedPod(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []ClientKind{Fresh, KeptAlive, Pool, Channel} {
+		w := scene(t, "stopped", 1)
+		w.Clients[0].Kind, w.SeverAfter, w.HandsOver = kind, 0, true
+		r := compare(t, w)
+		if r.With.Errors()+r.With.StillWaiting > 0 || r.With.HangEndedAfter == 0 || r.With.LongestWait > 6*time.Second || r.Twin.StillWaiting == 0 {
+			t.Errorf("%s clients:\n%s", kind, r)
+		}
+	}
+}
+
+func TestADrainLeavesOnlyTheStreams(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []ClientKind{KeptAlive, Pool, Channel} {
+		w := scene(t, "draining", 1)
+		w.HandsOver = true
+		w.Clients = append(w.Clients, Clients{Kind: kind, Count: 20, Every: time.Second, Compute: quickRequest, StartsOnVictim: true})
+		s := withRollcall(t, w)
+		s.run()
+		counts, connected := s.connsByPod()
+		if score := s.finish(); score.Errors() > 0 || counts[0] != w.Clients[0].Count || connected != len(s.clients) {
+			t.Errorf("%s clients: the pods have %v connections: %s", kind, counts, score)
+		}
+	}
+}
+
+func TestRebalanceWithDrainsFailsNoRequest(t *testing.T) {
+	t.Parallel()
+	w := rebalanceWorld(1, 3, Clients{Kind: KeptAlive, Count: 60, Every: time.Second, Compute: quickRequest, StartsOnVictim: true})
+	w.HandsOver, w.Duration = true, 4*time.Minute
+	s := withRollcall(t, w)
+	s.run()
+	if score := s.finish(); score.Errors() > 0 || s.mostConnections() > 30 {
+		t.Errorf("a pod has %d connections: %s", s.mostConnections(), score)
+	}
+}
+
+func TestWorldsWithHandoverKeepTheDeadlinesAndRepeatThemselves(t *testing.T) {
+	t.Parallel()
+	handsOver := false
+	for seed := range testsize.Choose[uint64](10, 30) {
+		w := RandomWorld(seed)
+		w.HandsOver = true
+		var timeline strings.Builder
+		r, err := Compare(t.Context(), w, &timeline)
+		if again := compare(t, w); err != nil || again != r {
+			t.Errorf("seed %d: got the error %v, and the results\n%s\n%s", seed, err, r, again)
+		}
+		checkInvariants(t, w, r)
+		handsOver = handsOver || strings.Contains(timeline.String(), "hands a request over")
+	}
+	if !handsOver {
+		t.Error("no request was handed over, so the worlds have tested nothing")
+	}
+}
+
+// handoverFixture has two pods without Rollcall, and an order to move clients from the first to the second.
+type handoverFixture struct {
+	*simulation
+	node  *nodeHandover
+	order handover.Order
+	ends  []error
+}
+
+func newHandoverFixture() *handoverFixture {
+	s := newSimulation(World{Nodes: 1, Pods: 2, Server: uvicorn, Fault: Fault{Kind: NoFault}}, nil)
+	f := &handoverFixture{simulation: s, node: newNodeHandover(s)}
+	f.order = handover.Order{
+		Pod:       podconns.Pod{Addresses: []netip.Addr{s.victim().address}},
+		Receivers: map[uint16][]netip.AddrPort{serverPort: {netip.AddrPortFrom(s.pods[1].address, serverPort)}},
+		Limit:     1000, MaxSilence: time.Minute, MaxHold: time.Minute, OnTaken: func() {}, OnEnd: func(err error) { f.ends = append(f.ends, err) },
+	}
+	return f
+}
+
+// addClients lets new clients send one request each to the first pod.
+func (f *handoverFixture) addClients(count int) {
+	for range count {
+		c := f.addClient(Clients{Kind: Pool, StartsOnVictim: true})
+		c.send(&request{client: c})
+	}
+	f.runUntil(f.now + time.Second)
+}
+
+func TestHoldsAreLimitedAndEndWithTheirOrder(t *testing.T) {
+	f := newHandoverFixture()
+	f.addClients(maxHeld + 10)
+	var conns []sockets.Socket
+	for _, c := range f.conns {
+		conns = append(conns, socketOf(c, true))
+	}
+	for range 10 {
+		if _, err := f.node.Drain(t.Context(), f.order, conns); err != nil {
+			t.Fatal(err)
+		}
+		f.runUntil(f.now + time.Second)
+	}
+	if left := len(f.victim().conns); left != 10 || len(f.ends) > 0 {
+		t.Fatalf("the server has %d connections, and %d holds have ended, want 10 and 0", left, len(f.ends))
+	}
+	f.runUntil(f.now + maxOrderAge)
+	if len(f.ends) != maxHeld || !errors.Is(f.ends[0], handover.ErrNoRequest) || f.node.relays+f.node.held > 0 || len(f.clients[0].idle) > 0 {
+		t.Errorf("%d holds have ended, and %d slots are taken", len(f.ends), f.node.relays)
+	}
+}
+
+func TestAProbeOfTheKubeletBlocksTheRequestsBehindIt(t *testing.T) {
+	f := newHandoverFixture()
+	f.victim().setFault(Fault{Kind: Stop}, true)
+	f.addClients(2)
+	(&kubeletProbe{Readiness: Readiness{IsHTTP: true, Period: Forever, Timeout: 5 * time.Second}, pod: f.victim()}).probe()
+	f.addClients(3)
+	for _, want := range []int{2, 0, 3} {
+		if begun, err := f.node.Round(t.Context(), f.order); begun != want || err != nil {
+			t.Errorf("after %v: got %d handovers and the error %v, want %d", f.now, begun, err, want)
+		}
+		f.runUntil(f.now + 3*time.Second)
+	}
+	if score := f.finish(); score.Errors()+score.StillWaiting > 0 {
+		t.Error(score)
+	}
+}
+
+func TestASilentReceiverFillsTheRelaysAndFailsTheirRequests(t *testing.T) {
+	f := newHandoverFixture()
+	for _, p := range f.pods {
+		p.setFault(Fault{Kind: Stop}, true)
+	}
+	f.addClients(maxRelays + 1)
+	var err error
+	for range 4 {
+		_, err = f.node.Round(t.Context(), f.order)
+		f.runUntil(f.now + time.Second)
+	}
+	f.runUntil(f.now + f.order.MaxSilence)
+	if score := f.finish(); !errors.Is(err, errStandstill) || score.Failed != maxRelays || score.StillWaiting != 1 {
+		t.Errorf("got the error %v: %s", err, score)
+	}
+}
