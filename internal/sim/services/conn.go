@@ -52,6 +52,9 @@ type conn struct {
 
 	// relay is set while the severer has the connection in place of the server. isOpen is then false.
 	relay *relay
+	// gate is set while the severer waits for the end of an answer. It is called before a request arrives, and may set
+	// relay.
+	gate func()
 	// isDraining is true after a GOAWAY or "Connection: close" from the severer. The caller then sends no more requests.
 	isDraining bool
 
@@ -111,6 +114,9 @@ func (c *conn) isProbe() bool {
 
 // send delivers a request to the pod's kernel.
 func (c *conn) send(r *request) {
+	if c.gate != nil {
+		c.gate()
+	}
 	if c.relay != nil {
 		c.relay.onRequest(r)
 		return

@@ -12,6 +12,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
+// ackDelay is how long a client's kernel waits before it acknowledges an answer. Until then, the connection is busy.
+const ackDelay = 40 * time.Millisecond
+
 var errNotNow = errors.New("the connection can't be moved now")
 
 func (n *nodeHandover) Protocol(_ types.UID, s sockets.Socket) handover.Protocol {
@@ -29,46 +32,90 @@ func (n *nodeHandover) Protocol(_ types.UID, s sockets.Socket) handover.Protocol
 }
 
 // Drain sends a GOAWAY to each Channel that the server has accepted, and holds the other connections that are idle.
+// With o.IncludesBusy, busy ones fill the rest of the limit.
 func (n *nodeHandover) Drain(_ context.Context, o handover.Order, conns []sockets.Socket) (drained []uint64, err error) {
 	h := n.forPod(o.UID)
 	h.holdsUntil = 0
 	if receivers := o.Receivers[serverPort]; len(receivers) > 0 {
 		h.holdReceivers, h.holdsUntil = receivers, n.sim.now+maxOrderAge
 	}
-	for _, s := range conns {
-		if len(drained) >= o.Limit {
-			break
+	var busy []sockets.Socket
+	withHeldSlot := func(s sockets.Socket, use func(*conn, handover.Order)) {
+		if slotErr := h.takeHeldSlot(o); slotErr == nil {
+			use(n.sim.connOf(s), o)
+			drained = append(drained, s.Cookie)
+		} else if !errors.Is(slotErr, errNotNow) {
+			err = slotErr
 		}
-		if c := n.sim.connOf(s); n.Protocol(o.UID, s) == handover.HTTP2 && c.owner != nil {
+	}
+	for _, s := range conns {
+		switch c := n.sim.connOf(s); {
+		case len(drained) >= o.Limit, !c.isOpen, c.hasFIN, c.owner == nil, c.isProbe(), c.isDraining, c.gate != nil:
+		case c.isChannel():
 			h.pausedAt = epoch.Add(n.sim.now)
 			h.sendGoAway(c)
 			drained = append(drained, s.Cookie)
-		} else if holdErr := h.holdIdle(c, o); holdErr == nil {
-			drained = append(drained, s.Cookie)
-		} else if !errors.Is(holdErr, errNotNow) {
-			err = holdErr
+		case h.canHold(c) && n.sim.now-c.lastSendAt >= ackDelay:
+			withHeldSlot(s, h.hold)
+		case o.IncludesBusy:
+			busy = append(busy, s)
 		}
+	}
+	for _, s := range busy[:max(0, min(len(busy), o.Limit-len(drained)))] {
+		withHeldSlot(s, h.addGate)
 	}
 	return drained, err
 }
 
-// holdIdle takes a connection between two requests.
-func (h *podHandover) holdIdle(c *conn, o handover.Order) error {
+func (h *podHandover) canHold(c *conn) bool {
+	return prospectOf(c) == handover.Idle && h.relays < maxRelays
+}
+
+func (h *podHandover) takeHeldSlot(o handover.Order) error {
 	receivers := o.Receivers[serverPort]
-	if prospectOf(c) != handover.Idle || len(receivers) == 0 || h.held == maxHeld || h.relays == maxRelays {
+	if len(receivers) == 0 || h.held == maxHeld {
 		return errNotNow
 	}
 	if err := h.checkReachable(receivers[0]); err != nil {
 		return err
 	}
-	h.sim.note("severer: holds an idle connection of %s", c.pod)
 	h.held++
+	return nil
+}
+
+// hold takes a connection between two requests. It releases the slot of takeHeldSlot at the end.
+func (h *podHandover) hold(c *conn, o handover.Order) {
+	h.sim.note("severer: holds a connection of %s", c.pod)
 	o.OnTaken()
 	h.take(c, o.MaxSilence, func(err error) {
 		h.held--
 		o.OnEnd(err)
 	}).awaitRequest(h.sim.now + o.MaxHold)
-	return nil
+}
+
+// addGate holds a busy connection once its answer has ended, at the latest just before its next request arrives. If
+// the order ends earlier, the server keeps the connection.
+func (h *podHandover) addGate(c *conn, o handover.Order) {
+	giveUpAt, isDone := h.sim.now+o.MaxHold, false
+	c.gate = func() {
+		switch {
+		case !c.isOpen, c.hasFIN, h.sim.now >= min(h.holdsUntil, giveUpAt):
+			h.held--
+		case h.canHold(c):
+			h.hold(c, o)
+		default:
+			return
+		}
+		c.gate, isDone = nil, true
+	}
+	var check func()
+	check = func() {
+		if !isDone {
+			c.gate()
+			h.sim.after(idleCheckInterval, check)
+		}
+	}
+	h.sim.after(idleCheckInterval, check)
 }
 
 // checkReachable returns errNotNow for one round in each dialResultTTL, while the severer tests the receiver.

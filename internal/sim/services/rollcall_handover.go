@@ -20,6 +20,7 @@ const (
 	maxStandstill, maxProbeDelay   = 2 * time.Second, 250 * time.Millisecond
 	maxOrderAge, holdCheckInterval = 3 * time.Second, 500 * time.Millisecond
 	dialResultTTL, minStreamTime   = 10 * time.Second, 30 * time.Second
+	idleCheckInterval              = 100 * time.Millisecond
 	closeGrace, goAwayGrace        = time.Second, 250 * time.Millisecond
 )
 
@@ -34,7 +35,8 @@ var (
 type nodeHandover struct {
 	sim  *simulation
 	pods map[types.UID]*podHandover
-	// relays counts the connections that the severer has. held counts those of them that it took while they were idle.
+	// relays counts the connections that the severer has. held counts those that it holds for a drain, or has
+	// put a gate on.
 	relays, held int
 }
 

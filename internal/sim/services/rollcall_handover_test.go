@@ -120,6 +120,35 @@ func TestHoldsAreLimitedAndEndWithTheirOrder(t *testing.T) {
 	}
 }
 
+func TestABusyConnectionMovesAfterItsAnswer(t *testing.T) {
+	for _, c := range []struct {
+		name         string
+		includesBusy bool
+		answerTime   time.Duration
+		wantRelayed  int
+	}{
+		{"it moves", true, 3 * time.Second, 1},
+		{"unless the order leaves it out", false, 3 * time.Second, 0},
+		{"unless the order ends before the answer", true, 10 * time.Second, 0},
+	} {
+		f := newHandoverFixture()
+		f.order.IncludesBusy = c.includesBusy
+		busy := f.addClient(Clients{Kind: KeptAlive, StartsOnVictim: true})
+		busy.send(&request{client: busy, compute: c.answerTime})
+		busy.pending = &request{client: busy}
+		for range 2 {
+			f.runUntil(f.now + time.Second)
+			if _, err := f.node.Drain(t.Context(), f.order, []sockets.Socket{socketOf(f.conns[0], true)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		f.run()
+		if score := f.finish(); len(f.ends) != c.wantRelayed || errors.Join(f.ends...) != nil || f.node.held > 0 || score.Errors()+score.StillWaiting > 0 {
+			t.Errorf("%s: the relays ended with %v, and %d slots are taken: %s", c.name, f.ends, f.node.held, score)
+		}
+	}
+}
+
 func TestAProbeOfTheKubeletBlocksTheRequestsBehindIt(t *testing.T) {
 	f := newHandoverFixture()
 	f.victim().setFault(Fault{Kind: Stop}, true)
