@@ -25,7 +25,7 @@ type Target struct {
 	// KubeletAddresses are where the kubelet's probes can come from. Requests from there aren't counted, but
 	// their connections can be drained.
 	KubeletAddresses []netip.Prefix
-	// DoErrorsFail is true if a Tally counts 5xx answers as failed.
+	// DoErrorsFail is true if a Tally counts 5xx answers as failed. Only then is a gRPC call without a message an error.
 	DoErrorsFail bool
 }
 
@@ -75,9 +75,11 @@ func (w Waits) AtLeast(d time.Duration) (count int, longest time.Duration) {
 
 // Counts has the requests that have ended on one port. Its layout is that of struct counts in bpf/state.h.
 type Counts struct {
-	// Shed counts the status 503 and refused HTTP/2 streams. Errors counts the other 5xx. Neither is in Answered.
+	// Shed counts the status 503 and refused HTTP/2 streams. Errors counts the other 5xx, and gRPC calls without a
+	// message (see Target.DoErrorsFail). Neither is in Answered.
 	Answered, Abandoned, Dropped, Errors, Shed uint64
-	// AnswerWaitMicros and AnswerWaits cover all answers, with any status.
+	// AnswerWaitMicros and AnswerWaits cover all answers, with any status, except gRPC's errors after 0.5 s or more.
+	// A wait begins at the end of its request.
 	AnswerWaitMicros, AbandonWaitMicros uint64
 	AnswerWaits                         [WaitBuckets]uint64
 	// Each request counts in one group of each array. A hash of the client's address chooses the group in ByAddress. A

@@ -17,6 +17,7 @@ type (
 	server struct {
 		ID                       uint32
 		DoErrorsFail, SpeaksGRPC uint16
+		Padding                  [64]byte
 		AnsweredAt               time.Duration
 		Counts                   Counts
 	}
@@ -25,19 +26,18 @@ type (
 		Client               [16]byte
 	}
 	conn struct {
-		AskedAt, SentAt, LostAt time.Duration
-		CheckedIn               uint64
-		FirstByte, NextByte     struct{ Client, Server uint32 }
-		LastStream, OpenStreams uint32
-		Client, Server          framing
-		TicketSize              uint16
-		Protocol, Request       uint8
-		IsNew, IsOneWay         bool
-		AwaitsTickets, IsProbe  bool
-		HasPreface, IsDraining  bool
-		IsTLS, HasHandshake     bool
-		HasTrailers, HasMessage bool
-		Padding                 [2]byte
+		AskedAt, SentAt, ReceivedAt time.Duration
+		FirstByte, NextByte         struct{ Client, Server uint32 }
+		CheckedIn, TicketSize       uint16
+		Protocol, Request           uint8
+		IsNew, IsOneWay             bool
+		AwaitsTickets, IsProbe      bool
+		HasPreface, IsDraining      bool
+		IsTLS, HasHandshake         bool
+		HasTrailers, HasMessage     bool
+		LostAt                      time.Duration
+		LastStream, OpenStreams     uint32
+		Client, Server              framing
 	}
 	framing struct {
 		Boundary, Offset uint64
@@ -52,8 +52,12 @@ type (
 		FirstByte, ID uint32
 	}
 	stream struct {
-		AskedAt time.Duration
-		Offset  uint64
+		AskedAt             time.Duration
+		Offset              uint64
+		CalledAt, RepliedAt time.Duration
+		Body                uint8
+		HasReply            bool
+		Padding             [6]byte
 	}
 	prefixKey struct {
 		Bits    uint32

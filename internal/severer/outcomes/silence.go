@@ -64,7 +64,8 @@ type Silence struct {
 
 // Add adds a reading.
 func (s *Silence) Add(now time.Time, total *Counts, w Waits) {
-	answers, failed := total.Answered+total.Errors+total.Shed, total.Abandoned+total.Dropped
+	// An error may be the deadline of a gRPC call that hangs. The other errors show in w.SinceAnswer.
+	answers, failed := total.Answered+total.Shed, total.Abandoned+total.Dropped
 	hasNewFailures := failed != s.last.failed
 	switch answeredAt := w.AnsweredAt(now); {
 	case answeredAt.After(s.workedAt.Add(clockError)):

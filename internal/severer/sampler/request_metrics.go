@@ -30,11 +30,11 @@ func newRequestMetrics(log *slog.Logger) *requestMetrics {
 	return &requestMetrics{
 		log: log, targets: map[outcomes.Tap]*Target{},
 		ended: prometheus.NewDesc("rollcall_requests_total",
-			"Requests to a watched pod, by how they have ended: answered, abandoned by the client, dropped by the server, error (5xx) or shed (503).",
+			"Requests to a watched pod, by how they have ended: answered, abandoned by the client, dropped by the server, error (5xx, or with failover.onErrors a gRPC call without a message) or shed (503).",
 			[]string{"presence", "server", "port", "outcome"}, nil),
 		waiting: prometheus.NewDesc("rollcall_requests_waiting", "Requests that wait for a watched pod's answer.",
 			[]string{"presence", "server", "port"}, nil),
-		waits: prometheus.NewDesc("rollcall_request_wait_seconds", "Time from a request to the first byte of a watched pod's answer.",
+		waits: prometheus.NewDesc("rollcall_request_wait_seconds", "Time from the end of a request to the first byte of a watched pod's answer, or to its first gRPC message.",
 			[]string{"presence", "server", "port"}, nil),
 	}
 }

@@ -31,7 +31,7 @@ func TestMetricsShowTheRequestsOfEachWatchedPod(t *testing.T) {
 	m.add(&Target{Server: "shop/web-0", Presence: types.NamespacedName{Namespace: "shop", Name: "web"}, Port: 80}, tap)
 
 	want := strings.ReplaceAll(`
-# HELP rollcall_requests_total Requests to a watched pod, by how they have ended: answered, abandoned by the client, dropped by the server, error (5xx) or shed (503).
+# HELP rollcall_requests_total Requests to a watched pod, by how they have ended: answered, abandoned by the client, dropped by the server, error (5xx, or with failover.onErrors a gRPC call without a message) or shed (503).
 # TYPE rollcall_requests_total counter
 rollcall_requests_total{outcome="answered",POD} 5
 rollcall_requests_total{outcome="abandoned",POD} 4
@@ -41,7 +41,7 @@ rollcall_requests_total{outcome="shed",POD} 1
 # HELP rollcall_requests_waiting Requests that wait for a watched pod's answer.
 # TYPE rollcall_requests_waiting gauge
 rollcall_requests_waiting{POD} 2
-# HELP rollcall_request_wait_seconds Time from a request to the first byte of a watched pod's answer.
+# HELP rollcall_request_wait_seconds Time from the end of a request to the first byte of a watched pod's answer, or to its first gRPC message.
 # TYPE rollcall_request_wait_seconds histogram
 rollcall_request_wait_seconds_bucket{POD,le="0.001"} 3
 rollcall_request_wait_seconds_bucket{POD,le="0.004"} 7

@@ -36,6 +36,8 @@ type tappedConn struct {
 	// askedAt is when the client's last request began. sentAt is when the server last sent data, or else when the tap
 	// first saw the connection.
 	askedAt, sentAt time.Duration
+	// receivedAt is when the client last sent data. An answer's wait begins there.
+	receivedAt time.Duration
 	// waits is true while the last request has no answer. isShort is true if that request may be only a ping. isReply
 	// is true if it is short, and came within burstTime after the server's data. It then probably needs no answer.
 	waits, isShort, isReply bool
@@ -99,8 +101,11 @@ func (t *tap) onClientData(now time.Duration, client netip.AddrPort, size int) {
 		t.conns[client] = &tappedConn{sentAt: now}
 	}
 	c := t.connOf(client)
+	if c == nil {
+		return
+	}
+	c.receivedAt = now
 	switch {
-	case c == nil:
 	case c.waits && now-c.askedAt <= burstTime:
 		c.isShort, c.isReply = c.isShort && size <= shortSize, c.isReply && size <= shortSize
 	default:
@@ -125,7 +130,7 @@ func (t *tap) onServerData(now time.Duration, client netip.AddrPort, status int)
 			t.answeredAt = now
 		}
 	case c.waits && (!c.isReply || wait < time.Second):
-		t.countAnswer(client, wait, status)
+		t.countAnswer(client, now-c.receivedAt, status)
 		t.answeredAt = now
 	}
 	c.waits, c.isNew, c.sentAt = false, false, now

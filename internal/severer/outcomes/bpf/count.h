@@ -9,7 +9,7 @@
 // After MAX_WAIT, the client has probably expected no answer.
 #define MAX_WAIT (300 * SECOND)
 
-enum answer { SUCCESS, ERROR, SHED };
+enum answer { NO_ANSWER, SUCCESS, ERROR, SHED };
 
 // Fibonacci hashing gives neighbouring addresses and ports different groups.
 static __always_inline __u32 group_of(__u32 value)
@@ -42,19 +42,34 @@ static __always_inline void note_work(const struct packet *p, __u64 at)
 		p->server->answered_at = at;
 }
 
+// bit_length is a binary search without branches, because older verifiers follow each branch for each frame.
+static __always_inline __u64 bit_length(__u64 n)
+{
+	__u64 length = 0;
+
+	for (__u64 bits = 16; bits; bits /= 2) {
+		__s64 rest = -(n >> bits);
+
+		barrier_var(rest); // otherwise the compiler makes a branch of it
+		rest = rest >> 63 & bits;
+		n >>= rest;
+		length += rest;
+	}
+	return length + n;
+}
+
 static __noinline void count_answer(const struct packet *p, __u64 wait, enum answer answer)
 {
 	struct counts *counts = &p->server->counts;
-	__u64 *bucket = counts->answer_waits;
+	__u64 millis = wait / MILLISECOND, bucket;
 
 	if (p->is_probe)
 		return;
-	for (int i = 0; i < WAIT_BUCKETS - 1 && wait > MILLISECOND << i; i++)
-		bucket++;
-	__sync_fetch_and_add(bucket, 1);
+	bucket = millis ? bit_length(millis) : 0;
+	__sync_fetch_and_add(&counts->answer_waits[bucket < WAIT_BUCKETS ? bucket : WAIT_BUCKETS - 1], 1);
 	__sync_fetch_and_add(&counts->answer_wait_micros, wait / MICROSECOND);
 	__sync_fetch_and_add(answer == SUCCESS ? &counts->answered : answer == ERROR ? &counts->errors : &counts->shed, 1);
-	tally_request(p, wait / MILLISECOND, answer != SUCCESS && p->server->errors_fail);
+	tally_request(p, millis, answer != SUCCESS && p->server->errors_fail);
 }
 
 static __noinline void count_abandoned(const struct packet *p, __u64 wait)
@@ -64,6 +79,15 @@ static __noinline void count_abandoned(const struct packet *p, __u64 wait)
 	__sync_fetch_and_add(&p->server->counts.abandoned, 1);
 	__sync_fetch_and_add(&p->server->counts.abandon_wait_micros, wait / MICROSECOND);
 	tally_request(p, wait / MILLISECOND, 1);
+}
+
+// A late error may only be the deadline of a call that hangs. As an answer, it would make such waits look normal.
+static __noinline void count_late_error(const struct packet *p, __u64 wait)
+{
+	if (p->is_probe || wait > MAX_WAIT)
+		return;
+	__sync_fetch_and_add(&p->server->counts.errors, 1);
+	tally_request(p, 0, 1);
 }
 
 static __noinline void count_dropped(const struct packet *p)
@@ -77,5 +101,8 @@ static __noinline void count_dropped(const struct packet *p)
 // Another processor may have dated the request after this one has read the clock.
 static __always_inline __u64 time_since(const struct packet *p, __u64 at)
 {
-	return p->now > at ? p->now - at : 0;
+	__s64 time = p->now - at, sign = time >> 63;
+
+	barrier_var(sign); // without a branch, as in bit_length
+	return time & ~sign;
 }

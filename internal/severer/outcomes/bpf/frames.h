@@ -126,8 +126,7 @@ static __always_inline void on_goaway(const struct packet *p, struct conn *c, st
 	__u32 last_stream;
 
 	c->is_draining = 1;
-	if (read_data(p, side->next_frame + sizeof(struct frame) - p->seq, &last_stream, sizeof(last_stream)) ||
-	    bpf_ntohl(last_stream) != MAX_STREAM_ID)
+	if (read_payload(p, side, &last_stream, sizeof(last_stream)) || bpf_ntohl(last_stream) != MAX_STREAM_ID)
 		side->is_exact = 0;
 }
 

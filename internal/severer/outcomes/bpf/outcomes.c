@@ -99,8 +99,8 @@ static __always_inline int find_server(struct packet *p)
 	return 0;
 }
 
-// This counts in steps of 1.07 s, and spares a division.
-static __always_inline __u64 second_of(const struct packet *p)
+// This counts in steps of 1.07 s, and spares a division. It wraps around.
+static __always_inline __u16 second_of(const struct packet *p)
 {
 	return p->now >> 30;
 }

@@ -15,6 +15,7 @@
 // Clients share 2^GROUP_BITS groups, so the counts have no addresses, and memory doesn't grow with their number.
 #define GROUP_BITS 6
 #define GROUPS (1 << GROUP_BITS)
+#define CACHE_LINE_SIZE 64
 
 // An IPv4 address has the form ::ffff:a.b.c.d.
 struct address {
@@ -41,10 +42,12 @@ struct server_key {
 struct server {
 	// id differs from that of any earlier pod with this address.
 	__u32 id;
-	// If errors_fail is set, the tallies count 5xx answers as failed.
+	// If errors_fail is set, the tallies count errors as failed, and a gRPC call without a message is an error.
 	__u16 errors_fail;
 	// speaks_grpc is set once any connection has_trailers.
 	__u16 speaks_grpc;
+	// Each packet reads the key and the fields above, on any processor. This keeps the writes out of their cache line.
+	__u8 padding[CACHE_LINE_SIZE];
 	// answered_at dates the last answer that shows work, also one that came too late for its client.
 	__u64 answered_at;
 	struct counts counts;
@@ -97,18 +100,16 @@ struct framing {
 	__u8 settings;
 };
 
+// The fields that each packet needs come first, so that few cache lines move between processors.
 struct conn {
 	// asked_at dates the request. sent_at is when the server last sent data, or accepted the handshake.
 	__u64 asked_at, sent_at;
-	// lost_at is when the program last missed HTTP/2 frames of the server.
-	__u64 lost_at;
-	// is_probe was true or false in the second checked_in.
-	__u64 checked_in;
+	// received_at is when the client last sent data. An answer's wait begins there, so it leaves out an upload.
+	__u64 received_at;
 	// These are sequence numbers, by side.
 	__u32 first_byte[2], next_byte[2];
-	// The client has opened last_stream last. Neither side has ended open_streams of its streams.
-	__u32 last_stream, open_streams;
-	struct framing framing[2];
+	// is_probe was true or false in the second checked_in.
+	__u16 checked_in;
 	// ticket_size is the size of the server's last packet, if that may have been the first of two session tickets.
 	__u16 ticket_size;
 	__u8 protocol, request;
@@ -127,6 +128,11 @@ struct conn {
 	__u8 has_trailers;
 	// has_message is set from the client's DATA on a stream that stays open, until the server's next DATA.
 	__u8 has_message;
+	// lost_at is when the program last missed HTTP/2 frames of the server.
+	__u64 lost_at;
+	// The client has opened last_stream last. Neither side has ended open_streams of its streams.
+	__u32 last_stream, open_streams;
+	struct framing framing[2];
 };
 
 // first_byte tells a connection from an earlier one with the same ports.
@@ -135,9 +141,17 @@ struct stream_key {
 	__u32 first_byte, id;
 };
 
+enum body { NO_BODY, PLAIN_BODY, GRPC_BODY };
+
 struct stream {
 	// asked_at is 0 unless the request waits. offset is where its HEADERS begin.
 	__u64 asked_at, offset;
+	// called_at is like asked_at, but stays set until the answer is counted.
+	__u64 called_at;
+	// replied_at dates the server's HEADERS in a gRPC call, or its first message once has_reply is set.
+	__u64 replied_at;
+	// body is that of the request.
+	__u8 body, has_reply;
 };
 
 struct prefix {

@@ -48,7 +48,7 @@ static __always_inline void release_answer(const struct packet *p, struct conn *
 {
 	if (c->request != HELD_ANSWER)
 		return;
-	count_answer(p, c->sent_at > c->asked_at ? c->sent_at - c->asked_at : 0, SUCCESS);
+	count_answer(p, c->sent_at > c->received_at ? c->sent_at - c->received_at : 0, SUCCESS);
 	note_work(p, c->sent_at);
 	c->request = NO_REQUEST;
 	c->ticket_size = 0;
@@ -88,7 +88,7 @@ static __always_inline void on_server_data(const struct packet *p, struct conn *
 
 		release_answer(p, c);
 		if (c->request == REQUEST || c->request == SHORT_REQUEST || (c->request == SHORT_REPLY && wait < SECOND)) {
-			count_answer(p, wait, answer_of(p));
+			count_answer(p, time_since(p, c->received_at), answer_of(p));
 			if (record == NOT_TLS || p->size > CONTROL_SIZE)
 				note_work(p, p->now);
 		}
@@ -144,6 +144,7 @@ static __always_inline void on_client_data(const struct packet *p, struct conn *
 			return;
 	}
 	release_answer(p, c);
+	c->received_at = p->now;
 	if (c->request == NO_REQUEST) {
 		c->request = request_of(p, c, record);
 		c->asked_at = p->now;

@@ -4,6 +4,7 @@ package outcomestest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -106,7 +107,10 @@ func (t TimeTrace) Check(c *outcomes.Counts) error {
 func Times() []TimeTrace {
 	const s = time.Second
 	accept, ask, answer := Step{0, Accept, ""}, Step{s, ClientSends, Request}, Step{2 * s, ServerSends, Answer}
+	part := Step{200 * time.Millisecond, ClientSends, strings.Repeat("x", 1000)}
 	return []TimeTrace{
+		{"short uploads are no wait", slices.Repeat([]Step{ask, part, answer}, 5), 10 * s},
+		{"nor are long ones", slices.Repeat([]Step{ask, part, part, part, answer}, 5), 10 * s},
 		{"a wait ends when the answer begins", []Step{accept, ask, answer, answer, ask, answer}, 4 * s},
 		{"an abandoned request has waited", []Step{accept, ask, {5 * s, ClientCloses, ""}, answer}, 5 * s},
 		{"a dropped one adds nothing", []Step{accept, ask, {5 * s, ServerCloses, ""}}, 0},
