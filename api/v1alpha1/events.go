@@ -3,9 +3,11 @@ package v1alpha1
 // These are the reasons of the Kubernetes Events that Rollcall records. Each comment begins with the Event's type,
 // and the kind of object that the Event is about.
 const (
-	// EventServerOverloaded (Warning on a Presence): a server hangs, is too slow, fails more requests than its
+	// EventServerOverloaded (Warning on a Presence): a server hangs, answers its probe late, fails more requests than its
 	// peers, or answers its probe with errors. The message has the evidence.
 	EventServerOverloaded = "ServerOverloaded"
+	// EventSlowAnswers (Warning on a Presence): the clients of a pod wait clearly longer than those of its peers.
+	EventSlowAnswers = "SlowAnswers"
 	// EventServerDead (Warning on a Presence): the process or the node of a server is gone.
 	EventServerDead = "ServerDead"
 	// EventServerRecovered (Normal on a Presence): a server that had failed answers again.

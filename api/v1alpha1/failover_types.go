@@ -53,7 +53,7 @@ type FailoverList struct {
 
 // FailoverReason is why clients are moved.
 //
-// +kubebuilder:validation:Enum=Overloaded;Dead;Returned;Rebalance;Drain;Stuck
+// +kubebuilder:validation:Enum=Overloaded;Dead;Returned;Rebalance;Drain;Stuck;Slow;Surplus
 type FailoverReason string
 
 // The reasons of a Failover.
@@ -72,6 +72,12 @@ const (
 	// FailoverStuck means that one of the server's processes hangs while others work. Only the connections
 	// that wait for this process are closed, and the server stays in service.
 	FailoverStuck FailoverReason = "Stuck"
+	// FailoverSlow means that the pod's clients wait clearly longer than those of its peers. The pod leaves its
+	// Services on trial. It hasn't failed, so its connections are only drained.
+	FailoverSlow FailoverReason = "Slow"
+	// FailoverSurplus means that the pod is slow, and has more than its share of the load. The surplus is drained, and
+	// the pod stays in service.
+	FailoverSurplus FailoverReason = "Surplus"
 )
 
 // FailoverSpec says which clients to move, and where to. It can't be changed.
@@ -101,8 +107,8 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:MaxLength=253
 	// +optional
 	Incarnation string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Returned (a new or
-	// recovered server gets its share), Rebalance or Drain (a user asked for it).
+	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a slow pod has
+	// more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
 	// +kubebuilder:default=Drain
 	// +optional
 	Reason FailoverReason `json:"reason,omitempty"`

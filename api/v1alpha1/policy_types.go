@@ -70,6 +70,11 @@ type FailoverPolicy struct {
 	// The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
 	// +optional
 	OnErrors bool `json:"onErrors,omitempty"`
+	// Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no reset and no
+	// eviction: open connections move only with failover.handover. Absent: Rollcall only reports such a pod. Not for
+	// heartbeat servers.
+	// +optional
+	OnSlowAnswers bool `json:"onSlowAnswers,omitempty"`
 }
 
 // HandoverMode says which requests of a hung pod go to another pod.

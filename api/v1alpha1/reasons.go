@@ -76,6 +76,9 @@ const (
 const (
 	// ReasonAllAlive (Healthy=True): every member is alive. No client is Orphaned.
 	ReasonAllAlive = "AllAlive"
+	// ReasonSlowAnswers (Healthy=True): every pod is alive, but the clients of one wait clearly longer than those of its
+	// peers, or it is out of service for that reason.
+	ReasonSlowAnswers = "SlowAnswers"
 	// ReasonNoMembers (Healthy=Unknown): the selector matches no node or pod.
 	ReasonNoMembers = "NoMembers"
 	// ReasonDead (Healthy=False): a node or a server is gone.

@@ -436,8 +436,8 @@ spec:
               reason:
                 default: Drain
                 description: |-
-                  Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Returned (a new or
-                  recovered server gets its share), Rebalance or Drain (a user asked for it).
+                  Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a slow pod has
+                  more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
                 enum:
                 - Overloaded
                 - Dead
@@ -445,6 +445,8 @@ spec:
                 - Rebalance
                 - Drain
                 - Stuck
+                - Slow
+                - Surplus
                 type: string
               scope:
                 description: 'Pod moves one pod''s clients. Node moves those of all
@@ -1479,6 +1481,12 @@ spec:
                         description: |-
                           Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
                           The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
+                        type: boolean
+                      onSlowAnswers:
+                        description: |-
+                          Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no reset and no
+                          eviction: open connections move only with failover.handover. Absent: Rollcall only reports such a pod. Not for
+                          heartbeat servers.
                         type: boolean
                       restart:
                         description: 'Evicts a server that keeps hanging. Absent: never.'

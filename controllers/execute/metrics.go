@@ -35,6 +35,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	}
 	for _, r := range []v1alpha1.FailoverReason{
 		v1alpha1.FailoverOverloaded, v1alpha1.FailoverDead, v1alpha1.FailoverReturned, v1alpha1.FailoverRebalance, v1alpha1.FailoverStuck,
+		v1alpha1.FailoverSlow, v1alpha1.FailoverSurplus,
 	} {
 		m.failoversCreated.WithLabelValues(string(r))
 	}

@@ -49,6 +49,9 @@ func (f evidenceChangeFormatter) describeRestrictions() []string {
 	} else if len(e.AssignedObservers) == 0 {
 		sentences = append(sentences, "No agent can observe it. Run an agent on at least one other node.")
 	}
+	if v.Slowness.IsSlow && !f.explanation.Policy.ActsOnSlowAnswers {
+		sentences = append(sentences, "Rollcall moves the clients of a slow pod only with servers.failover.onSlowAnswers.")
+	}
 	if v.Reason == verdict.ReasonNeverAnswered {
 		sentences = append(sentences, "It can't be Overloaded until this process has answered at least one observer.")
 	}

@@ -22,15 +22,20 @@ const (
 	// minSilence. It must also last silenceFactor times as long as the longest recent silence that ended by itself on
 	// any pod.
 	minSilence, silenceFactor = 8 * time.Second, 2
-	// A pod is slow if one of its clients has waited for minSlowWait, and if it has over slowFactor times as many
-	// waiting clients as the average peer.
-	minSlowWait, slowFactor = 2 * time.Second, 4
+	// A pod has a long queue if one of its clients has waited for minQueueWait, and if it has over queueFactor times
+	// as many waiting clients as the average peer.
+	minQueueWait, queueFactor = 2 * time.Second, 4
 )
 
 // Pod is what the controller knows about the clients of one pod.
 type Pod struct {
 	// IsPeer is true if the pod is ready, and hasn't failed. Only such a pod counts as a peer of the others.
 	IsPeer bool
+	// IsInService is false if Rollcall keeps new clients away from it.
+	IsInService bool
+	// AreRequestsCounted is true if a severer counts its requests. Connections is its number of clients.
+	AreRequestsCounted bool
+	Connections        int
 	// IsReachable is true if the agents can connect to it.
 	IsReachable bool
 	// Waiting is the number of clients that have waited for MinWait.
@@ -46,9 +51,11 @@ type Pod struct {
 // every pod before any other method.
 type Service struct {
 	peers peerCounts
+	// traffic sums up the pods that share the load, and withRoom those of them with clearly less than their share.
+	traffic, withRoom Traffic
 	// These are the highest and the latest values of any pod, even if it isn't a peer.
-	usualSilence, usualWait time.Duration
-	pauseEndedAt            time.Time
+	usualSilence, usualWait, longestTypicalWait time.Duration
+	pauseEndedAt                                time.Time
 }
 
 // peerCounts has the sums over the pods with Pod.IsPeer.
@@ -90,6 +97,10 @@ func (s *Service) Add(p Pod) {
 	s.peers, s.usualSilence = s.peers.plus(p, 1), max(s.usualSilence, p.UsualSilence)
 	s.usualWait = max(s.usualWait, p.Requests.UsualWait)
 	s.pauseEndedAt = timing.Latest(s.pauseEndedAt, p.PauseEndedAt)
+	s.longestTypicalWait = max(s.longestTypicalWait, p.Requests.Times.Typical)
+	if p.sharesLoad() {
+		s.traffic = s.traffic.plus(&p, 1)
+	}
 }
 
 // isSilent reports whether a pod answers no client, whatever its probes say.
@@ -110,10 +121,10 @@ func (s *Service) isSilent(p Pod, wasSilent bool) bool {
 	return wasSilent || !p.IsRemembered && 2*others.answering > others.all
 }
 
-// isSlow reports whether a pod that answers makes its clients wait much more than its peers do.
-func (s *Service) isSlow(p Pod) bool {
+// hasLongQueue reports whether many more clients wait for a pod than for its peers.
+func (s *Service) hasLongQueue(p Pod) bool {
 	others := s.peers.plus(p, -1)
-	return p.Longest >= minSlowWait && p.Waiting*others.all > slowFactor*others.waiting
+	return p.Longest >= minQueueWait && p.Waiting*others.all > queueFactor*others.waiting
 }
 
 // arePeersReachable reports whether the agents reach most peers of a pod. A NetworkPolicy would block them all.

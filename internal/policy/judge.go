@@ -99,7 +99,13 @@ func (s *Service) ExcusesLateProbes(e *Evidence) bool {
 	if !e.IsMeasured { // the severer of an older release reports only the backlog
 		return e.Kernel.ShowsBacklog && e.Kernel.IsCurrent
 	}
-	return e.Kernel.ShowsBacklog && !e.HasFailed && !s.isSlow(e.Pod)
+	return e.Kernel.ShowsBacklog && !e.HasFailed && (e.IsJudgedByClients() || !s.hasLongQueue(e.Pod))
+}
+
+// IsJudgedByClients reports whether the pod's answers to clients are counted, so that Slowness judges it. A probe that
+// gets a late answer then says nothing new. After a failure, it still shows that the pod hasn't recovered.
+func (e *Evidence) IsJudgedByClients() bool {
+	return e.Requests.Times.Count >= minFailedRequests && !e.HasFailed
 }
 
 // ExcusesLostProbes reports whether the agents can't reach the pod's peers either. The cause is then probably a

@@ -39,11 +39,8 @@ func (t Trial) Next(now time.Time, e TrialEvidence) Trial {
 	case !e.HasDiverted:
 		t.WaitingBefore = e.Waiting
 	case e.CanUndo && isWorse && !t.IsUndone(now):
-		if now.Sub(t.UndoneUntil) > maxTrialDelay {
-			t.Delay = 0
-		}
-		t.Delay = nextTrialDelay(t.Delay)
-		t.UndoneUntil = now.Add(t.Delay)
+		pause := Backoff{t.UndoneUntil, t.Delay}.next(now)
+		t.UndoneUntil, t.Delay = pause.Until, pause.Length
 	}
 	return t
 }

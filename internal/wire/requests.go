@@ -31,6 +31,8 @@ type RequestCounts struct {
 	OthersFailed int `json:"othersFailed,omitempty"`
 	// LastFailureMillis dates the last failure, in Unix time by the severer's clock.
 	LastFailureMillis int64 `json:"lastFailure,omitempty"`
+	// Times says how long the answers took.
+	Times AnswerTimes `json:"answerTimes,omitzero"`
 }
 
 // Failed returns the number of requests without a good answer.

@@ -155,6 +155,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: onErrors
       type:
         scalar: boolean
+    - name: onSlowAnswers
+      type:
+        scalar: boolean
     - name: restart
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.RestartPolicy

@@ -18,6 +18,8 @@ const (
 	ReasonServerReturned = "Returned"
 	ReasonRebalance      = "Rebalance"
 	ReasonDrain          = "Drain"
+	ReasonSlow           = "Slow"
+	ReasonSurplus        = "Surplus"
 )
 
 // Limits on how many clients move between servers, and how fast.
@@ -103,6 +105,8 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	failed := f.failedServers(p.Mode)
 	readmit, flapping := f.recoveredServers(now, p.Mode)
 	if p.CannotRedirectClients {
+		d.followSlowTrials(now, p, f)
+		readmit = slices.DeleteFunc(readmit, func(name string) bool { return d.IsOnTrial(f.serverByName(name).Incarnation) })
 		d.undoTrialIfPeersWorsen(now, p.History.Trial, f)
 		d.DependsOnRestart = p.RestartOverloadedAfter > 0 && slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && f.mustStayInService(s) })
 		d.trackSlowAnswers(now, p, f)
@@ -135,6 +139,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 		}
 	}
 	d.planRebalanceByClosing(now, p, f, brake, active)
+	d.planRelief(now, p, f, active)
 	return d
 }
 
@@ -244,7 +249,7 @@ func (f *fleetState) failedServers(m FailoverMode) []*ServerState {
 // movesAllClients reports whether a move with this reason moves all clients of a server and takes the server
 // out of service. Other moves only take some clients, to even the load.
 func movesAllClients(reason string) bool {
-	return reason != ReasonServerReturned && reason != ReasonRebalance
+	return reason != ReasonServerReturned && reason != ReasonRebalance && reason != ReasonSurplus
 }
 
 // recoveredServers returns the servers that have recovered and can be back in service. flapping are those

@@ -97,7 +97,7 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 		next.PauseReason = "failover is stopped: " + brake.Reason
 	case blocker.Reason != "":
 		next.PauseReason = blocker.Message
-	case !movesAllClients(m.Reason) && slices.ContainsFunc(others, func(a ActiveFailover) bool { return movesAllClients(a.Reason) }):
+	case !movesAllClients(m.Reason) && slices.ContainsFunc(others, func(a ActiveFailover) bool { return movesAllClients(a.Reason) && a.Reason != ReasonSlow }):
 		next.PauseReason = "clients of a failed server move first"
 	case next.PauseReason != "":
 	case worst >= f.slowAnswerThreshold:

@@ -20,6 +20,7 @@
 //   - In the mode Automatic, and only while no server has failed, Rollcall evens the load if it has
 //     been uneven for RebalanceDelay. Servers that can't redirect their clients lose their surplus
 //     connections instead, if Policy.ConnectionRebalance allows it.
+//   - A slow server gives up its surplus, or leaves service on trial, if Policy.Relief allows it.
 //   - A server that keeps hanging is restarted after its clients have moved. If it can't be taken out of
 //     service, it is restarted only if it serves no client. Policy.MaxRestarts limits both.
 package plan
@@ -29,6 +30,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // FailoverMode selects whether Rollcall moves clients (ModeAutomatic), only records what it would do (ModeAdvise), or
@@ -61,6 +63,8 @@ type Policy struct {
 	// ConnectionRebalance configures how the load is evened by closing connections. It applies only if
 	// CannotRedirectClients is true.
 	ConnectionRebalance ConnectionRebalancePolicy
+	// Relief says what to do for the clients of slow servers.
+	Relief ReliefPolicy
 	// MaxLoadPercent is the highest ServerState.Load, in percent, that the other servers may reach if an Overloaded
 	// server goes out of service. It only applies if CannotRedirectClients is true. Zero: DefaultMaxLoadPercent,
 	// and no limit for a server that is unresponsive.
@@ -113,6 +117,8 @@ type DecisionHistory struct {
 	ReturnedToServiceAt map[string]time.Time
 	// Trial watches whether the servers in service become worse after a failed server has left.
 	Trial policy.Trial
+	// Relief is what Rollcall has tried for the clients of slow servers.
+	Relief policy.Relief `json:",omitzero"`
 }
 
 func (p Policy) withDefaults() Policy {
@@ -139,6 +145,8 @@ type ServerState struct {
 	// policy.Trial shows afterwards whether it can handle them.
 	WaitingClients   int
 	AreWaitsMeasured bool
+	// Requests says how the server's recent requests have ended.
+	Requests wire.RequestCounts `json:",omitzero"`
 	// HasBacklog is true if the server answers clients, while others wait for their turn.
 	HasBacklog bool `json:",omitempty"`
 	// BusyConnections is how many of the server's connections are long-lived and carry requests all the time.
@@ -262,6 +270,8 @@ type Decision struct {
 	BlockedMessage string
 	// BlockedFix says how a user can allow the blocked action. It may be empty.
 	BlockedFix string `json:",omitempty"`
+	// ReliefObstacle says why the clients of a slow server stay, although Policy.Relief is enabled. It may be empty.
+	ReliefObstacle string `json:",omitempty"`
 	// BlockedByCapacity is true if clients of a failed server stay there, because the receivers don't have
 	// enough free capacity, or would be busier than Policy.MaxLoadPercent.
 	BlockedByCapacity bool

@@ -71,11 +71,11 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 }
 
 // hangs reports whether the evidence proves that a server is Overloaded, or that its process runs but doesn't listen
-// any more. A process that has ended doesn't count, because Kubernetes restarts it. Nor does a server with
-// verdict.ReasonRequestsFail: it still answers some requests, and a restart would fail these too.
+// any more. A process that has ended doesn't count, because Kubernetes restarts it. Nor does a server that only fails
+// some requests, or is known to answer its clients late. A restart would fail the requests that it answers.
 func hangs(s *ServerState) bool {
 	v := &s.Verdict
-	if v.Reason == verdict.ReasonRequestsFail {
+	if v.Reason == verdict.ReasonRequestsFail || v.Reason == verdict.ReasonAnswersLate && s.Requests.Times.Count > 0 {
 		return false
 	}
 	return v.FailureProven && (v.State == verdict.Overloaded || v.State == verdict.Dead && v.Reason == verdict.ReasonRefused && s.ProcessNotRestarted)

@@ -240,12 +240,7 @@ func excessConnectionMoves(available []*ServerState, mean float64) (moves []Clie
 		excess += float64(available[k].Sessions) - keep
 		returning = excess / float64(len(available)-k-1)
 	}
-	var targets []MoveTarget
-	for _, s := range available[k:] {
-		if len(targets) < MaxTargetsPerMove {
-			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: max(1, int(keep)-s.Sessions)})
-		}
-	}
+	targets := targetsUpTo(int(keep), available[k:])
 	// A severer stops once its server is down to keep, so count is only an upper limit and can be generous. It includes
 	// a margin for two random numbers: how many clients return to this server, and how many must reconnect until the
 	// other servers are full.
@@ -259,4 +254,12 @@ func excessConnectionMoves(available []*ServerState, mean float64) (moves []Clie
 		})
 	}
 	return moves
+}
+
+// targetsUpTo returns the targets of a surplus. The weight of each is how many connections it lacks to have keep.
+func targetsUpTo(keep int, servers []*ServerState) (targets []MoveTarget) {
+	for _, s := range servers[:min(len(servers), MaxTargetsPerMove)] {
+		targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: max(1, keep-s.Sessions)})
+	}
+	return targets
 }

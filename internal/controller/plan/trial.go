@@ -17,6 +17,8 @@ func (d *Decision) undoTrialIfPeersWorsen(now time.Time, trial policy.Trial, f *
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
 		case s.ExemptFromFailover || s.Drained:
+		case d.IsOnTrial(s.Incarnation): // followSlowTrials decides when it returns
+			e.HasDiverted = true
 		case !s.OutOfService && !f.leavingService[s.Name]:
 			e.Waiting += s.WaitingClients
 			e.HasRoom = e.HasRoom || !v.State.IsFailed() && !s.HasBacklog

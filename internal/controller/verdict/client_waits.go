@@ -23,9 +23,10 @@ func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 		IsPeer:      !e.Starting && !e.Terminating && !e.IsUnready && !last.State.IsFailed(),
 		IsReachable: last.State == Alive && last.BlockedSince.IsZero(),
 	}
-	p.PauseEndedAt = last.PauseEndedAt
+	p.PauseEndedAt, p.IsInService = last.PauseEndedAt, !e.IsOutOfService
 	if e.Kernel.MeasuresWaits() {
 		p.Waiting, p.ClientWaits, p.Requests = e.Kernel.WaitingConnections, e.Kernel.Waits, e.Kernel.Requests
+		p.AreRequestsCounted, p.Connections = e.Kernel.CannotCountRequests == "", max(0, e.Kernel.Connections)
 	}
 	return p
 }

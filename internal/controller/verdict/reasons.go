@@ -22,6 +22,8 @@ const (
 	ReasonClientsUnanswered = "ClientsUnanswered"
 	// ReasonRequestsFail means that the server's requests fail clearly more often than those of its peers.
 	ReasonRequestsFail = "RequestsFail"
+	// ReasonSlowAnswers means that the server is Alive, but its clients wait clearly longer than those of its peers.
+	ReasonSlowAnswers = "SlowAnswers"
 	// ReasonUsualStall means that the server stalls or answers late, but doesn't count as failed yet. A pod of its
 	// Presence has recently recovered from a short failure by itself (see policy.Service.DivertAt).
 	ReasonUsualStall = "UsualStall"

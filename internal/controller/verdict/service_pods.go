@@ -15,6 +15,9 @@ func JudgeServicePods(controller ControllerState, p ServerPolicy, all []ServerEv
 	for i := range all {
 		j.service.Add(podOf(&all[i], last.Verdicts[all[i].Name]))
 	}
+	for i := 0; j.service.MayHaveSlowPod() && i < len(all); i++ {
+		j.service.AddRoom(podOf(&all[i], last.Verdicts[all[i].Name]))
+	}
 	return judgeGroup(&j.voteJudge, j.judge, all, last)
 }
 
@@ -29,7 +32,7 @@ type podJudge struct {
 func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict {
 	// Count the votes, and drop those that something else explains.
 	j.setPodEvidence(e, last)
-	j.countVotes(e, excuses{isBusy: j.service.ExcusesLateProbes(&j.pod), mayBeWrongProbe: true})
+	j.countVotes(e, excuses{isBusy: j.service.ExcusesLateProbes(&j.pod), isJudgedByClients: j.pod.IsJudgedByClients(), mayBeWrongProbe: true})
 	unreadyResponse := j.ignoreReadinessErrors(e)
 	j.dropOutdatedFailures(e)
 	v := j.newVerdict(e, last)
@@ -57,6 +60,7 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 		j.delayFailureAfterRecentPause(&v)
 	}
 	j.judgeByRequests(&v, last)
+	j.judgeByWaits(&v, e, last)
 	v.PauseEndedAt = pauseEndedAt(&v, last)
 
 	// Add to the message why some evidence hasn't counted.

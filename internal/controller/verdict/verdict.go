@@ -158,6 +158,8 @@ type Verdict struct {
 	StallCausedByNode bool `json:"StalledWithNode"`
 	// Outlier is set from the time that the server's requests stand out, until policy.Outlier forgets its failures.
 	Outlier policy.Outlier `json:"Outlier,omitzero"`
+	// Slowness is set while the server's clients wait longer than those of its peers, and while it warms up.
+	Slowness policy.Slowness `json:"Slowness,omitzero"`
 	// IgnoredErrors describes 5xx answers that would fail the server with ServerPolicy.ActsOnErrors.
 	IgnoredErrors string `json:"IgnoredErrors,omitempty"`
 	// DoubtfulStall is set while only gauges that may be stale show a stall.
@@ -325,6 +327,8 @@ type ServerEvidence struct {
 	HasProgressProbe bool
 	// IsUnready is true if the pod isn't Ready now.
 	IsUnready bool
+	// IsOutOfService is true if a Failover or a missing label keeps new clients away from the pod.
+	IsOutOfService bool
 }
 
 // PenaltyCheckpoint is what the previous leader stored about a server's failures. It is used until
@@ -360,8 +364,8 @@ type ServerPolicy struct {
 	Patience policy.Patience
 	// HandsOver is true if the Presence has failover.handover.
 	HandsOver bool
-	// ActsOnErrors is true if the Presence has failover.onErrors.
-	ActsOnErrors bool
+	// ActsOnErrors is true if the Presence has failover.onErrors, and ActsOnSlowAnswers with failover.onSlowAnswers.
+	ActsOnErrors, ActsOnSlowAnswers bool
 }
 
 // FailureLimit returns how many of all servers may fail at once.

@@ -61,6 +61,8 @@ type voteTally struct {
 type excuses struct {
 	// isBusy is true if the server answers clients, while probes wait for their turn.
 	isBusy bool
+	// isJudgedByClients is true if the waits of the server's clients decide whether it is slow, and not late probes.
+	isJudgedByClients bool
 	// mayBeWrongProbe is true if the probe may not suit the server. An observer's wait then doesn't count unless the
 	// server has answered that observer before.
 	mayBeWrongProbe bool
@@ -99,7 +101,8 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, excused excu
 			o.Progress.State == wire.ProgressStalled}
 		// An observer that gets a prompt error response doesn't count as waiting for an answer.
 		waits := cast.errorResponse == "" && (result == wire.ProbeSlow || result == wire.ProbeHung)
-		if excused.isBusy && !cast.metricsShowStall && (waits || result == wire.ProbeUnreachable) {
+		waitsForWorker := excused.isBusy && !cast.metricsShowStall && (waits || result == wire.ProbeUnreachable)
+		if waitsForWorker || excused.isJudgedByClients && waits && result == wire.ProbeSlow {
 			v.waitingForWorkerCount++
 			continue
 		}

@@ -70,7 +70,7 @@ func (w *Window) Add(now time.Time, total *Counts, ignoreDrops bool) {
 func (w *Window) Sum() wire.RequestCounts {
 	s := &w.sum
 	c := wire.RequestCounts{Ended: int(s.Ended()), Abandoned: int(s.Abandoned), Dropped: int(s.Dropped), Errors: int(s.Errors), Shed: int(s.Shed)}
-	c.UsualWait = usualWait(&s.AnswerWaits)
+	c.UsualWait, c.Times = usualWait(&s.AnswerWaits), w.answerTimes()
 	if c.Failed() == 0 {
 		return c
 	}

@@ -28,6 +28,7 @@ func TestTheWindowHasTheLastTenSeconds(t *testing.T) {
 	want := wire.RequestCounts{
 		Ended: 55, Abandoned: 3, Dropped: 2, AbandonedAfter: 5 * time.Second, AnsweredAsLate: 10, UsualWait: 8192 * time.Millisecond,
 		OthersEnded: 50, LastFailureMillis: start.Add(27 * time.Second).UnixMilli(),
+		Times: wire.AnswerTimes{Count: 50, Late: [wire.LateLimits]int32{10, 10, 10, 10, 10, 10, 10, 10}},
 	}
 	if got := w.Sum(); got != want {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -69,6 +69,7 @@ func (w *serverWatcher) readRequests(now time.Time) {
 		return
 	}
 	r.window.Add(now, &r.total, w.mayGetResets())
+	r.report.AreClientsMoving = w.isMovingClients()
 	r.reported = r.report.Update(now, r.window.Sum())
 	r.silence.Add(now, &r.total, r.waits)
 	r.isSilenceScanned = r.isSilenceScanned && r.silence.State() != outcomes.Answering

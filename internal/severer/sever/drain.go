@@ -89,8 +89,13 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 // next request. That is needed only while the server still reads. If the server has stopped reading, the next request
 // stays unread, so the severer can still hand it over then. The stall may also end before that request arrives.
 func (j *severJob) shouldHold(c podconns.Conn, order *v1alpha1.SeverOrder) bool {
-	return c.TCPInfo != nil && c.TCPInfo.TimeSinceLastReceive < maxIdleTime && len(j.receiversOfDrain(order)[c.Port]) > 0 &&
-		j.stall.metersByPort[c.Port].IsActive(maxIdleTime)
+	return isInUse(c) && len(j.receiversOfDrain(order)[c.Port]) > 0 && j.stall.metersByPort[c.Port].IsActive(maxIdleTime)
+}
+
+// isInUse reports whether the client has recently sent a request or got an answer, or waits for one.
+func isInUse(c podconns.Conn) bool {
+	info := c.TCPInfo
+	return info != nil && (min(info.TimeSinceLastReceive, info.TimeSinceLastSend) < maxIdleTime || info.TimeSinceLastReceive+meter.PromptTime < info.TimeSinceLastSend)
 }
 
 // receiversOfDrain returns the pods that may get the next request of a drained HTTP/1.x connection.
@@ -110,7 +115,7 @@ func (j *severJob) drainSome(ctx context.Context, order *v1alpha1.SeverOrder, co
 	}
 	drained, err := j.severer.taker.Drain(ctx, handover.Order{
 		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.receiversOfDrain(order), Limit: limit, MaxSilence: maxSilence, MaxHold: policy.DefaultRunningLimit,
-		OnTaken: func() { j.handover.running.Add(1) }, OnEnd: j.endHandover,
+		IncludesBusy: order.Drain.ToAnyPod, OnTaken: func() { j.handover.running.Add(1) }, OnEnd: j.endHandover,
 	}, conns)
 	if err != nil && ctx.Err() == nil {
 		j.reportHandoverProblem(err)

@@ -39,11 +39,20 @@ type surplusConnState struct {
 	// among them.
 	hasFewConns bool
 	picker      fewConnPicker
+	// onlyDrains is true for the surplus of a slow pod. No connection gets a reset then, and idle ones stay.
+	onlyDrains bool
 }
 
 // closeSurplusConns closes connections while the server has more than spec.keep, as fast as the rate limit allows.
 func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) error {
 	s, keep, count := &j.surplus, int(*fo.Spec.Keep), int(*fo.Spec.Count)
+	rate, canDrain := order.ClientsPerSecond, j.canDrain(order)
+	if s.onlyDrains = fo.Spec.Reason == v1alpha1.FailoverSurplus; s.onlyDrains {
+		rate, canDrain = order.Drain.ConnectionsPerSecond, true
+		if err := j.severer.taker.Problem(order.PodUID); err != nil {
+			return err
+		}
+	}
 	if now.Sub(s.connsListedAt) >= maxConnListAge {
 		isFirstCount := !s.isClosableListFinal
 		if err := j.recountSurplusConns(ctx, max(count, wire.MaxFewConnections)); err != nil {
@@ -54,18 +63,18 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 		}
 		s.connsListedAt = now
 	}
-	allowed := min(j.closeRateLimiter.refill(now, float64(order.ClientsPerSecond), 0), s.openConns-keep, count-s.closedConns)
+	allowed := min(j.closeRateLimiter.refill(now, float64(rate), 0), s.openConns-keep, count-s.closedConns)
 	if s.hasFewConns && (allowed > 0 || s.picker.firstCheckAt.IsZero()) {
 		ready, err := s.picker.pick(ctx, j.podSockets, &s.closableConns, now)
 		if err != nil {
 			return err
 		}
-		if !j.canDrain(order) {
+		if !canDrain {
 			allowed = min(allowed, ready)
 		}
 	}
 	drained, resettable := 0, &s.closableConns
-	if j.canDrain(order) {
+	if canDrain {
 		drained, resettable = j.drainSurplus(ctx, order, max(0, allowed), now)
 	}
 	closed, gone, err := j.closeConnections(ctx, order, resettable, allowed-drained, now)
@@ -76,13 +85,17 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	case closed > 0 || err != nil:
 	case drained > 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Draining client connections to " + describePorts(j.target.Pod) + "."})
+	case s.onlyDrains && j.awaitsAnswers(order, now):
+		j.statusReporter.setCondition(awaitingHandoverCondition(order))
+	case s.onlyDrains && rate > 0 && s.openConns > keep:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The other connections are idle or new, or can't be drained."})
 	case s.openConns <= keep:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("The server has at most %d connections.", keep)})
 	case len(s.closableConns) == 0 && s.unprovenConns > 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("%d HTTP/2 connections stay, because the severer hasn't seen them from their start. A reset would fail their calls.", s.unprovenConns)})
 	case len(s.closableConns) == 0 || s.closedConns >= count:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, "The severer has closed all connections that it may close. The others may be from clients that have moved already."})
-	case order.ClientsPerSecond == 0:
+	case rate == 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The severer has chosen the connections to close, and waits for the controller."})
 	case s.hasFewConns && now.Sub(s.picker.firstCheckAt) < maxIdleConnWait:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The severer waits for busy connections to be between two requests."})
@@ -104,11 +117,11 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 			s.unprovenConns++
 		case handover.HTTP1, handover.HTTP2:
 			waiting = append(waiting, c)
-			if !s.hasFewConns || s.picker.mayDrain(c, now) {
+			if s.onlyDrains || !s.hasFewConns || s.picker.mayDrain(c, now) {
 				drainable = append(drainable, c)
 			}
 		case handover.Other, handover.Undecided, handover.Streaming:
-			if s.hasFewConns && !s.picker.mayClose(c, now) {
+			if s.onlyDrains || s.hasFewConns && !s.picker.mayClose(c, now) {
 				waiting = append(waiting, c)
 			} else {
 				resettable = append(resettable, c)
@@ -132,15 +145,20 @@ func (j *severJob) recountSurplusConns(ctx context.Context, limit int) error {
 	if s.isClosableListFinal {
 		found.capacity = 0
 	}
-	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{}, j.severer.source.Now(), func(c podconns.Conn) {
-		if c.Caller == podconns.Client && !j.drain.leaving[c.Cookie] {
+	idle := 0
+	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: s.onlyDrains}, j.severer.source.Now(), func(c podconns.Conn) {
+		switch {
+		case c.Caller != podconns.Client || j.drain.leaving[c.Cookie]:
+		case s.onlyDrains && !isInUse(c):
+			idle++
+		default:
 			found.offer(c.Socket)
 		}
 	})
 	if err != nil {
 		return err
 	}
-	s.openConns = found.offeredCount
+	s.openConns = found.offeredCount + idle
 	if !s.isClosableListFinal {
 		s.closableConns, s.isClosableListFinal = found.items, true
 	}

@@ -53,6 +53,10 @@ type FailoverPolicyApplyConfiguration struct {
 	// Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
 	// The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
 	OnErrors *bool `json:"onErrors,omitempty"`
+	// Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no reset and no
+	// eviction: open connections move only with failover.handover. Absent: Rollcall only reports such a pod. Not for
+	// heartbeat servers.
+	OnSlowAnswers *bool `json:"onSlowAnswers,omitempty"`
 }
 
 // FailoverPolicyApplyConfiguration constructs a declarative configuration of the FailoverPolicy type for use with
@@ -146,5 +150,13 @@ func (b *FailoverPolicyApplyConfiguration) WithHandover(value apiv1alpha1.Handov
 // If called multiple times, the OnErrors field is set to the value of the last call.
 func (b *FailoverPolicyApplyConfiguration) WithOnErrors(value bool) *FailoverPolicyApplyConfiguration {
 	b.OnErrors = &value
+	return b
+}
+
+// WithOnSlowAnswers sets the OnSlowAnswers field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the OnSlowAnswers field is set to the value of the last call.
+func (b *FailoverPolicyApplyConfiguration) WithOnSlowAnswers(value bool) *FailoverPolicyApplyConfiguration {
+	b.OnSlowAnswers = &value
 	return b
 }

@@ -21,8 +21,8 @@ type FailoverSpecApplyConfiguration struct {
 	// The ID of the server process to move clients from. Absent: the process running when the controller
 	// first sees the Failover.
 	Incarnation *string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Returned (a new or
-	// recovered server gets its share), Rebalance or Drain (a user asked for it).
+	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a slow pod has
+	// more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
 	Reason *apiv1alpha1.FailoverReason `json:"reason,omitempty"`
 	// Describes the server's state at the time of the decision.
 	Evidence *string `json:"evidence,omitempty"`

@@ -122,8 +122,8 @@ spec:
               reason:
                 default: Drain
                 description: |-
-                  Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Returned (a new or
-                  recovered server gets its share), Rebalance or Drain (a user asked for it).
+                  Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a slow pod has
+                  more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
                 enum:
                 - Overloaded
                 - Dead
@@ -131,6 +131,8 @@ spec:
                 - Rebalance
                 - Drain
                 - Stuck
+                - Slow
+                - Surplus
                 type: string
               scope:
                 description: 'Pod moves one pod''s clients. Node moves those of all

@@ -466,6 +466,12 @@ spec:
                           Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
                           The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
                         type: boolean
+                      onSlowAnswers:
+                        description: |-
+                          Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no reset and no
+                          eviction: open connections move only with failover.handover. Absent: Rollcall only reports such a pod. Not for
+                          heartbeat servers.
+                        type: boolean
                       restart:
                         description: 'Evicts a server that keeps hanging. Absent:
                           never.'

@@ -130,10 +130,10 @@ func (g *MemberGroup) mayHandOver(fo *v1alpha1.Failover) bool {
 // mayDrain reports whether a Failover may drain HTTP connections, which tells their clients to send the next
 // requests elsewhere. Each Failover that may hand requests over may also do this.
 //
-// A rebalance or a user's drain may drain connections too, if the Presence asks for handovers and no Service has
+// The Failovers of pods that work may drain connections too, if the Presence asks for handovers and no Service has
 // sessionAffinity. The clients of such a Service have their sessions in the pod, and would lose them.
 func (g *MemberGroup) mayDrain(fo *v1alpha1.Failover) bool {
-	return g.mayHandOver(fo) || g.HandsOver() && g.serviceWithAffinity() == "" && (fo.Trims() || fo.Spec.Reason == v1alpha1.FailoverDrain)
+	return g.mayHandOver(fo) || g.HandsOver() && g.serviceWithAffinity() == "" && (fo.Trims() || fo.Spec.Reason == v1alpha1.FailoverDrain || failover.IsTrial(fo))
 }
 
 // serviceWithAffinity returns a Service that binds each client to one pod, or "".

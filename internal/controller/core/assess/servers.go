@@ -104,6 +104,7 @@ func (s *groupSteps) reachVerdicts(judgeAll verdictFunc, all []verdict.ServerEvi
 		RecoveryPeriod:     spec.Overload.Recovery.Duration,
 		HandsOver:          spec.Failover.HandsOver(),
 		ActsOnErrors:       spec.Failover.OnErrors,
+		ActsOnSlowAnswers:  spec.Failover.OnSlowAnswers,
 		ObserversPerServer: int(spec.Overload.Observers),
 		MinHealthy:         limitOf(spec.Failover.MinHealthy, true),
 		MaxFailed:          limitOf(spec.Failover.MaxFailed, false),

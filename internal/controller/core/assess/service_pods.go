@@ -46,6 +46,7 @@ func (j *podJudge) gatherAllEvidence(failovers []*v1alpha1.Failover) []verdict.S
 		e.IsApplicationServer, e.Incarnation = true, string(p.UID)
 		e.Starting = e.Starting || j.isRestarting(*p)
 		e.IsNodeCutOff = r.NodeJudgement.Verdicts[e.Node].Reason == verdict.ReasonCutOff
+		e.IsOutOfService = j.cfg.Evidence.Directives()[p.Name].Drain || !j.group.Diversion.IsRoutable(*p)
 		e.ClientsMoved = j.wereClientsMoved(failovers, e.Name, e.Incarnation)
 		// An agent with an outdated list may still report on an earlier pod of this name.
 		e.Observations = slices.DeleteFunc(e.Observations, func(o verdict.Observation) bool {
@@ -119,7 +120,7 @@ func (j *podJudge) describeAllForPlan(all []verdict.ServerEvidence, failovers []
 
 		server.BusyConnections = e.Kernel.BusyConnections
 		if k := &e.Kernel; k.ObserverOnline {
-			server.Load, server.HasBacklog = k.CPULoadPercent, k.ShowsBacklog()
+			server.Load, server.HasBacklog, server.Requests = k.CPULoadPercent, k.ShowsBacklog(), k.Requests
 			server.WaitingClients, server.AreWaitsMeasured = k.WaitingConnections, k.MeasuresWaits()
 		}
 		// End a pending failback at once, because a Service can't send clients back to one particular pod.

@@ -102,7 +102,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	// The order to close connections expires while the API server is down, because it can't be renewed. That
 	// time must not count toward the Failover's timeout.
 	orderExpired := s.Status.Sever != nil && in.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if orderExpired || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
+	if orderExpired || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) || IsTrial(fo) && !in.ServerState.IsFailed() {
 		c.LastProgressAt = in.Now
 	}
 	c.Initialized = true

@@ -31,6 +31,8 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 	}
 	if fo.OfNode() {
 		object = "the clients of the pods"
+	} else if fo.Spec.Reason == v1alpha1.FailoverSurplus {
+		object = "the surplus clients"
 	} else if fo.Trims() {
 		verb, object = "closes", fmt.Sprintf("up to %d connections", *fo.Spec.Count)
 	} else if fo.ClosesStuckConnections() {

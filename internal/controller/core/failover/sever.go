@@ -140,7 +140,7 @@ func (s Step) keepsConnectionsOpen(in StepInput) bool {
 // updateSeverOrder orders the severer to close the server's connections while all of this is true, and withdraws
 // the order otherwise:
 //   - The Presence allows Rollcall to close connections.
-//   - Current evidence proves that the server has failed, or a user drains a pod that has failover.handover.
+//   - Current evidence proves that the server has failed. With failover.handover, a drain or a trial is enough.
 //   - The Failover's directive is in etcd, and the Failover isn't paused.
 //   - No Service routes to the server any more, and its node works.
 //   - A heartbeat server has ignored its directive for a while. For any other pod, proxyPropagationDelay has
@@ -157,7 +157,11 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 		rate = in.Directive.ClientsPerSecond // read the rate from etcd, because a previous leader wrote the directive
 	}
 	hasFailed := in.ServerStateProven && in.ServerState.IsFailed()
-	onlyDrains := in.Sever.DrainsConnections && !isCreatedByController(fo) && in.ServerState == verdict.Alive
+	isOnlySlow := IsTrial(fo) && !hasFailed
+	if isOnlySlow && rate > 0 {
+		s.setState(fo, in, v1alpha1.ReasonMoving, trialMessage)
+	}
+	onlyDrains := in.Sever.DrainsConnections && (isOnlySlow || !isCreatedByController(fo) && in.ServerState == verdict.Alive)
 	canSever := in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.PodOutOfService && !in.Sever.NodeFailed &&
 		DrainsServer(fo) && (hasFailed || onlyDrains) && hasDirective && rate > 0 &&
 		(in.Connections == nil || in.Server.Record.Incarnation == s.Progress.Incarnation)

@@ -117,6 +117,9 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 	}
 	deadline := s.Progress.LastDisconnectAt.Add(MinMoveTimeout)
 	switch pauseReason := s.Progress.Pace.PauseReason; {
+	case IsRelief(fo) && s.isSurplusDrained(in):
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %d connections, and the server has %d left.", closed, left))
+	case IsRelief(fo):
 	case in.SurplusConnections.AllSeverersReady && !in.SurplusConnections.HasSurplusConnections && in.Now.Sub(s.Progress.LastClientMovedAt) >= quietTime:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.", closed, left))
 	case in.SurplusConnections.ClientsReturnToSameServer:
@@ -148,7 +151,10 @@ func (s Step) orderClosingSurplusConns(fo *v1alpha1.Failover, in StepInput) Step
 		rate = max(1, min(s.Progress.Pace.Rate, in.ClientsPerSecond))
 	}
 	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))}
-	if in.Sever.DrainsConnections {
+	switch {
+	case IsRelief(fo): // without ClientsPerSecond, not even an older severer resets a connection
+		order = v1alpha1.SeverOrder{Drain: v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}}
+	case in.Sever.DrainsConnections:
 		order.Drain = v1alpha1.DrainOrder{ConnectionsPerSecond: max(1, order.ClientsPerSecond), ToAnyPod: true}
 	}
 	return s.setSeverOrder(in, order)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
@@ -15,7 +16,8 @@ import (
 // maxEvidenceBytes is the maximum length of the explanation of a server's state in a Kubernetes Event.
 const maxEvidenceBytes = 900
 
-// stateChanges returns an effect for each server of a Presence whose state has changed since the last result.
+// stateChanges returns an effect for each server of a Presence whose state has changed since the last result, or
+// that has become slow.
 func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effects []effect.Effect) {
 	if group.MemberKind != v1alpha1.SubjectServers {
 		return nil
@@ -26,6 +28,9 @@ func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effe
 	}
 	for name, v := range group.Judgement.Verdicts {
 		previous, known := before.Judgement.Verdicts[name]
+		if pod, ok := current.Pod(name); ok && v.Slowness.IsSlow && !previous.Slowness.IsSlow && !v.State.IsFailed() {
+			effects = append(effects, slowAnswersEvent(group.Presence, podRef(pod), v))
+		}
 		if !known || previous.State == v.State {
 			continue
 		}
@@ -38,9 +43,7 @@ func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effe
 			Evidence: v.Message,
 		}
 		if pod, ok := current.Pod(name); ok {
-			_, short, _ := strings.Cut(name, "/")
-			e.Event = stateChangeEvent(group.Presence,
-				effect.ObjectRef{Kind: "Pod", Namespace: group.Presence.Namespace, Name: short, UID: pod.UID}, previous, v)
+			e.Event = stateChangeEvent(group.Presence, podRef(pod), previous, v)
 		}
 		effects = append(effects, e)
 	}
@@ -68,4 +71,16 @@ func stateChangeEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, previou
 	}
 	e.Note = fmt.Sprintf("%s %s: %s", pod.Name, phrase, why)
 	return &e
+}
+
+func slowAnswersEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, v verdict.Verdict) effect.Event {
+	return effect.Event{
+		Regarding: effect.RefOf("Presence", presence), Related: pod, Type: corev1.EventTypeWarning, Reason: v1alpha1.EventSlowAnswers, Action: "Judge",
+		Note: pod.Name + " is slow: " + verdict.DescribeSlowness(v.Slowness),
+	}
+}
+
+func podRef(pod cluster.Pod) effect.ObjectRef {
+	namespace, name, _ := strings.Cut(pod.Name, "/")
+	return effect.ObjectRef{Kind: "Pod", Namespace: namespace, Name: name, UID: pod.UID}
 }

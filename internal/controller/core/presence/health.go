@@ -100,6 +100,10 @@ func (s statusEditor) setHealth(group *assess.MemberGroup) {
 				countByState[state], s.Counts.Members, strings.ToLower(group.MemberKind), state, s.NotAlive[0].Name))
 		return
 	}
+	if slow := group.SlowPodProblem(); slow.Exists() {
+		s.report(v1alpha1.ConditionHealthy, metav1.ConditionTrue, slow)
+		return
+	}
 	s.set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(group.MemberKind)+" are alive.")
 }
 

@@ -43,7 +43,7 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 	if probe != nil && probe.Reason == v1alpha1.ReasonProbeBlocked && healthy != nil && healthy.Reason == v1alpha1.ReasonSuspect {
 		return probe.Reason // the blocked probe is why the servers are Suspect
 	}
-	if healthy != nil && healthy.Status == metav1.ConditionFalse {
+	if healthy != nil && (healthy.Status == metav1.ConditionFalse || healthy.Reason == v1alpha1.ReasonSlowAnswers) {
 		return healthy.Reason
 	}
 	if probe != nil && probe.Status != metav1.ConditionTrue && isModeEnabled(p) {

@@ -1,0 +1,52 @@
+package assess
+
+import (
+	"slices"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
+)
+
+// reliefPolicy returns what Rollcall may do for the clients of the group's slow pods.
+func (g *MemberGroup) reliefPolicy() plan.ReliefPolicy {
+	spec := &g.Presence.Spec.Servers.Failover
+	return plan.ReliefPolicy{
+		IsEnabled:      spec.OnSlowAnswers && spec.Mode == v1alpha1.ModeAutomatic && g.serviceWithAffinity() == "",
+		CanMoveSurplus: spec.OnSlowAnswers && g.HandsOver() && g.Diversion.TopologyAwareService == "",
+	}
+}
+
+// SlowPodProblem describes the first pod that is slow or on trial, and what Rollcall does about it.
+func (g *MemberGroup) SlowPodProblem() problem.Problem {
+	for i := range g.PlanServerStates {
+		s := &g.PlanServerStates[i]
+		switch {
+		case s.OutOfService && g.PlanDecision.IsOnTrial(s.Incarnation):
+			return problem.Newf(v1alpha1.ReasonSlowAnswers, "The pod %s is out of service on trial, because it was slow. Its Failover has the evidence.", s.Name)
+		case s.Verdict.Reason == verdict.ReasonSlowAnswers:
+			return g.explainRelief(problem.Newf(v1alpha1.ReasonSlowAnswers, "The pod %s is slow. %s.", s.Name, s.Verdict.Message))
+		}
+	}
+	return problem.Problem{}
+}
+
+// explainRelief adds to the problem of a slow pod why its clients stay.
+func (g *MemberGroup) explainRelief(p problem.Problem) problem.Problem {
+	switch spec := &g.Presence.Spec.Servers.Failover; {
+	case g.serviceWithAffinity() != "":
+		p.Cause += " Its clients stay, because Service " + g.serviceWithAffinity() + " has sessionAffinity."
+		return p
+	case !spec.OnSlowAnswers || spec.Mode != v1alpha1.ModeAutomatic:
+		return p.WithFirstFix("To have its clients moved, set servers.failover.onSlowAnswers, with the mode Automatic.")
+	case slices.ContainsFunc(g.ActiveFailovers, func(a plan.ActiveFailover) bool { return a.Reason == plan.ReasonSurplus }):
+		p.Cause += " Rollcall moves the surplus."
+	case g.PlanDecision.ReliefObstacle != "":
+		p.Cause += " Rollcall moves no clients now: " + g.PlanDecision.ReliefObstacle + "."
+	}
+	if !g.HandsOver() {
+		return p.WithFirstFix("To have open connections moved, set servers.failover.handover.")
+	}
+	return p
+}

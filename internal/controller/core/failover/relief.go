@@ -1,0 +1,35 @@
+package failover
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// maxDrainGap ends the move of a slow pod's surplus if no connection has been drained for that long. The others may
+// never be drainable, and the controller can't try anything else while the move lasts.
+const maxDrainGap = 10 * time.Second
+
+const (
+	trialMessage     = "The server is out of service on trial. It keeps the connections that can't be drained."
+	trialOverMessage = "The trial is over, and the server returns to service."
+)
+
+// IsTrial reports whether a Failover takes a slow pod out of service on trial. It goes on while the pod has connections.
+// If the pod fails in that time, this Failover treats them like those of any failed pod.
+func IsTrial(fo *v1alpha1.Failover) bool { return fo.Spec.Reason == v1alpha1.FailoverSlow }
+
+// IsRelief reports whether a Failover moves clients only because their pod is slow.
+func IsRelief(fo *v1alpha1.Failover) bool {
+	return IsTrial(fo) || fo.Spec.Reason == v1alpha1.FailoverSurplus
+}
+
+// isSurplusDrained reports whether the move of a slow pod's surplus can end. The severer would then close the
+// connections that it holds for their next request, so these get more time.
+func (s Step) isSurplusDrained(in StepInput) bool {
+	gap := maxDrainGap
+	if in.Sever.SeveringReason == v1alpha1.ReasonRequestsRunning {
+		gap = MinMoveTimeout
+	}
+	return in.Now.Sub(s.Progress.LastDisconnectAt) >= gap
+}

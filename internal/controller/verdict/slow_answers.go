@@ -1,0 +1,46 @@
+package verdict
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// judgeByWaits sets v.Slowness. A slow pod hasn't failed, so it keeps its state, and counts toward no limit on failures.
+func (j *podJudge) judgeByWaits(v *Verdict, e *ServerEvidence, last Verdict) {
+	isNew := e.Starting || v.Incarnation != last.Incarnation && j.controller.WarmedUp
+	v.Slowness = j.service.NextSlowness(j.controller.Now, last.Slowness, &j.pod.Pod, isNew)
+	j.recheckAt = timing.Earliest(j.recheckAt, v.Slowness.RecheckAt())
+	if !v.Slowness.IsSlow || v.State != Alive || e.Terminating {
+		return
+	}
+	v.Reason, v.Message = ReasonSlowAnswers, DescribeSlowness(v.Slowness)
+	if e.Kernel.showsResourcePressure(j.controller.Now) {
+		v.Message += "; " + j.describeSource(sourcePressure, e)
+	}
+}
+
+// DescribeSlowness returns a sentence such as "Its clients wait 1.5 s for an answer, and those of its peers 21 ms".
+func DescribeSlowness(s policy.Slowness) string {
+	peers := "and those of its peers " + describeWait(s.Peers)
+	if s.ArePeersIdle {
+		peers = "while peers are idle"
+	}
+	text := fmt.Sprintf("Its clients wait %s for an answer, %s", describeWait(s.Own), peers)
+	if s.Load > 0 {
+		text += fmt.Sprintf(". It has %.1f times its share of the load", s.Load)
+	}
+	return text
+}
+
+func describeWait(d time.Duration) string {
+	switch {
+	case d < time.Millisecond:
+		return "under 1 ms"
+	case d < time.Second:
+		return fmt.Sprintf("%d ms", d.Milliseconds())
+	}
+	return fmt.Sprintf("%.1f s", d.Seconds())
+}

@@ -1,0 +1,144 @@
+package policy
+
+import (
+	"maps"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	// A move has helped if at most helpfulShare of the waiting remains.
+	helpfulShare = 0.8
+	// reliefTime is how long clients need to move, and the reports to show the result.
+	reliefTime = 3 * wire.RequestWindow
+	// roundMemory is how long a round of moving surpluses counts as the predecessor of the next.
+	roundMemory = 2 * time.Minute
+)
+
+// Relief is what Rollcall has tried for the slow pods of one Presence. It has two means, and neither fails a request:
+//
+//   - In a round, the pods with a surplus give it up, and stay in service.
+//   - In a trial, a pod leaves its Services for a set time.
+//
+// If one of them doesn't help, it pauses for the whole Presence. The clients may be the cause, and would make each pod
+// slow in turn.
+type Relief struct {
+	// LastRoundAt is when the last round began, and WaitBeforeRound how long the Service's clients waited then.
+	LastRoundAt     time.Time
+	WaitBeforeRound time.Duration
+	// Trials has the last trial of each pod, by its incarnation. The map is never changed in place.
+	Trials map[string]SlowTrial
+	// RoundPause and TrialPause follow an attempt that hasn't helped.
+	RoundPause, TrialPause Backoff
+}
+
+// Backoff is a period that doubles each time, from firstTrialDelay to maxTrialDelay.
+type Backoff struct {
+	Until  time.Time
+	Length time.Duration
+}
+
+// Lasts reports whether the period hasn't ended.
+func (b Backoff) Lasts(now time.Time) bool { return now.Before(b.Until) }
+
+func (b Backoff) isForgotten(now time.Time) bool { return now.Sub(b.Until) > maxTrialDelay }
+
+// next returns the period that begins now.
+func (b Backoff) next(now time.Time) Backoff {
+	if b.isForgotten(now) {
+		b.Length = 0
+	}
+	length := nextTrialDelay(b.Length)
+	return Backoff{now.Add(length), length}
+}
+
+// SlowTrial is the time for which a slow pod is out of service. Only its return can show whether it has recovered.
+type SlowTrial struct {
+	Backoff
+	IsRunning bool
+	StartedAt time.Time
+	// PeersWaitBefore is how long the clients of the peers waited before the trial.
+	PeersWaitBefore time.Duration
+	// These are the pod's highest values since then. Its queue shows in full only when the last requests get their answers.
+	PeakWait        time.Duration
+	PeakConnections int
+}
+
+// SlowTrialEvidence describes a pod on trial, and the pods that are in service.
+type SlowTrialEvidence struct {
+	Wait        time.Duration
+	Connections int
+	IsSlow      bool
+	Peers       Traffic
+	// NewestSlowPeer is the peer that has become slow last. It is zero if none is slow.
+	NewestSlowPeer Slowness
+	// IsNeeded is true if the peers are full, or if some have failed.
+	IsNeeded bool
+}
+
+// TryRound reports whether a round may begin, and notes it. wait is how long the Service's clients wait now.
+func (r *Relief) TryRound(now time.Time, wait time.Duration) bool {
+	if now.Sub(r.LastRoundAt) < roundMemory && !hasFallen(r.WaitBeforeRound, wait) {
+		r.RoundPause, r.LastRoundAt = r.RoundPause.next(now), time.Time{}
+	}
+	if r.RoundPause.Lasts(now) {
+		return false
+	}
+	r.LastRoundAt, r.WaitBeforeRound = now, wait
+	return true
+}
+
+func hasFallen[T int | time.Duration](before, after T) bool {
+	return float64(after) <= helpfulShare*float64(before)
+}
+
+// BeginTrial notes that a pod leaves its Services.
+func (r *Relief) BeginTrial(now time.Time, pod string, c WaitComparison) {
+	r.setTrial(now, pod, SlowTrial{Backoff: r.Trials[pod].next(now), IsRunning: true, StartedAt: now, PeersWaitBefore: c.Peers, PeakWait: c.Own})
+}
+
+// FollowTrial ends a running trial if its time is over, or undoes it. It returns when to call it again, or zero.
+func (r *Relief) FollowTrial(now time.Time, pod string, e SlowTrialEvidence) (recheckAt time.Time) {
+	t := r.Trials[pod]
+	t.PeakWait, t.PeakConnections = max(t.PeakWait, e.Wait), max(t.PeakConnections, e.Connections)
+	// In service, the pod would have its share of the clients.
+	waitWithPod := t.PeersWaitBefore + (t.PeakWait-t.PeersWaitBefore)/time.Duration(e.Peers.pods+1)
+	judgeAt := t.StartedAt.Add(reliefTime)
+	hasSlownessMoved := e.NewestSlowPeer.StandsOutSince.After(t.StartedAt) && slowWaitFactor*e.NewestSlowPeer.Own >= t.PeakWait
+	doPeersSuffer := e.IsNeeded || e.Peers.Wait() > max(waitWithPod, MinSlowWait) || hasSlownessMoved
+	doClientsStay := e.IsSlow && !now.Before(judgeAt) && !hasFallen(t.PeakWait, e.Wait) && !hasFallen(t.PeakConnections, e.Connections)
+	switch {
+	case doPeersSuffer, doClientsStay:
+		r.TrialPause, t.IsRunning = r.TrialPause.next(now), false
+	case now.Before(judgeAt):
+		recheckAt = judgeAt
+	case t.Lasts(now):
+		recheckAt = t.Until
+	case !e.IsSlow: // otherwise the remaining clients show that the pod hasn't recovered
+		t.IsRunning, t.Until = false, now
+	}
+	r.setTrial(now, pod, t)
+	return recheckAt
+}
+
+// NextTrialAt returns when another trial may begin. The result of the last one must be known by then.
+func (r *Relief) NextTrialAt() time.Time {
+	at := r.TrialPause.Until
+	for _, t := range r.Trials {
+		at = timing.Latest(at, t.StartedAt.Add(reliefTime))
+	}
+	return at
+}
+
+func (r *Relief) setTrial(now time.Time, pod string, t SlowTrial) {
+	if r.Trials[pod] == t {
+		return
+	}
+	trials := map[string]SlowTrial{}
+	maps.Copy(trials, r.Trials)
+	maps.DeleteFunc(trials, func(_ string, old SlowTrial) bool { return old.isForgotten(now) })
+	trials[pod] = t
+	r.Trials = trials
+}

@@ -1,0 +1,206 @@
+package policy
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	// MinSlowWait is the smallest difference between typical waits that matters.
+	MinSlowWait = 50 * time.Millisecond
+	// slowWaitFactor is how many times as long as on its peers the typical client of a slow pod waits.
+	slowWaitFactor = 2
+	// A pod must stand out for at least minSlowTime before it counts as slow. In that time, its peers report whether
+	// they have become slow too, and its own reports show whether it has only paused.
+	minSlowTime, maxSlowTime = 5 * time.Second, time.Minute
+	// chanceQueueWaits is how many of its peers' waits a pod must stand out for, if it is just slowWaitFactor times
+	// as slow. The simulator's worlds without a fault need that many.
+	chanceQueueWaits = 200
+	// Peers with fewer than minComparableAnswers are idle. Beside them, a pod stands out if minQueue of its requests
+	// wait on average.
+	minComparableAnswers, minQueue = 20, 4
+	// A pod has a surplus if it gives over surplusRatio times the mean number of answers. A peer has room if it gives
+	// fewer than the mean divided by that.
+	surplusRatio = 1.25
+	// A pod at its limit can't give more answers. It has a surplus with minLoadRatio times the mean load, unless it
+	// gives fewer than minAnswerRatio times the mean number of answers.
+	minLoadRatio, minAnswerRatio = 1.15, 0.9
+	// maxWarmUp is how long a new pod may be slower than the others.
+	maxWarmUp = 2 * time.Minute
+)
+
+// Traffic sums up the answers and the connections of some pods.
+type Traffic struct {
+	pods, connections, waiting, answers int
+	late                                [wire.LateLimits]int
+	waited                              time.Duration
+}
+
+// Add adds the answers of a pod.
+func (t *Traffic) Add(a wire.AnswerTimes) {
+	*t = t.plus(&Pod{Requests: wire.RequestCounts{Times: a}}, 1)
+}
+
+// plus returns the sums with a pod added (sign 1) or removed (sign -1).
+func (t Traffic) plus(p *Pod, sign int) Traffic {
+	a := &p.Requests.Times
+	t.pods, t.connections, t.waiting = t.pods+sign, t.connections+sign*p.Connections, t.waiting+sign*p.Waiting
+	t.answers, t.waited = t.answers+sign*a.Count, t.waited+time.Duration(sign)*a.Total()
+	for i, late := range a.Late {
+		t.late[i] += sign * int(late)
+	}
+	return t
+}
+
+// Wait returns how long a typical client of these pods waits.
+func (t Traffic) Wait() time.Duration { return t.waited / time.Duration(max(1, t.answers)) }
+
+// isClearlyBelow reports whether the clients of these pods wait so much shorter than wait that it matters.
+func (t Traffic) isClearlyBelow(wait time.Duration) bool {
+	return wait >= max(slowWaitFactor*t.Wait(), t.Wait()+MinSlowWait)
+}
+
+// LateTally counts the answers that took longer than wire.LateLimit(limit) as failed.
+func LateTally(a wire.AnswerTimes, limit int) Tally { return Tally{a.Count, int(a.Late[limit])} }
+
+// isQuickerThan reports whether a pod's clients wait clearly longer than those of these pods. For at least one limit,
+// its late answers must stand out as failed requests would.
+func (t Traffic) isQuickerThan(a wire.AnswerTimes) bool {
+	if !t.isClearlyBelow(min(a.Typical, a.OthersTypical)) {
+		return false
+	}
+	for i, late := range t.late {
+		if LateTally(a, i).isClearlyWorseThan(Tally{t.answers, late}) {
+			return true
+		}
+	}
+	return false
+}
+
+// isIdleBeside reports whether these pods have nothing to do, while requests queue on another. Waits that would count
+// as a silence are more likely long polls than a queue.
+func (t Traffic) isIdleBeside(a wire.AnswerTimes) bool {
+	return t.pods > 0 && t.answers < minComparableAnswers && t.waiting == 0 && t.isClearlyBelow(a.Typical) &&
+		a.Total() >= minQueue*wire.RequestWindow && a.Typical < minSilence
+}
+
+// sharesLoad reports whether the pod gets new clients, and its severer reports how long they wait.
+func (p *Pod) sharesLoad() bool {
+	return p.IsPeer && p.IsInService && p.AreRequestsCounted && (p.Requests.Times.Count > 0 || p.Requests.Ended == 0)
+}
+
+// MayHaveSlowPod reports whether the clients of any pod wait long enough to matter.
+func (s *Service) MayHaveSlowPod() bool { return s.longestTypicalWait >= MinSlowWait }
+
+// AddRoom notes whether a pod could take another's surplus. If MayHaveSlowPod, call it for every pod after all calls
+// of Add.
+func (s *Service) AddRoom(p Pod) {
+	if p.sharesLoad() && surplusRatio*float64(p.Requests.Times.Count*s.traffic.pods) < float64(s.traffic.answers) {
+		s.withRoom = s.withRoom.plus(&p, 1)
+	}
+}
+
+// WaitComparison says how the clients of a pod fare, beside those of its peers. It is zero unless the pod stands out.
+type WaitComparison struct {
+	// Own and Peers are typical waits.
+	Own          time.Duration `json:"Own"`
+	Peers        time.Duration `json:"Peers"`
+	ArePeersIdle bool          `json:"ArePeersIdle"`
+	// Load is the pod's load as a multiple of the mean, if the pod has a surplus. Otherwise it is zero.
+	Load float64 `json:"Load"`
+	// AnswersMost is true if the pod's number of answers alone shows the surplus. The pod then is no weaker than its peers.
+	AnswersMost bool `json:"AnswersMost"`
+	// CanPeersTakeAll is true if the pod stands out from all its peers together, and their requests succeed.
+	CanPeersTakeAll bool `json:"CanPeersTakeAll"`
+}
+
+// confirmationTime returns how long the pod must stand out. In a nearly full Service, chance gives one pod after another
+// a queue. Such a queue lasts longer if all pods answer late, but is rarely many times as long as the others.
+func (c WaitComparison) confirmationTime() time.Duration {
+	closeness := slowWaitFactor * float64(c.Peers) / float64(c.Own)
+	return min(max(time.Duration(chanceQueueWaits*closeness)*c.Peers, minSlowTime), maxSlowTime)
+}
+
+// compareWaits compares a pod with its peers. A pod with a surplus also stands out if only the peers with room are
+// quicker, as after a scale-up of several overloaded pods.
+func (s *Service) compareWaits(p *Pod, peers Traffic) WaitComparison {
+	a := p.Requests.Times
+	if min(a.Typical, a.OthersTypical) < MinSlowWait || a.IsEasing {
+		return WaitComparison{}
+	}
+	c := WaitComparison{Own: a.Typical, Peers: s.withRoom.Wait()}
+	if p.sharesLoad() {
+		c.Load, c.AnswersMost = s.traffic.surplusOf(p, peers.Wait())
+	}
+	switch {
+	case peers.isQuickerThan(a):
+		c.Peers, c.CanPeersTakeAll = peers.Wait(), s.CompareRequests(*p, true).CanPeersHelp
+	case c.AnswersMost && s.withRoom.isQuickerThan(a):
+	case c.AnswersMost && s.withRoom.isIdleBeside(a):
+		c.Peers, c.ArePeersIdle = 0, true
+	default:
+		return WaitComparison{}
+	}
+	return c
+}
+
+// surplusOf returns WaitComparison.Load and AnswersMost for one of the pods.
+//
+// The pod's share of the answers understates its load, because it answers no more than it can. Its share of the waiting
+// time overstates the load, because a weak pod has long waits without any surplus. Between the two, its share of the
+// connections decides.
+func (t Traffic) surplusOf(p *Pod, peersWait time.Duration) (load float64, answersMost bool) {
+	ratioToMean := func(own, all int64) float64 { return float64(own) * float64(t.pods) / float64(max(1, all)) }
+	answers := ratioToMean(int64(p.Requests.Times.Count), int64(t.answers))
+	waited := ratioToMean(int64(p.Requests.Times.Total()), int64(t.waited))
+	load = max(answers, min(ratioToMean(int64(p.Connections), int64(t.connections)), waited))
+	// The requests don't explain a queue if they would leave a single worker of a peer idle for half of the time.
+	mayBeAtLimit := 2*time.Duration(p.Requests.Times.Count)*peersWait >= wire.RequestWindow
+	if answers > surplusRatio || mayBeAtLimit && answers >= minAnswerRatio && load >= minLoadRatio {
+		return load, answers > surplusRatio
+	}
+	return 0, false
+}
+
+// Slowness follows a pod that makes its clients wait longer than its peers do. A slow pod hasn't failed: see Relief.
+type Slowness struct {
+	WaitComparison `json:"Waits"`
+	// StandsOutSince is zero unless the pod stands out now. IsSlow is true once it has done so for long enough.
+	StandsOutSince time.Time `json:"StandsOutSince"`
+	IsSlow         bool      `json:"IsSlow"`
+	// WarmsUpUntil is set for a pod that has joined a working Service, and hasn't been as quick as its peers yet. Such
+	// a pod needs requests to become quick, so only a surplus makes it stand out.
+	WarmsUpUntil time.Time `json:"WarmsUpUntil"`
+}
+
+// NextSlowness returns the state of a pod after new reports. isNew is true while the pod starts.
+func (s *Service) NextSlowness(now time.Time, last Slowness, p *Pod, isNew bool) (next Slowness) {
+	peers, a := s.traffic, &p.Requests.Times
+	if p.sharesLoad() {
+		peers = peers.plus(p, -1)
+	}
+	isWarm := a.Count >= minComparableAnswers && a.Typical < slowWaitFactor*max(peers.Wait(), time.Millisecond)
+	switch {
+	case isNew && peers.answers > 0:
+		next.WarmsUpUntil = now.Add(maxWarmUp)
+	case now.Before(last.WarmsUpUntil) && !isWarm:
+		next.WarmsUpUntil = last.WarmsUpUntil
+	}
+	c := s.compareWaits(p, peers)
+	if c.Own == 0 || !next.WarmsUpUntil.IsZero() && !c.AnswersMost {
+		return next
+	}
+	next.WaitComparison, next.StandsOutSince = c, timing.Earliest(last.StandsOutSince, now)
+	next.IsSlow = last.IsSlow || now.Sub(next.StandsOutSince) >= c.confirmationTime()
+	return next
+}
+
+// RecheckAt returns when time alone changes the state, or zero.
+func (s Slowness) RecheckAt() time.Time {
+	if s.IsSlow || s.StandsOutSince.IsZero() {
+		return s.WarmsUpUntil
+	}
+	return s.StandsOutSince.Add(s.confirmationTime())
+}
