@@ -36,6 +36,8 @@ type Pod struct {
 	// AreRequestsCounted is true if a severer counts its requests. Connections is its number of clients.
 	AreRequestsCounted bool
 	Connections        int
+	// IsShortOfResources is true if it is throttled, or waits for processors or memory.
+	IsShortOfResources bool
 	// IsReachable is true if the agents can connect to it.
 	IsReachable bool
 	// Waiting is the number of clients that have waited for MinWait.

@@ -5,7 +5,8 @@
 //   - judge.go finds the failures that probes miss, and excuses failed probes if the pod's clients don't suffer.
 //   - compare.go compares a pod with its peers.
 //   - outlier.go fails a pod if its requests fail clearly more often than those of its peers.
-//   - slow.go finds a pod that makes its clients wait clearly longer, and relief.go checks that moving them helps.
+//   - slow.go finds a pod that makes its clients wait clearly longer, and surplus.go whether its load is the cause.
+//   - relief.go checks that moving the clients of a slow pod helps.
 //   - tally.go has the statistics for these comparisons.
 //   - deadline.go says how long Rollcall waits before it does what can fail a request.
 //   - repeated_stalls.go keeps the pods of a Service in service if they pause all the time.

@@ -107,10 +107,12 @@ func (r *Relief) FollowTrial(now time.Time, pod string, e SlowTrialEvidence) (re
 	waitWithPod := t.PeersWaitBefore + (t.PeakWait-t.PeersWaitBefore)/time.Duration(e.Peers.pods+1)
 	judgeAt := t.StartedAt.Add(reliefTime)
 	hasSlownessMoved := e.NewestSlowPeer.StandsOutSince.After(t.StartedAt) && slowWaitFactor*e.NewestSlowPeer.Own >= t.PeakWait
-	doPeersSuffer := e.IsNeeded || e.Peers.Wait() > max(waitWithPod, MinSlowWait) || hasSlownessMoved
+	doPeersSuffer := e.Peers.Wait() > max(waitWithPod, MinSlowWait) || hasSlownessMoved
 	doClientsStay := e.IsSlow && !now.Before(judgeAt) && !hasFallen(t.PeakWait, e.Wait) && !hasFallen(t.PeakConnections, e.Connections)
 	switch {
-	case doPeersSuffer, doClientsStay:
+	case doPeersSuffer: // another trial would harm their clients again
+		r.TrialPause, t.IsRunning = Backoff{now.Add(maxTrialDelay), maxTrialDelay}, false
+	case doClientsStay, e.IsNeeded:
 		r.TrialPause, t.IsRunning = r.TrialPause.next(now), false
 	case now.Before(judgeAt):
 		recheckAt = judgeAt

@@ -21,12 +21,6 @@ const (
 	// Peers with fewer than minComparableAnswers are idle. Beside them, a pod stands out if minQueue of its requests
 	// wait on average.
 	minComparableAnswers, minQueue = 20, 4
-	// A pod has a surplus if it gives over surplusRatio times the mean number of answers. A peer has room if it gives
-	// fewer than the mean divided by that.
-	surplusRatio = 1.25
-	// A pod at its limit can't give more answers. It has a surplus with minLoadRatio times the mean load, unless it
-	// gives fewer than minAnswerRatio times the mean number of answers.
-	minLoadRatio, minAnswerRatio = 1.15, 0.9
 	// maxWarmUp is how long a new pod may be slower than the others.
 	maxWarmUp = 2 * time.Minute
 )
@@ -94,14 +88,6 @@ func (p *Pod) sharesLoad() bool {
 // MayHaveSlowPod reports whether the clients of any pod wait long enough to matter.
 func (s *Service) MayHaveSlowPod() bool { return s.longestTypicalWait >= MinSlowWait }
 
-// AddRoom notes whether a pod could take another's surplus. If MayHaveSlowPod, call it for every pod after all calls
-// of Add.
-func (s *Service) AddRoom(p Pod) {
-	if p.sharesLoad() && surplusRatio*float64(p.Requests.Times.Count*s.traffic.pods) < float64(s.traffic.answers) {
-		s.withRoom = s.withRoom.plus(&p, 1)
-	}
-}
-
 // WaitComparison says how the clients of a pod fare, beside those of its peers. It is zero unless the pod stands out.
 type WaitComparison struct {
 	// Own and Peers are typical waits.
@@ -144,24 +130,6 @@ func (s *Service) compareWaits(p *Pod, peers Traffic) WaitComparison {
 		return WaitComparison{}
 	}
 	return c
-}
-
-// surplusOf returns WaitComparison.Load and AnswersMost for one of the pods.
-//
-// The pod's share of the answers understates its load, because it answers no more than it can. Its share of the waiting
-// time overstates the load, because a weak pod has long waits without any surplus. Between the two, its share of the
-// connections decides.
-func (t Traffic) surplusOf(p *Pod, peersWait time.Duration) (load float64, answersMost bool) {
-	ratioToMean := func(own, all int64) float64 { return float64(own) * float64(t.pods) / float64(max(1, all)) }
-	answers := ratioToMean(int64(p.Requests.Times.Count), int64(t.answers))
-	waited := ratioToMean(int64(p.Requests.Times.Total()), int64(t.waited))
-	load = max(answers, min(ratioToMean(int64(p.Connections), int64(t.connections)), waited))
-	// The requests don't explain a queue if they would leave a single worker of a peer idle for half of the time.
-	mayBeAtLimit := 2*time.Duration(p.Requests.Times.Count)*peersWait >= wire.RequestWindow
-	if answers > surplusRatio || mayBeAtLimit && answers >= minAnswerRatio && load >= minLoadRatio {
-		return load, answers > surplusRatio
-	}
-	return 0, false
 }
 
 // Slowness follows a pod that makes its clients wait longer than its peers do. A slow pod hasn't failed: see Relief.

@@ -15,7 +15,8 @@ type AnswerTimes struct {
 	Count int               `json:"answerCount"`
 	Late  [LateLimits]int32 `json:"lateAnswers,omitzero"`
 	// Typical is the median of the clients' mean waits, in which each client counts with its number of requests. So a
-	// few long polls don't change it. OthersTypical leaves out the client that has waited longest in all.
+	// few long polls don't change it. OthersTypical leaves out the client that has waited longest in all. It is zero
+	// without other clients, and if Typical is too short to matter.
 	Typical       time.Duration `json:"typicalWait,omitempty"`
 	OthersTypical time.Duration `json:"othersTypicalWait,omitempty"`
 	// IsEasing is true if the latest answers were much quicker than Typical, as they are after a pause.

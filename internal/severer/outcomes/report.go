@@ -16,12 +16,13 @@ const (
 	minChangeContrast = 9
 	// The number of requests has changed if it has at least doubled or halved, and differs by at least minVolumeChange.
 	minVolumeChange = 8
-	// The typical wait has changed if it differs by waitChangeFactor, and if the shares of late answers have
+	// The typical wait has changed if it differs by clearWaitFactor, and if the shares of late answers have
 	// minWaitContrast. That is higher than minChangeContrast, because the waits in a queue depend on each other.
-	waitChangeFactor, minWaitContrast = 1.5, 16
+	// Few answers never reach it, so hugeWaitFactor needs no contrast.
+	smallWaitFactor, clearWaitFactor, hugeWaitFactor, minWaitContrast = 1.2, 1.5, 8, 20
 	// The number of answers has drifted if it differs by 1/driftDivisor, and by driftStdDevs standard deviations. The
 	// controller needs that precision only to find a surplus, so a drift usually waits for driftInterval.
-	driftDivisor, driftStdDevs, driftInterval = 6, 3, 5 * time.Minute
+	driftDivisor, driftStdDevs, driftInterval = 6, 4, 5 * time.Minute
 )
 
 // Report decides when to report new counts for a server. It keeps the old counts until the new ones differ enough,
@@ -44,7 +45,7 @@ func (r *Report) Update(now time.Time, c wire.RequestCounts) wire.RequestCounts 
 	if hasVolumeChanged(reported.Ended, current.Ended) {
 		r.volumeChangedAt = now
 	}
-	hasDrifted := hasVolumeDrifted(r.counts.Times.Count, c.Times.Count)
+	hasDrifted := r.hasVolumeDrifted(c.Times.Count)
 	interval := slowInterval
 	switch {
 	case current.HasManyFailures() != reported.HasManyFailures(), current.Contrast(reported) >= minChangeContrast:
@@ -77,34 +78,43 @@ func hasVolumeChanged(a, b int) bool {
 	return max(a, b) >= max(2*min(a, b), min(a, b)+minVolumeChange)
 }
 
-func hasVolumeDrifted(a, b int) bool {
-	gap := max(a-b, b-a)
-	return driftDivisor*gap > max(a, b) && gap*gap > driftStdDevs*driftStdDevs*(a+b)
+func (r *Report) hasVolumeDrifted(current int) bool {
+	reported := r.counts.Times.Count
+	gap := max(reported-current, current-reported)
+	mayBeChance := !r.AreClientsMoving && gap*gap <= driftStdDevs*driftStdDevs*(reported+current)
+	return gap >= max(minVolumeChange, max(reported, current)/driftDivisor) && !mayBeChance
 }
 
 // needsNewTimes reports whether the controller would misjudge the server by the reported answer times. A change takes a
-// whole window to show in full.
+// whole window to show in full, so smaller steps count during that time.
 func (r *Report) needsNewTimes(now time.Time, current wire.AnswerTimes) bool {
 	reported := r.counts.Times
-	isChanging := now.Sub(r.waitsChangedAt) < wire.RequestWindow && max(reported.Typical, current.Typical) >= policy.MinSlowWait
-	return isChanging || reported.IsEasing && !current.IsEasing
+	if now.Sub(r.waitsChangedAt) >= wire.RequestWindow {
+		return reported.IsEasing && !current.IsEasing
+	}
+	return reported.IsEasing != current.IsEasing || doWaitsDiffer(reported, current, smallWaitFactor)
 }
 
 // haveWaitsChanged reports whether the clients wait clearly longer or shorter than reported, or have all left.
 func haveWaitsChanged(reported, current wire.AnswerTimes) bool {
-	differ := func(a, b time.Duration) bool {
-		return max(a, b) >= policy.MinSlowWait && float64(max(a, b)) >= waitChangeFactor*float64(min(a, b))
-	}
-	if !differ(reported.Typical, current.Typical) && !differ(reported.OthersTypical, current.OthersTypical) {
+	if reported.Count == 0 || !doWaitsDiffer(reported, current, clearWaitFactor) {
 		return false
 	}
+	isHuge := isMultiple(reported.Typical, current.Typical, hugeWaitFactor)
 	for limit := range wire.LateLimits {
 		before, after := policy.LateTally(reported, limit), policy.LateTally(current, limit)
-		// A tally with few answers has little contrast with any other.
-		hasTurned := before.HasManyFailures() && after.Failed == 0 || after.HasManyFailures() && before.Failed == 0
-		if hasTurned || before.Contrast(after) >= minWaitContrast {
+		if before.Contrast(after) >= minWaitContrast || isHuge && before.HasManyFailures() != after.HasManyFailures() {
 			return true
 		}
 	}
 	return false
+}
+
+func doWaitsDiffer(a, b wire.AnswerTimes, factor float64) bool {
+	return isMultiple(a.Typical, b.Typical, factor) || isMultiple(a.OthersTypical, b.OthersTypical, factor)
+}
+
+// isMultiple reports whether the longer of two waits matters, and is at least factor times the shorter one.
+func isMultiple(a, b time.Duration, factor float64) bool {
+	return max(a, b) >= policy.MinSlowWait && float64(max(a, b)) >= factor*float64(min(a, b))
 }

@@ -1,0 +1,51 @@
+package policy
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// These are multiples of the mean over all pods.
+const (
+	// A busy pod has a surplus if it gives over surplusRatio times as many answers. For any other pod, a surplus
+	// hardly explains long waits, so it must reach lightSurplusRatio.
+	surplusRatio, lightSurplusRatio = 1.25, 1.75
+	// A pod at its limit can't give more answers. So a busy pod also has a surplus with minLoadRatio times the load,
+	// unless it gives fewer than minAnswerRatio times as many answers.
+	minLoadRatio, minAnswerRatio = 1.15, 0.9
+)
+
+// AddRoom notes whether a pod could take another's surplus. If MayHaveSlowPod, call it for every pod after all calls
+// of Add.
+func (s *Service) AddRoom(p Pod) {
+	if p.sharesLoad() && surplusRatio*float64(p.Requests.Times.Count*s.traffic.pods) < float64(s.traffic.answers) {
+		s.withRoom = s.withRoom.plus(&p, 1)
+	}
+}
+
+// surplusOf returns WaitComparison.Load and AnswersMost for one of the pods.
+//
+// The pod's share of the answers understates its load, because it answers no more than it can. Its share of the waiting
+// time overstates the load, because a weak pod has long waits without any surplus. Between the two, its share of the
+// connections decides.
+func (t Traffic) surplusOf(p *Pod, peersWait time.Duration) (load float64, answersMost bool) {
+	ratioToMean := func(own, all int64) float64 { return float64(own) * float64(t.pods) / float64(max(1, all)) }
+	answers := ratioToMean(int64(p.Requests.Times.Count), int64(t.answers))
+	waited := ratioToMean(int64(p.Requests.Times.Total()), int64(t.waited))
+	load = max(answers, min(ratioToMean(int64(p.Connections), int64(t.connections)), waited))
+	switch isBusy := p.isBusy(peersWait); {
+	case answers > lightSurplusRatio, isBusy && answers > surplusRatio:
+		return load, true
+	case isBusy && answers >= minAnswerRatio && load >= minLoadRatio:
+		return load, false
+	}
+	return 0, false
+}
+
+// isBusy reports whether the pod's requests could cause a queue. That is so if they would occupy a peer with a single
+// worker for half of the time, or if the pod gets less than a whole processor.
+func (p *Pod) isBusy(peersWait time.Duration) bool {
+	// The kernel rounds each wait down to whole milliseconds.
+	return p.IsShortOfResources || 2*time.Duration(p.Requests.Times.Count)*(peersWait+time.Millisecond) >= wire.RequestWindow
+}
