@@ -54,6 +54,7 @@ func startFakeSeverers(t *testing.T) string {
 	} {
 		for i, node := range nodes {
 			s := explain.Server{Member: explain.Member{Name: fmt.Sprint(presence, "-", i), State: "Alive"}, Presence: presence, Node: node}
+			s.Slow = s.Name == "shop/web-1"
 			if s.Name == "shop/web-2" {
 				s.State, s.Out = "Overloaded", true
 			}

@@ -63,6 +63,8 @@ type Server struct {
 	// Paused if Rollcall currently takes no action for this server, and otherwise empty.
 	Out    bool   `json:"out,omitempty"`
 	Exempt string `json:"exempt,omitempty"`
+	// Slow reports whether the server is alive, but its clients wait clearly longer than those of its peers.
+	Slow bool `json:"slow,omitempty"`
 }
 
 // Move describes to which servers a Failover is sending the clients of its server, and how fast.
@@ -135,7 +137,7 @@ func summarizeServer(presence string, s plan.ServerState, e verdict.ServerEviden
 	return Server{
 		Member: summarizeMember(s.Name, s.Verdict), Presence: presence, Node: e.Node, Zone: e.Zone,
 		Clients: s.Sessions, Capacity: s.Capacity, Answer: metav1.Duration{Duration: s.AnswerTime},
-		Out: s.OutOfService, Exempt: exemptionReason(&e, s.Verdict.State),
+		Out: s.OutOfService, Exempt: exemptionReason(&e, s.Verdict.State), Slow: s.Verdict.Reason == verdict.ReasonSlowAnswers,
 	}
 }
 

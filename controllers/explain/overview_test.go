@@ -30,3 +30,12 @@ func TestOverviewShowsAnswerTimeOnlyWhileServerAnswers(t *testing.T) {
 		}
 	}
 }
+
+func TestOverviewMarksSlowServers(t *testing.T) {
+	for reason, want := range map[string]bool{"": false, verdict.ReasonSlowAnswers: true} {
+		server := plan.ServerState{Verdict: verdict.Verdict{State: verdict.Alive, Reason: reason}}
+		if got := summarizeServer("shop/web", server, verdict.ServerEvidence{}); got.Slow != want {
+			t.Errorf("with the reason %q: got %+v", reason, got)
+		}
+	}
+}

@@ -21,6 +21,9 @@ func (f Format) Text(r *Report) string {
 	for _, pod := range r.Pods {
 		namespace, name, _ := strings.Cut(pod.Name, "/")
 		state := pod.State
+		if pod.Slow {
+			state += ",Slow"
+		}
 		if pod.OutOfService {
 			state += ",OutOfService"
 		}

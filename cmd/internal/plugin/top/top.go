@@ -42,6 +42,7 @@ type Pod struct {
 	Presence     string           `json:"presence"`
 	Node         string           `json:"node,omitempty"`
 	State        string           `json:"state"`
+	Slow         bool             `json:"slow,omitempty"`
 	OutOfService bool             `json:"outOfService,omitempty"`
 	Requests     *traffic.Summary `json:"requests,omitempty"`
 	// Missing says why there are no figures.
@@ -56,7 +57,7 @@ type Query struct {
 	// pod of Installation.
 	Presences    []v1alpha1.Presence
 	Installation cluster.Installation
-	// MaxNodes limits how many severers are asked. The nodes of pods that aren't alive come first.
+	// MaxNodes limits how many severers are asked. The nodes of pods that are slow or not alive come first.
 	MaxNodes int
 	// Fetch asks one severer. Several goroutines call it at once.
 	Fetch func(context.Context, cluster.Severer) (*traffic.Report, error)
@@ -66,7 +67,7 @@ type Query struct {
 func (q *Query) Read(ctx context.Context) *Report {
 	pods := make([]Pod, len(q.Servers))
 	for i, s := range q.Servers {
-		pods[i] = Pod{Name: s.Name, Presence: s.Presence, Node: s.Node, State: s.State, OutOfService: s.Out}
+		pods[i] = Pod{Name: s.Name, Presence: s.Presence, Node: s.Node, State: s.State, Slow: s.Slow, OutOfService: s.Out}
 	}
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentQueries)
@@ -113,15 +114,15 @@ func (q *Query) assignSeverers(pods []Pod) map[cluster.Severer][]int {
 }
 
 func indexesByUrgency(pods []Pod) []int {
-	var notAlive, alive []int
+	var urgent, others []int
 	for i := range pods {
-		if pods[i].State == string(verdict.Alive) {
-			alive = append(alive, i)
+		if pods[i].State == string(verdict.Alive) && !pods[i].Slow {
+			others = append(others, i)
 		} else {
-			notAlive = append(notAlive, i)
+			urgent = append(urgent, i)
 		}
 	}
-	return slices.Concat(notAlive, alive)
+	return slices.Concat(urgent, others)
 }
 
 // requestsOf finds a server in the result of Query.Fetch.

@@ -22,7 +22,7 @@ import (
 // Severities of a presenceIssue, the most urgent first.
 const (
 	severityFailed          = "failed"  // clients can't use a server, or a node is dead
-	severitySuspect         = "suspect" // a member isn't alive, but hasn't failed
+	severitySuspect         = "suspect" // a member is slow or not alive, but hasn't failed
 	severityFailoverBlocked = "idle"    // all members are alive, but Rollcall wouldn't act on a failure
 )
 
@@ -35,6 +35,8 @@ type presenceIssue struct {
 	Problem        string `json:"what"`
 	RollcallAction string `json:"does"`
 	NextStep       string `json:"todo"`
+	// Evidence explains a Problem without NotAliveMembers. If RollcallAction is empty, it also says what Rollcall does.
+	Evidence string `json:"evidence,omitempty"`
 	// NotAliveMembers are the members that aren't alive.
 	NotAliveMembers []v1alpha1.MemberStatus `json:"members,omitempty"`
 	MembersAreNodes bool                    `json:"nodes,omitempty"`
@@ -56,6 +58,8 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 				inactive = &presenceIssue{Problem: "There is no controller.", NextStep: checkControllerHint}
 			}
 			issues = append(issues, unhealthyIssue(p, healthy, inactive, failovers))
+		case p.Status.Reason == v1alpha1.ReasonSlowAnswers:
+			issues = append(issues, slowPodIssue(p))
 		case inactive != nil && !isUsualForDerived(p):
 			inactive.RollcallAction = strings.TrimSpace(inactive.RollcallAction + inactive.settingsNote)
 			issues = append(issues, *inactive)
@@ -63,6 +67,14 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 	}
 	slices.SortStableFunc(issues, func(a, b presenceIssue) int { return cmp.Compare(severityRank(a), severityRank(b)) })
 	return issues
+}
+
+func slowPodIssue(p *v1alpha1.Presence) presenceIssue {
+	name, slow := p.Namespace+"/"+p.Name, problem.OfReason(&p.Status, v1alpha1.ReasonSlowAnswers)
+	return presenceIssue{
+		Severity: severitySuspect, PresenceName: name, Problem: "A pod of " + name + " answers slowly",
+		Evidence: slow.Cause, NextStep: slow.Fix + derivedSettingsNote(p, slow.Reason),
+	}
 }
 
 func severityRank(c presenceIssue) int {

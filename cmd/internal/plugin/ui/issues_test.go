@@ -179,3 +179,14 @@ func TestSSHTunnelCommandUsesServerAddress(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestASlowPodIsAConcernAlsoInModeAdvise(t *testing.T) {
+	p := plugintest.ServicePresence("web.derived", v1alpha1.ModeAdvise)
+	p.Status.Reason = v1alpha1.ReasonSlowAnswers
+	p.Status.Conditions = append(p.Status.Conditions, plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, p.Status.Reason, ""))
+	p.Status.Problems = []v1alpha1.Problem{{Condition: v1alpha1.ConditionHealthy, Reason: p.Status.Reason, Cause: "The pod is slow.", Fix: "Check its node."}}
+	all := findIssues([]v1alpha1.Presence{*p}, nil, func(*v1alpha1.Presence) bool { return false })
+	if len(all) != 1 || all[0].Severity != severitySuspect || all[0].Evidence != "The pod is slow." || !strings.HasPrefix(all[0].NextStep, "Check its node.") {
+		t.Errorf("%+v", all)
+	}
+}

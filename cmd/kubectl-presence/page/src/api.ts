@@ -43,6 +43,7 @@ export interface Concern {
   what: string
   does: string
   todo: string
+  evidence?: string
   nodes?: boolean
   members?: Member[]
 }
@@ -54,6 +55,7 @@ export interface Server extends Member {
   clients: number
   capacity?: number
   answer: string
+  slow?: boolean
   out?: boolean
   exempt?: string
 }

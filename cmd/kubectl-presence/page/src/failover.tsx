@@ -60,6 +60,8 @@ const reasons: Record<string, string> = {
   Stuck: 'One process of the pod hangs. Rollcall closes only the connections that wait for it, and the pod stays in service.',
   Returned: 'Another server is back in service, and gets its share of the clients.',
   Rebalance: 'The server had more clients than others.',
+  Slow: 'The pod was slower than its peers, so Rollcall took it out of service on trial.',
+  Surplus: 'The pod was slow, and had more than its share of the load. It stays in service.',
   Drain: 'Somebody asked for it.',
 }
 

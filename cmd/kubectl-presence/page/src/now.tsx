@@ -88,9 +88,12 @@ function Problem({ concern: c, run, lone, at, moving }: { concern: Concern; run:
       {!lone && <h2><Sign level={c.level} />{c.what}</h2>}
       {members.length === 1 &&
         <p class="evidence"><Evidence member={members[0]!} at={at} /> {link(members[0]!) && <a href={link(members[0]!)}>See the evidence</a>}</p>}
+      {c.evidence && <p class="evidence">{c.evidence}</p>}
       <dl class="answers">
-        <dt>What Rollcall does</dt>
-        <dd>{c.does}{moving.length > 0 && <ul class="rows">{moving.map(f => <Progress key={f.metadata.name} failover={f} />)}</ul>}</dd>
+        {(c.does || moving.length > 0) && <>
+          <dt>What Rollcall does</dt>
+          <dd>{c.does}{moving.length > 0 && <ul class="rows">{moving.map(f => <Progress key={f.metadata.name} failover={f} />)}</ul>}</dd>
+        </>}
         <dt>What you can do</dt>
         <dd>{c.todo ? <Advice text={c.todo} run={run} /> : 'Nothing now.'}</dd>
       </dl>

@@ -8,17 +8,19 @@ import { matches, milliseconds, span, split, took } from './text'
 
 /** What is special about a server, besides its state. */
 const remarks = (s: Server, at: string): string => [
-  s.state !== 'Alive' && s.since && `for ${span(Date.parse(at) - Date.parse(s.since))}`, s.out && 'out of service', s.exempt?.toLowerCase(),
+  s.state !== 'Alive' && s.since && `for ${span(Date.parse(at) - Date.parse(s.since))}`, s.slow && 'slow', s.out && 'out of service', s.exempt?.toLowerCase(),
 ].filter(Boolean).join(', ')
 
 const severity = ['failed', 'suspect', 'idle', 'well']
+
+const rank = (s: Server): number => severity.indexOf(s.state === 'Alive' && (s.slow || s.out) ? 'idle' : levelOf(s.state))
 
 export function Servers({ servers, at, then }: { servers: Server[]; at: string; then?: string }) {
   const [filter, setFilter] = useState('')
   const found = useMemo(() => {
     return servers
       .filter(s => matches(`${s.name} ${s.state} ${s.zone} ${s.node} ${s.presence}`, filter))
-      .sort((a, b) => severity.indexOf(levelOf(a.state)) - severity.indexOf(levelOf(b.state)) || b.clients - a.clients || (a.name < b.name ? -1 : 1))
+      .sort((a, b) => rank(a) - rank(b) || b.clients - a.clients || (a.name < b.name ? -1 : 1))
   }, [servers, filter])
   const several = new Set(servers.map(s => split(s.name)[0])).size > 1
   const most = useMemo(() => Math.max(1, ...servers.map(s => s.clients)), [servers])
