@@ -15,9 +15,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/go-logr/logr"
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	_ "k8s.io/client-go/plugin/pkg/client/auth" // supports auth-provider in a kubeconfig
+	ctrllog "sigs.k8s.io/controller-runtime/pkg/log"
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
@@ -35,6 +37,7 @@ const (
 const defaultSystemNamespace = "rollcall-system"
 
 func main() {
+	ctrllog.SetLogger(logr.Discard()) // without a logger, a client that is created after 30 s prints a stack trace
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	os.Exit(run(ctx, os.Args[1:], newPlugin(os.Stdout, os.Stderr)))
