@@ -76,7 +76,7 @@ function steps(points: [number, number][], to: number, most: number): [number, n
 }
 
 const meanings: Record<string, string> = {
-  ok: 'answers in time', slow: 'answers late', hung: "doesn't answer, though its kernel does", refused: 'refuses connections',
+  ok: 'answers probes in time', slow: 'answers probes late', hung: "doesn't answer, though its kernel does", refused: 'refuses connections',
   lossy: 'the network loses packets', unreachable: "can't be reached", unasked: "can't be probed",
 }
 

@@ -39,7 +39,7 @@ export function Servers({ servers, at, then }: { servers: Server[]; at: string; 
           <tr>
             <th scope="col">Server</th><th scope="col">State</th><th scope="col">Clients</th>
             {hasFigures ? <RequestHeaders /> : <th scope="col" class="wide number">Probe time</th>}
-            <th scope="col" class="wide">Node and zone</th>
+            <th scope="col" class="wide">Node</th>
           </tr>
         </thead>
         <tbody>
@@ -57,7 +57,7 @@ export function Servers({ servers, at, then }: { servers: Server[]; at: string; 
       </table>
       {found.length === 0 && <p>No server matches "{filter}".</p>}
       {more}
-      {hasFigures && <p class="wide footnote">These are the requests of the last 10 s, without probes. p50 and p90 estimate how soon 50 % and 90 % of them got an answer.</p>}
+      {hasFigures && <p class="wide footnote">These are the requests of the last 10 s, without probes. p50 and p90 estimate how soon 50&nbsp;% and 90&nbsp;% of them got an answer.</p>}
       {notes.map(n => <p class="wide footnote" key={n}>{n}</p>)}
     </section>
   )
