@@ -64,8 +64,30 @@ func runGRPCServer(name, logFile string) error {
 	if name == "receiver" {
 		options = append(options, grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: 100 * time.Millisecond}))
 	}
+	if name == "tomcat" {
+		l = tomcatListener{l}
+	}
 	fmt.Println("ready")
 	return grpc.NewServer(options...).Serve(l)
+}
+
+// tomcatListener makes grpc-go look like Tomcat. It turns the only setting of its first frame into a limit of streams.
+type tomcatListener struct{ net.Listener }
+
+type tomcatConn struct {
+	net.Conn
+	firstWrite sync.Once
+}
+
+func (l tomcatListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	return &tomcatConn{Conn: c}, err
+}
+
+func (c *tomcatConn) Write(b []byte) (int, error) {
+	const settingID = 10 // the offset of its low byte
+	c.firstWrite.Do(func() { b[settingID] = byte(http2.SettingMaxConcurrentStreams) })
+	return c.Conn.Write(b)
 }
 
 // newChannel returns a client whose connections go to the addresses in turn.
@@ -124,11 +146,13 @@ type grpcScript struct {
 	log    string
 }
 
-func newGRPCScript(t *testing.T) grpcScript {
+func newGRPCScript(t *testing.T) grpcScript { return newGRPCScriptWith(t, "hung") }
+
+func newGRPCScriptWith(t *testing.T, server string) grpcScript {
 	n, log := newNetwork(t), t.TempDir()+"/log"
 	s := &script{network: n, node: n.startCountingNode(), order: newOrder()}
 	n.start(n.outside, "grpc", "receiver", log)
-	return grpcScript{s, n.start(n.pod, "grpc", "hung", log), log}
+	return grpcScript{s, n.start(n.pod, "grpc", server, log), log}
 }
 
 func (s grpcScript) expectServer(want string) func(string, error) {
@@ -154,7 +178,9 @@ func (s grpcScript) warn() {
 	s.await("the warnings", func() bool {
 		_, err := s.drain()
 		s.must(err)
-		return !slices.ContainsFunc(s.node.clients(s), func(c sockets.Socket) bool { return !p.hasGoAwayGracePassed(c, outcomes.HTTP2{}) })
+		return !slices.ContainsFunc(s.node.clients(s), func(c sockets.Socket) bool {
+			return !p.hasGoAwayGracePassed(c, outcomes.HTTP2{DoCallsSurviveGoAway: true})
+		})
 	})
 }
 
@@ -230,6 +256,22 @@ func TestAServerNeverGetsTheCallsThatWereRefused(t *testing.T) {
 	if text, err := os.ReadFile(s.log); string(text) != "/test/first\n/test/second\n/test/third\n" {
 		t.Errorf("These calls have run (%v):\n%s", err, text)
 	}
+}
+
+// Such a connection gets its first GOAWAY only when it is idle, and an unread call keeps it busy for good.
+func TestUnreadCallsAreRefusedAlthoughTheirServerWouldNotBearAGoAway(t *testing.T) {
+	s := newGRPCScriptWith(t, "tomcat")
+	channel := s.newChannel(podAddress, receiverAddress)
+	s.expectServer("tomcat")(call(t.Context(), channel, "first", "hi"))
+	s.must(s.server.stop())
+	wait := s.callInBackground(channel, "second", strings.Repeat("x", 1000))
+	s.await("a refusal", func() bool {
+		if count, err := s.drain(); count > 0 || err != nil {
+			t.Fatalf("%d busy connections have got a GOAWAY, with the error %v", count, err)
+		}
+		return s.refuse(false) == 1
+	})
+	s.expectServer("receiver")(wait())
 }
 
 func TestARefusalThatEndsABegunCallWaitsForTheDeadline(t *testing.T) {
