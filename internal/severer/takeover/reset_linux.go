@@ -83,18 +83,20 @@ func (r *Resetter) resetQueued(ctx context.Context, s sockets.Socket) error {
 		} else if !isOverdue {
 			return result
 		}
-		if err := r.resetFirstInQueue(ctx, s.Local.Port()); err != nil {
+		if err := r.resetFirstInQueue(ctx, s); err != nil {
 			return err
 		}
 	}
 }
 
-// resetFirstInQueue takes the longest queue of a port. With SO_REUSEPORT, the kernel doesn't say which queue has a
+// resetFirstInQueue takes the longest queue that can have s. With SO_REUSEPORT, the kernel doesn't say which queue has a
 // connection. But a process that works keeps its own queue short.
-func (r *Resetter) resetFirstInQueue(ctx context.Context, port uint16) error {
+func (r *Resetter) resetFirstInQueue(ctx context.Context, s sockets.Socket) error {
 	var longest sockets.Socket
-	err := r.diag.List(ctx, sockets.Query{LocalPort: port, States: []sockets.State{sockets.Listen}}, func(l sockets.Socket) error {
-		if l.AcceptQueue().Length > longest.AcceptQueue().Length {
+	listeners := sockets.Query{LocalPort: s.Local.Port(), States: []sockets.State{sockets.Listen}, Families: []sockets.Family{s.Family()}}
+	err := r.diag.List(ctx, listeners, func(l sockets.Socket) error {
+		hasAddress := l.Local.Addr().IsUnspecified() || l.Local == s.Local
+		if hasAddress && l.AcceptQueue().Length > longest.AcceptQueue().Length {
 			longest = l
 		}
 		return nil

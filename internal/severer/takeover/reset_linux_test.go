@@ -83,6 +83,40 @@ func TestAResetterClosesOneConnectionThroughItsSocket(t *testing.T) {
 	}
 }
 
+func TestAResetterLeavesTheQueuesOfOtherAddressesAlone(t *testing.T) {
+	if !namespacetest.RerunInIsolatedNetwork(t) {
+		return
+	}
+	p := openPort(t)
+	_, number, _ := net.SplitHostPort(p.Addr().String())
+	firstClients := map[net.Listener]net.Conn{}
+	for network, host := range map[string]string{"tcp4": "127.0.0.2", "tcp6": "::"} {
+		other := port{T: t, TCPListener: namespacetest.Listen(t, nil, network, net.JoinHostPort(host, number))}
+		firstClients[other.TCPListener] = other.connect()
+		other.connect() // this queue is now the longer one
+	}
+	queued := p.connect()
+	p.reset(queued)
+	expectReset(t, queued)
+	for l, client := range firstClients {
+		if _, err := client.Write([]byte("x")); err != nil {
+			t.Errorf("the client of %v got %v", l.Addr(), err)
+		}
+	}
+}
+
+// An IPv4 client of a listener for both IP versions has an IPv6 socket.
+func TestAResetterFindsTheQueueOfAListenerOnAllAddresses(t *testing.T) {
+	if !namespacetest.RerunInIsolatedNetwork(t) {
+		return
+	}
+	p := openPort(t)
+	namespacetest.Listen(t, nil, "tcp", ":80")
+	queued := namespacetest.Dial(t, nil, "", "127.0.0.1:80")
+	p.reset(queued)
+	expectReset(t, queued)
+}
+
 func TestAcceptGivesUpIfTheServerHasTakenTheConnectionFirst(t *testing.T) {
 	listener, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	must(t, errors.Join(err, unix.Bind(listener, &unix.SockaddrUnix{}), unix.Listen(listener, 1)))
