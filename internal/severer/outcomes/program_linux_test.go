@@ -133,6 +133,18 @@ func TestRetransmissionsCountOnce(t *testing.T) {
 	p.expect(result{Answered: 1})
 }
 
+func TestARequestWithIPv4OptionsCounts(t *testing.T) {
+	const ethernetSize, ipv4Size, noOperation = 14, 20, 1
+	p := newPod(t, load(t), outcomes.Target{})
+	w := p.connect("10.0.1.1:40000").run(accept())
+	packet := slices.Insert(w.packet(outcomestest.ClientSends, outcomestest.Request), ethernetSize+ipv4Size, noOperation, 0, 0, 0)
+	packet[ethernetSize]++      // the header's length, in words
+	packet[ethernetSize+3] += 4 // the packet's length
+	must(t, p.counter.Inject(packet))
+	w.run(answer)
+	p.expect(result{Answered: 1})
+}
+
 func TestProbesAreNoClients(t *testing.T) {
 	p := newPod(t, load(t), outcomes.Target{KubeletAddresses: []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16")}})
 	p.connect("169.254.1.1:40000").run(accept(), ask, leave(s))

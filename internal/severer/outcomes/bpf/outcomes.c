@@ -26,19 +26,23 @@ struct network_header {
 	__u32 size, length;
 };
 
-// read_network_header returns 0 if TCP follows.
-static __always_inline int read_network_header(struct __sk_buff *skb, struct network_header *h)
+// read_headers returns 0 for TCP. For IPv4 without options, it reads both headers at once, which is quicker.
+static __always_inline int read_headers(struct __sk_buff *skb, struct network_header *h, struct tcphdr *tcp)
 {
 	if (skb->protocol == bpf_htons(ETH_P_IP)) {
-		struct iphdr ip;
+		struct {
+			struct iphdr ip;
+			struct tcphdr tcp;
+		} both;
 
-		if (bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)) || ip.protocol != IPPROTO_TCP || ip.frag_off & bpf_htons(FRAGMENT_BITS))
+		if (bpf_skb_load_bytes(skb, 0, &both, sizeof(both)) || both.ip.protocol != IPPROTO_TCP || both.ip.frag_off & bpf_htons(FRAGMENT_BITS))
 			return -1;
-		h->source = (struct address){ { 0, 0, bpf_htonl(0xffff), ip.saddr } };
-		h->destination = (struct address){ { 0, 0, bpf_htonl(0xffff), ip.daddr } };
-		h->size = ip.ihl * 4;
-		h->length = bpf_ntohs(ip.tot_len);
-		return 0;
+		h->source = (struct address){ { 0, 0, bpf_htonl(0xffff), both.ip.saddr } };
+		h->destination = (struct address){ { 0, 0, bpf_htonl(0xffff), both.ip.daddr } };
+		h->size = both.ip.ihl * 4;
+		h->length = bpf_ntohs(both.ip.tot_len);
+		*tcp = both.tcp;
+		return h->size == sizeof(both.ip) ? 0 : bpf_skb_load_bytes(skb, h->size, tcp, sizeof(*tcp));
 	}
 	if (skb->protocol == bpf_htons(ETH_P_IPV6)) {
 		struct ipv6hdr ip;
@@ -53,7 +57,7 @@ static __always_inline int read_network_header(struct __sk_buff *skb, struct net
 		__builtin_memcpy(&h->source, &ip.saddr, sizeof(h->source));
 		__builtin_memcpy(&h->destination, &ip.daddr, sizeof(h->destination));
 		h->length = ip.payload_len ? sizeof(ip) + bpf_ntohs(ip.payload_len) : 0;
-		return 0;
+		return bpf_skb_load_bytes(skb, h->size, tcp, sizeof(*tcp));
 	}
 	return -1;
 }
@@ -65,7 +69,7 @@ static __noinline int read_packet(struct __sk_buff *skb, struct packet *p)
 	struct tcphdr tcp;
 	__u32 length;
 
-	if (read_network_header(skb, &ip) || bpf_skb_load_bytes(skb, ip.size, &tcp, sizeof(tcp)))
+	if (read_headers(skb, &ip, &tcp))
 		return -1;
 	length = ip.length ? ip.length : skb->len;
 	p->data_offset = ip.size + tcp.doff * 4;
