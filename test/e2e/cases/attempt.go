@@ -159,7 +159,7 @@ func (a *attempt) measure(ctx context.Context) (*outcome, error) {
 		}
 	}
 	o.watched, o.twin, o.rivals = all[0], all[1], all[2:]
-	return o, nil
+	return o, a.onAllSides(ctx, inOrder(tc.epilogue))
 }
 
 // saveArtifacts saves what explains a failure, as far as it can.

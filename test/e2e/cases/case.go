@@ -38,6 +38,8 @@ type testCase struct {
 	fault   fault
 	// watch is how long the clients are scored after the fault's steps have ended.
 	watch time.Duration
+	// epilogue happens after that, while the fault lasts. It may be nil.
+	epilogue step
 	// extraTime is about how long the prelude and the fault's steps take, if that is long. It only plans the batches.
 	extraTime time.Duration
 	// spareFailovers is how many Failovers the pods without a fault may get.
@@ -60,7 +62,7 @@ const (
 // allCases returns the table.
 func allCases() []testCase {
 	return slices.Concat(installationCases, workingPodCases, excusedRequestCases, failingRequestCases, hungPodCases, hungProcessCases,
-		deadlineCases, limitCases, handoverCases, drainCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
+		deadlineCases, limitCases, handoverCases, drainCases, slowCases(), causeCases(), rebalanceCases, nodeCases, derivedCases())
 }
 
 // runsAlone reports whether a case needs the whole cluster.

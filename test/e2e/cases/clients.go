@@ -46,6 +46,9 @@ const (
 	throughObservingHAProxy
 	throughHAProxyToService
 	throughNginxForGRPC
+	// These lead through an HAProxy that gives each request to the pod with the fewest open ones.
+	throughLeastConn
+	throughLeastConnForGRPC
 	// These lead through Traefik, which follows an Ingress.
 	throughIngress
 	throughGRPCIngress

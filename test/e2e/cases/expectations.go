@@ -33,6 +33,10 @@ type sideOutcome struct {
 	// lostPods counts only the pods.
 	lostPods int
 	timeline
+	// answerTimes leave out the clients whose requests are meant to take long.
+	answerTimes answerTimes
+	// mostMoves is the highest number of times that a client with one connection has changed its server.
+	mostMoves int
 	// clientsByServer is where the clients were at the end.
 	clientsByServer map[string]int
 }
@@ -69,6 +73,15 @@ var harmless = expectation{"no harm", func(o *outcome) error {
 		unless(w.restarts <= t.restarts, "%d containers restarted, in the twin %d", w.restarts, t.restarts),
 		unless(w.longestWait <= t.longestWait+waitTolerance, "a client waited for %s, in the twin at most %s", seconds(w.longestWait), seconds(t.longestWait)),
 	)
+}}
+
+// recoveryTolerance is how much later than in the twin the clients may be served again, by chance.
+const recoveryTolerance = 5 * time.Second
+
+// recoversAsSoon demands that Rollcall doesn't prolong a fault that ends by itself.
+var recoversAsSoon = expectation{"recovers as soon", func(o *outcome) error {
+	w, t := o.watched.servedAfter, o.twin.servedAfter
+	return unless(w-recoveryTolerance <= t, "the clients were served again after %s, in the twin after %s", seconds(w), seconds(t))
 }}
 
 // halvesWaiting demands that all clients together wait at most half as long as those of the twin.
@@ -208,6 +221,10 @@ func namesCause(reason v1alpha1.CauseReason, words string) expectation {
 var (
 	staysInService = expectation{"stays in service", func(o *outcome) error {
 		return unless(o.fewestEndpoints == o.firstEndpoints, "the Service had %d of %d endpoints", o.fewestEndpoints, o.firstEndpoints)
+	}}
+	// noPodLeaves is staysInService for a Service that grows.
+	noPodLeaves = expectation{"no pod leaves", func(o *outcome) error {
+		return unless(o.firstLeftAt.IsZero(), "a pod left the Service after %s", seconds(o.firstLeftAt.Sub(o.faultAt)))
 	}}
 	// leavesService also demands that the pod doesn't look recovered once its clients are gone.
 	leavesService = expectation{"leaves its Service", func(o *outcome) error {

@@ -27,6 +27,7 @@ var (
 	onlyQuick   = flag.Bool("quick", false, "run only the cases of `make e2e`")
 	compare     = flag.Bool("handover", false, "run the cases that compare the handover with its rivals instead")
 	compareGRPC = flag.Bool("grpc", false, "run the cases that compare the libraries and proxies of gRPC instead")
+	compareSlow = flag.Bool("slow", false, "run only the cases of slow pods, and compare their answer times")
 	onCilium    = flag.Bool("cilium", false, "run the cases on Cilium instead")
 	onVM        = flag.Bool("vm", false, "run the case on a virtual machine with systemd, cgroups v2 and AppArmor instead")
 	list        = flag.Bool("list", false, "only list the cases")
@@ -123,6 +124,8 @@ func selectCases(patterns []string) ([]testCase, error) {
 		all = comparisonCases()
 	case *compareGRPC:
 		all = grpcComparisonCases()
+	case *compareSlow:
+		all = slowCases()
 	case *onCilium:
 		all = ciliumCases()
 	case *onVM:
@@ -153,6 +156,13 @@ func publish(selected []testCase, reports []report) error {
 	}
 	if *compareGRPC && len(selected) == len(grpcComparisonCases()) {
 		errs = append(errs, results.Write(grpcTable, "make measure NAME=grpc", formatGRPCComparison(selected, reports)))
+	}
+	if *compareSlow {
+		text := formatSlowComparison(selected, reports)
+		errs = append(errs, os.WriteFile(filepath.Join(*outputDir, slowTable+".md"), []byte(text), 0o644))
+		if len(selected) == len(slowCases()) {
+			errs = append(errs, results.Write(slowTable, "make measure NAME=slow-pods", text))
+		}
 	}
 	if *onCilium && len(selected) == len(ciliumCases()) {
 		errs = append(errs, results.Write(ciliumTable, "hack/e2e cases -cilium", formatTables(reports)[casesTable]))

@@ -120,7 +120,7 @@ func (o *observer) note(object any) {
 		} else if n > o.lastEndpoints {
 			o.endpointReturns++
 		}
-		if n < o.firstEndpoints && o.firstLeftAt.IsZero() {
+		if n < o.lastEndpoints && o.firstLeftAt.IsZero() {
 			o.firstLeftAt = time.Now()
 		}
 		o.fewestEndpoints, o.lastEndpoints = min(o.fewestEndpoints, n), n

@@ -125,10 +125,13 @@ func rollOut(serverName string) step {
 	return inOrder(kubectl("rollout restart deployment/"+serverName), kubectl("rollout status --timeout 3m deployment/"+serverName))
 }
 
+// scaleTo adds pods. The time to recover counts from the moment at which they are in service.
 func scaleTo(pods int) step {
 	return inOrder(kubectl(fmt.Sprint("scale deployment/web --replicas ", pods)), func(ctx context.Context, s *side) error {
-		return s.waitForEndpoints(ctx, s.spec.server.times(pods), startLimit)
-	})
+		err := s.waitForEndpoints(ctx, s.spec.server.times(pods), startLimit)
+		s.faultAt = time.Now()
+		return err
+	}, updateLeastConn)
 }
 
 // restartClients gives each pod its share of the clients again.

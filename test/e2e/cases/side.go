@@ -153,6 +153,12 @@ func (s *side) outcome(ctx context.Context, until time.Time) (o sideOutcome, err
 		g := groupScore{group, sc.scoreGroup(group, all)}
 		o.groups, o.score = append(o.groups, g), o.add(g.score)
 		ofAllGroups = append(ofAllGroups, all...)
+		if !group.isSlow && !group.isStream {
+			o.answerTimes = append(o.answerTimes, sc.answerTimesOf(all)...)
+		}
+		if group.keepsConnection && proxyAddresses[group.route] == "" {
+			o.mostMoves = max(o.mostMoves, sc.mostMovesOf(all))
+		}
 	}
 	o.timeline = sc.timelineOf(ofAllGroups)
 	pods, err := s.pods(ctx, "web")

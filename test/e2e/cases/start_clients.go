@@ -20,12 +20,14 @@ const (
 	// clientNodeAddress is the address of clientNode in the lab.
 	clientNodeAddress = "10.77.0.11"
 	ingressAddress    = "127.0.0.1:8087"
+	leastConnAddress  = "127.0.0.1:8088"
 )
 
 // proxyAddresses are where the proxies of programs/ listen, in the clients' pod.
 var proxyAddresses = map[route]string{
 	throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083", throughHAProxyToService: "127.0.0.1:8084",
 	throughObservingHAProxy: "127.0.0.1:8085", throughNginxForGRPC: "127.0.0.1:8086", throughIngress: ingressAddress, throughGRPCIngress: ingressAddress,
+	throughLeastConn: leastConnAddress, throughLeastConnForGRPC: leastConnAddress,
 }
 
 // podAddresses are known only to the clients that start with the fault.
@@ -61,23 +63,49 @@ func startClients(ctx context.Context, s *side) error {
 	if err := s.apply(ctx, server{name: clientsPodName, script: script + "wait", replicas: 1, hasNoService: true}, ""); err != nil {
 		return err
 	}
+	if err := updateLeastConn(ctx, s); err != nil {
+		return err
+	}
 	return s.waitForAnswers(ctx)
+}
+
+// uses reports whether any clients take one of these routes.
+func (s *side) uses(routes ...route) bool {
+	return slices.ContainsFunc(s.spec.clients, func(c clients) bool { return slices.Contains(routes, c.route) })
+}
+
+// updateLeastConn tells HAProxy the present pods of web, as an ingress controller does.
+func updateLeastConn(ctx context.Context, s *side) error {
+	if !s.uses(throughLeastConn, throughLeastConnForGRPC) {
+		return nil
+	}
+	pods, err := s.pods(ctx, "web")
+	if err != nil {
+		return err
+	}
+	// An old pod keeps its place, and with it the count of its open requests.
+	slices.SortStableFunc(pods, func(a, b corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	var commands []string
+	for i := range pods {
+		commands = append(commands, fmt.Sprintf("set server web/pod%[1]d addr %[2]s; enable server web/pod%[1]d", i+1, pods[i].Status.PodIP))
+	}
+	return await(ctx, "HAProxy to start", startLimit, func() error {
+		_, err := s.shell(ctx, "socat -t 10 - UNIX-CONNECT:"+quote(filepath.Join(s.dir, "haproxy.sock")), strings.Join(commands, "; ")+"\n")
+		return err
+	})
 }
 
 // proxiesScript returns the commands that start the proxies that the clients need.
 func (s *side) proxiesScript(ctx context.Context) (string, error) {
-	uses := func(routes ...route) bool {
-		return slices.ContainsFunc(s.spec.clients, func(c clients) bool { return slices.Contains(routes, c.route) })
-	}
 	var script strings.Builder
 	script.WriteString("cd \"$SCRATCH\"\n")
-	if uses(throughNginx, throughNginxForGRPC) {
+	if s.uses(throughNginx, throughNginxForGRPC) {
 		script.WriteString(`for id in $(seq 0 99); do echo "upstream client$id { server $WEB_SERVICE_HOST:8080; keepalive 1; }"; done >upstreams.conf
 cp "$PROGRAMS/nginx-proxy.conf" .
 nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 `)
 	}
-	if uses(throughHAProxy, throughStrictHAProxy, throughObservingHAProxy, throughHAProxyToService) {
+	if s.uses(throughHAProxy, throughStrictHAProxy, throughObservingHAProxy, throughHAProxyToService) {
 		pods, err := s.pods(ctx, "web")
 		if err != nil {
 			return "", err
@@ -85,15 +113,21 @@ nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 		for i := range pods {
 			fmt.Fprintf(&script, "SERVER_%d=%s:8080 ", i, pods[i].Status.PodIP)
 		}
-		if uses(throughStrictHAProxy) {
+		if s.uses(throughStrictHAProxy) {
 			script.WriteString("STRICT=1 ")
 		}
-		if uses(throughObservingHAProxy) {
+		if s.uses(throughObservingHAProxy) {
 			script.WriteString("OBSERVE=1 ")
 		}
 		script.WriteString("haproxy -db -f \"$PROGRAMS/haproxy.cfg\" &\n")
 	}
-	if !uses(throughIngress, throughGRPCIngress) {
+	if s.uses(throughLeastConn, throughLeastConnForGRPC) {
+		if s.uses(throughLeastConnForGRPC) {
+			script.WriteString("GRPC=1 ")
+		}
+		script.WriteString("haproxy -db -f \"$PROGRAMS/haproxy-leastconn.cfg\" &\n")
+	}
+	if !s.uses(throughIngress, throughGRPCIngress) {
 		return script.String(), nil
 	}
 	// Without the first variable, Traefik uses the kubeconfig that the lab has for its own network.
@@ -101,7 +135,7 @@ nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 	fmt.Fprintf(&script, `env -u KUBERNETES_SERVICE_HOST KUBECONFIG=%s "$PROGRAMS/traefik/bin/traefik" --global.checknewversion=false --global.sendanonymoususage=false `+
 		"--entrypoints.web.address=%s --providers.kubernetesingress.namespaces=%s &\n", quote(kubeconfig), ingressAddress, s.namespace)
 	err := s.kubectl(ctx, "create ingress web --rule '/*=web:8080'")
-	if uses(throughGRPCIngress) {
+	if s.uses(throughGRPCIngress) {
 		err = errors.Join(err, s.kubectl(ctx, "annotate service web traefik.ingress.kubernetes.io/service.serversscheme=h2c"))
 	}
 	return script.String(), err

@@ -94,7 +94,7 @@ func (s *side) apply(ctx context.Context, sv server, flags string) error {
 	if sv.hasGate && s.isWatched() {
 		podFields = append(podFields, "readinessGates: [{conditionType: "+v1alpha1.AcceptingLabel+"}]")
 	}
-	if slices.ContainsFunc(s.spec.clients, func(c clients) bool { return c.route == throughNodePort }) {
+	if s.uses(throughNodePort) {
 		serviceType = "NodePort"
 	}
 	var manifest strings.Builder

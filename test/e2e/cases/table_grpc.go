@@ -72,6 +72,12 @@ var drainCases = []testCase{
 		fault:   ofPod("a pod answers all work with 500, and clients keep their connections", toVictim(plant("broken"))), watch: 35 * time.Second, want: append([]expectation{drains, victimHasNoClients}, sparesClients...),
 	},
 	{
+		name: "grpc-status", needs: withExtras, server: goGRPC, presence: presenceWith("probe: {grpc: {}}", "failover: {mode: Automatic, handover: HTTP, onErrors: true}"),
+		clients: []clients{grpcGo(24).each(500 * time.Millisecond).withFlags("-backoff 500ms")},
+		fault:   ofPod("a pod ends each call with `UNAVAILABLE`, and its health check passes", toVictim(plant(service.FaultUnavailable))), watch: 35 * time.Second,
+		want: append([]expectation{drains, victimHasNoClients}, sparesClients...),
+	},
+	{
 		name: "lossless-drain", needs: withExtras, server: goGRPC, presence: grpcWithHandover, clients: grpcClients(6, 0),
 		fault: ofPod("`kubectl presence drain`", onlyWatched(func(ctx context.Context, s *side) error {
 			return s.kubectl(ctx, "presence drain %s --wait", s.victims[0].pod.Name)

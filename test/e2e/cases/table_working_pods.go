@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
@@ -15,6 +16,10 @@ var (
 	usersReadiness = `readinessProbe: {httpGet: {port: app}, timeoutSeconds: 3, failureThreshold: 5}`
 	// vLLMPresence reads the engine's progress.
 	vLLMPresence = presenceWith("probe: {http: {}, progress: {preset: vllm, stalledAfter: 30s}}")
+	// With a stricter probe, the kubelet would take a cold pod out of service at a random time.
+	coldNode = node.times(2).with(usersReadiness)
+	// coldStart adds a pod that only requests can warm up. Any time out of service postpones its recovery.
+	coldStart = noFault("a new pod is slow for 400 requests", func(_ context.Context, s *side) error { return s.writeFile("cold", "") }, scaleTo(3))
 )
 
 // workingPodCases have pods that would recover by themselves, or that have no fault at all.
@@ -74,9 +79,8 @@ var workingPodCases = []testCase{
 		want: []expectation{harmless, bites(minStall)},
 	},
 	{
-		name: "cold-pod", server: node.times(2).with(httpReadiness), clients: []clients{fresh(60)},
-		fault: noFault("a new pod is slow for 400 requests", func(_ context.Context, s *side) error { return s.writeFile("cold", "") }, scaleTo(3)),
-		watch: time.Minute, spareFailovers: 1, want: []expectation{harmless, bites(minStall)},
+		name: "cold-pod", server: coldNode, clients: []clients{fresh(60)},
+		fault: coldStart, watch: time.Minute, want: []expectation{harmless, recoversAsSoon, bites(minStall)},
 	},
 	{
 		name: "sixty-percent", server: busyNode, clients: []clients{keptAlive(30)},
@@ -112,7 +116,7 @@ var workingPodCases = []testCase{
 	{
 		name: "throttled", server: goHTTP, clients: []clients{keptAlive(45)},
 		fault: ofPod("a pod has 2 % of a CPU", toVictim(plant(service.FaultHeavy)), toVictim(limitCPU(2))), watch: pastDeadline + 5*time.Second,
-		want: []expectation{harmless, bites(minStall)},
+		want: []expectation{harmless, says(v1alpha1.ReasonSlowAnswers), bites(minStall)},
 	},
 	{
 		name: "flood", extraTime: 25 * time.Second, server: node, clients: []clients{keptAlive(60), fresh(10)}, rivals: []rival{fastLivenessRival},

@@ -65,7 +65,11 @@ func rowsOf(c *testCase, o *outcome) map[string][][]string {
 	if *compareGRPC {
 		rows[grpcTable] = grpcRows(c, o)
 	}
-	if len(c.rivals) > 0 {
+	if *compareSlow {
+		rows[slowTable] = slowRows(c, o)
+	}
+	// The table of rivals has no answer times, which are all that leastconn changes.
+	if len(c.rivals) > 0 && c.rivals[0].text != leastConnText {
 		addRival("**Rollcall**", c.deadlineText(), watched)
 		for i, r := range c.rivals {
 			addRival(r.text, r.deadlineText(*c), scoreCells(o.rivals[i]))

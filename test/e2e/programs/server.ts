@@ -2,10 +2,14 @@
 //
 //	PROCESSES  With more than one, it runs as a Node cluster.
 //	COST       How many milliseconds each POST occupies the event loop.
+//	CPU_MS     How much CPU time each POST needs.
+//	QUERY_MS   How long each POST waits for an imitated database. The fault "slow MILLISECONDS" replaces that time.
+//	POOL       How many of these queries can run at a time.
 //	LONG_POLL  The address of a Redis on which it keeps a BLPOP open.
 //	TLS        A file with a key and a certificate for port 8080.
 //
 // The ports 9090 and 9091 serve the same as 8080. Port 9092 appends lines to the file $SCRATCH/stored.
+import { spawn } from "node:child_process";
 import cluster from "node:cluster";
 import { appendFileSync, existsSync, openSync, readFileSync, watch } from "node:fs";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
@@ -15,7 +19,7 @@ import { hostname } from "node:os";
 import { createInterface } from "node:readline";
 import { WebSocketServer } from "ws";
 
-const { FAULTS = "", SCRATCH = "", PROCESSES = "1", COST = "0", LONG_POLL, TLS } = process.env;
+const { FAULTS = "", SCRATCH = "", PROCESSES = "1", COST = "0", CPU_MS = "0", QUERY_MS, POOL = "Infinity", LONG_POLL, TLS } = process.env;
 const name = Number(PROCESSES) > 1 ? `${hostname()}/${process.pid}` : hostname();
 const delays: Record<string, number> = { "/poll": 20_000, "/unread": 15_000, "/convert": 35_000 };
 // These are the two words of the last fault.
@@ -23,10 +27,32 @@ let fault = "";
 let amount: string | undefined;
 // A cold server is slow at first, as a JVM is.
 let coldRequests = existsSync(`${SCRATCH}/cold`) ? 400 : 0;
+let freeConnections = Number(POOL);
+// Each waiting query is the function that gets its result.
+const waitingQueries: (() => void)[] = [];
 
 // Blocks like a synchronous call. It uses no CPU time, so that many busy pods fit on one machine.
 function blockEventLoop(milliseconds: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
+}
+
+function compute(milliseconds: number): void {
+  const before = process.cpuUsage();
+  for (let microseconds = 0; microseconds < 1000 * milliseconds; ) {
+    const { user, system } = process.cpuUsage(before);
+    microseconds = user + system;
+  }
+}
+
+function startQueries(): void {
+  for (const done of waitingQueries.splice(0, freeConnections)) {
+    freeConnections--;
+    setTimeout(() => {
+      done();
+      freeConnections++;
+      startQueries();
+    }, Number(fault === "slow" ? amount : QUERY_MS));
+  }
 }
 
 function leakDescriptors(): void {
@@ -43,6 +69,11 @@ function applyFault(text: string): void {
   [fault = "", amount] = text.split(" ");
   if (fault === "descriptors") {
     setInterval(leakDescriptors, 10);
+  }
+  if (fault === "jobs") {
+    for (let i = 0; i < Number(amount); i++) {
+      spawn("/bin/sh", ["-c", "while :; do :; done"]);
+    }
   }
   if (fault === "pause" || fault === "deadlock") {
     blockEventLoop(Number(amount ?? Infinity));
@@ -79,11 +110,17 @@ function serve(request: IncomingMessage, response: ServerResponse): void {
   const answer = (): void => {
     if (request.method === "POST") {
       blockEventLoop(coldRequests-- > 0 ? 80 : Number(COST));
+      compute(Number(CPU_MS));
     }
     response.statusCode = statusOf(request);
     response.end(name);
   };
-  setTimeout(() => request.resume().on("end", answer), delays[request.url ?? ""] ?? 0);
+  const query = (): void => {
+    waitingQueries.push(answer);
+    startQueries();
+  };
+  const work = QUERY_MS && request.method === "POST" ? query : answer;
+  setTimeout(() => request.resume().on("end", work), delays[request.url ?? ""] ?? 0);
 }
 
 function listen(): void {

@@ -26,6 +26,8 @@ type ClientsConfig struct {
 	Backoff time.Duration
 	// Timeout is how long the kinds post, fresh and grpc wait for an answer. Zero: for ever.
 	Timeout time.Duration
+	// UploadTime is how long the kinds post and fresh take to send a body.
+	UploadTime time.Duration
 	// UsesTLS applies to the kinds post and fresh. They accept any certificate.
 	UsesTLS bool
 }

@@ -22,8 +22,8 @@ type connection struct {
 	net.Conn
 	reader *bufio.Reader
 	stop   func() bool
-	// timeout is ClientsConfig.Timeout.
-	timeout time.Duration
+	// These are from the ClientsConfig.
+	timeout, uploadTime time.Duration
 }
 
 func (c *client) connect(ctx context.Context) (*connection, error) {
@@ -34,7 +34,7 @@ func (c *client) connect(ctx context.Context) (*connection, error) {
 	if c.UsesTLS {
 		conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true})
 	}
-	return &connection{conn, bufio.NewReader(conn), context.AfterFunc(ctx, func() { conn.Close() }), c.Timeout}, nil
+	return &connection{conn, bufio.NewReader(conn), context.AfterFunc(ctx, func() { conn.Close() }), c.Timeout, c.UploadTime}, nil
 }
 
 func (c *connection) close() {
@@ -42,9 +42,25 @@ func (c *connection) close() {
 	c.Close()
 }
 
+// slowBody yields a kilobyte ten times a second, until its end.
+type slowBody struct{ end time.Time }
+
+// Read implements io.Reader.
+func (b slowBody) Read(p []byte) (int, error) {
+	if time.Now().After(b.end) {
+		return 0, io.EOF
+	}
+	time.Sleep(100 * time.Millisecond)
+	return copy(p, strings.Repeat("x", 1000)), nil
+}
+
 // send sends a request, and reads the header of the answer.
 func (c *connection) send(method, path string, isLast bool) (*http.Response, error) {
-	request, err := http.NewRequest(method, "http://web"+path, strings.NewReader("order"))
+	var body io.Reader = strings.NewReader("order")
+	if c.uploadTime > 0 {
+		body = slowBody{time.Now().Add(c.uploadTime)}
+	}
+	request, err := http.NewRequest(method, "http://web"+path, body)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -22,11 +25,15 @@ const (
 	FaultNotAccepting = "not-accepting"
 	// FaultSlow answers everything after slowAnswerDelay.
 	FaultSlow = "slow"
+	// FaultLate answers after lateAnswerDelay, and the health check stays quick.
+	FaultLate = "late"
+	// FaultUnavailable ends each gRPC call with the status UNAVAILABLE, and the health check passes.
+	FaultUnavailable = "unavailable"
 	// FaultHeavy needs heavyWorkTime of CPU time for each answer.
 	FaultHeavy = "heavy"
 )
 
-const slowAnswerDelay, heavyWorkTime = 5 * time.Second, 5 * time.Millisecond
+const slowAnswerDelay, lateAnswerDelay, heavyWorkTime = 5 * time.Second, 500 * time.Millisecond, 5 * time.Millisecond
 
 // worker makes each answer wait as the current fault demands.
 type worker struct {
@@ -75,7 +82,7 @@ func (w *worker) followFaultFile(ctx context.Context, path string) {
 }
 
 func (w *worker) checkHealth(ctx context.Context) error {
-	if fault, _ := w.currentFault(); fault == FaultLocked {
+	if fault, _ := w.currentFault(); fault == FaultLocked || fault == FaultLate || fault == FaultUnavailable {
 		return nil
 	}
 	return w.work(ctx)
@@ -96,6 +103,10 @@ func (w *worker) work(ctx context.Context) error {
 			}
 		case FaultSlow:
 			return timing.Sleep(ctx, slowAnswerDelay)
+		case FaultLate:
+			return timing.Sleep(ctx, lateAnswerDelay)
+		case FaultUnavailable:
+			return status.Error(codes.Unavailable, "the database is gone")
 		case FaultHeavy:
 			w.heavyTurn <- struct{}{}
 			for i := 0; i < w.heavyHashes && ctx.Err() == nil; i++ {
