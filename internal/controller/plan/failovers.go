@@ -107,7 +107,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	if p.CannotRedirectClients {
 		d.followSlowTrials(now, p, f)
 		readmit = slices.DeleteFunc(readmit, func(name string) bool { return d.IsOnTrial(f.serverByName(name).Incarnation) })
-		d.undoTrialIfPeersWorsen(now, p.History.Trial, f)
+		d.undoTrialIfPeersWorsen(now, p, f)
 		d.DependsOnRestart = p.RestartOverloadedAfter > 0 && slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && f.mustStayInService(s) })
 		d.trackSlowAnswers(now, p, f)
 	}

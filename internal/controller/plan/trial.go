@@ -11,17 +11,19 @@ import (
 // undoTrialIfPeersWorsen updates the trial, which watches how the peers do while a failed server is out of service. If
 // they have become worse, it undoes the trial: the failed servers that still answer return to service. See
 // policy.Trial.
-func (d *Decision) undoTrialIfPeersWorsen(now time.Time, trial policy.Trial, f *fleetState) {
-	e := policy.TrialEvidence{}
+func (d *Decision) undoTrialIfPeersWorsen(now time.Time, p Policy, f *fleetState) {
+	trial, e := p.History.Trial, policy.TrialEvidence{}
 	var answering []string
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
 		case s.ExemptFromFailover || s.Drained:
-		case d.IsOnTrial(s.Incarnation): // followSlowTrials decides when it returns
-			e.HasDiverted = true
 		case !s.OutOfService && !f.leavingService[s.Name]:
 			e.Waiting += s.WaitingClients
 			e.HasRoom = e.HasRoom || !v.State.IsFailed() && !s.HasBacklog
+		// Peers with a backlog are still better for clients than a server that is clearly slower. followSlowTrials
+		// decides when a server on trial returns.
+		case d.IsOnTrial(s.Incarnation), p.Relief.IsEnabled && v.Slowness.CanPeersTakeAll:
+			e.HasDiverted = true
 		// A server that has recovered is still OutOfService for a moment, until its directive in etcd is removed. While
 		// the trial is undone, such a server gets clients only because it is in FailedServersToKeepServing. So keep it
 		// in that list. Otherwise its recovery would take it out of service again.
