@@ -75,8 +75,8 @@ const (
 	// FailoverSlow means that the pod's clients wait clearly longer than those of its peers. The pod leaves its
 	// Services on trial. It hasn't failed, so its connections are only drained.
 	FailoverSlow FailoverReason = "Slow"
-	// FailoverSurplus means that the pod is slow, and has more than its share of the load. The surplus is drained, and
-	// the pod stays in service.
+	// FailoverSurplus means that the pod is slow, and has more than its share of the load. Some of its clients are drained,
+	// and the pod stays in service.
 	FailoverSurplus FailoverReason = "Surplus"
 )
 
@@ -87,6 +87,7 @@ const (
 // +kubebuilder:validation:XValidation:rule="!has(self.keep) || has(self.count)",message="spec.keep needs spec.count: set how many connections may be closed at most",fieldPath=".keep"
 // +kubebuilder:validation:XValidation:rule="!has(self.scope) || self.scope != 'Node' || has(self.reason) && self.reason in ['Dead', 'Overloaded']",message="spec.scope Node is for nodes that have failed: to empty a node that works, run kubectl drain",fieldPath=".scope"
 // +kubebuilder:validation:XValidation:rule="!has(self.reason) || self.reason != 'Stuck' || has(self.count) && !has(self.keep)",message="spec.reason Stuck needs spec.count, and no spec.keep: to move all clients of a pod, leave out spec.reason",fieldPath=".reason"
+// +kubebuilder:validation:XValidation:rule="!has(self.reason) || self.reason != 'Surplus' || has(self.keep)",message="spec.reason Surplus needs spec.keep: to move all clients of a pod, leave out spec.reason",fieldPath=".reason"
 // +kubebuilder:validation:XValidation:rule="self == oldSelf",message="the spec of a Failover is immutable: delete the Failover, which cancels it, and create another one"
 type FailoverSpec struct {
 	// The Presence that the server belongs to, in the same namespace.

@@ -529,6 +529,10 @@ spec:
                 all clients of a pod, leave out spec.reason'
               rule: '!has(self.reason) || self.reason != ''Stuck'' || has(self.count)
                 && !has(self.keep)'
+            - fieldPath: .reason
+              message: 'spec.reason Surplus needs spec.keep: to move all clients of
+                a pod, leave out spec.reason'
+              rule: '!has(self.reason) || self.reason != ''Surplus'' || has(self.keep)'
             - message: 'the spec of a Failover is immutable: delete the Failover, which
                 cancels it, and create another one'
               rule: self == oldSelf
@@ -1480,7 +1484,8 @@ spec:
                       onErrors:
                         description: |-
                           Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
-                          The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
+                          The severer sees the statuses of plain HTTP/1.x. A cleartext gRPC call that ends without any message counts too,
+                          whatever its status. Absent: Rollcall only reports a pod with 5xx statuses. Not for heartbeat servers.
                         type: boolean
                       onSlowAnswers:
                         description: |-

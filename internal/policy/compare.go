@@ -36,8 +36,8 @@ type Pod struct {
 	// AreRequestsCounted is true if a severer counts its requests. Connections is its number of clients.
 	AreRequestsCounted bool
 	Connections        int
-	// IsShortOfResources is true if it is throttled, or waits for processors or memory.
-	IsShortOfResources bool
+	// CPUPercent is how much of its CPU limit it uses. Zero: little, or not known.
+	CPUPercent int
 	// IsReachable is true if the agents can connect to it.
 	IsReachable bool
 	// Waiting is the number of clients that have waited for MinWait.

@@ -105,7 +105,9 @@ func (s *Service) ExcusesLateProbes(e *Evidence) bool {
 // IsJudgedByClients reports whether the pod's answers to clients are counted, so that Slowness judges it. A probe that
 // gets a late answer then says nothing new. After a failure, it still shows that the pod hasn't recovered.
 func (e *Evidence) IsJudgedByClients() bool {
-	return e.Requests.Times.Count >= minFailedRequests && !e.HasFailed
+	a := &e.Requests.Times
+	hasOneSlowClient := a.Typical >= MinSlowWait && a.OthersTypical == 0
+	return a.Count >= minFailedRequests && !hasOneSlowClient && !e.HasFailed
 }
 
 // ExcusesLostProbes reports whether the agents can't reach the pod's peers either. The cause is then probably a

@@ -28,6 +28,10 @@ type Relief struct {
 	// LastRoundAt is when the last round began, and WaitBeforeRound how long the Service's clients waited then.
 	LastRoundAt     time.Time
 	WaitBeforeRound time.Duration
+	// HalfMovedAt is when a pod last gave half of its clients to busy peers, and PeersWaitBeforeHalf how long the
+	// clients of these peers waited then.
+	HalfMovedAt         time.Time
+	PeersWaitBeforeHalf time.Duration
 	// Trials has the last trial of each pod, by its incarnation. The map is never changed in place.
 	Trials map[string]SlowTrial
 	// RoundPause and TrialPause follow an attempt that hasn't helped.
@@ -39,6 +43,8 @@ type Backoff struct {
 	Until  time.Time
 	Length time.Duration
 }
+
+func longestBackoff(now time.Time) Backoff { return Backoff{now.Add(maxTrialDelay), maxTrialDelay} }
 
 // Lasts reports whether the period hasn't ended.
 func (b Backoff) Lasts(now time.Time) bool { return now.Before(b.Until) }
@@ -68,14 +74,16 @@ type SlowTrial struct {
 
 // SlowTrialEvidence describes a pod on trial, and the pods that are in service.
 type SlowTrialEvidence struct {
-	Wait        time.Duration
-	Connections int
-	IsSlow      bool
-	Peers       Traffic
+	Wait              time.Duration
+	Connections       int
+	IsSlow, HasFailed bool
+	Peers             Traffic
 	// NewestSlowPeer is the peer that has become slow last. It is zero if none is slow.
 	NewestSlowPeer Slowness
-	// IsNeeded is true if the peers are full, or if some have failed.
+	// IsNeeded is true if the peers are full, or if too few are left.
 	IsNeeded bool
+	// IsInService is true if no Failover takes the pod out, for example because a user has deleted it.
+	IsInService bool
 }
 
 // TryRound reports whether a round may begin, and notes it. wait is how long the Service's clients wait now.
@@ -94,9 +102,25 @@ func hasFallen[T int | time.Duration](before, after T) bool {
 	return float64(after) <= helpfulShare*float64(before)
 }
 
-// BeginTrial notes that a pod leaves its Services.
-func (r *Relief) BeginTrial(now time.Time, pod string, c WaitComparison) {
+// TryHalf reports whether a pod must give up half of its clients before its trial, and notes it. Call it only if the
+// trial would drain connections. Drained clients don't return with the pod, so busy peers must first show their room.
+func (r *Relief) TryHalf(now time.Time, c WaitComparison) bool {
+	if !c.ArePeersBusy || now.Sub(r.HalfMovedAt) < roundMemory {
+		return false
+	}
+	r.HalfMovedAt, r.PeersWaitBeforeHalf = now, c.Peers
+	return true
+}
+
+// TryTrial reports whether a pod may leave its Services, and notes it.
+func (r *Relief) TryTrial(now time.Time, pod string, c WaitComparison) bool {
+	// The wait in a queue doubles when half of the free capacity is used up. The other half of the clients would fill it.
+	if now.Sub(r.HalfMovedAt) < roundMemory && c.Peers >= 2*r.PeersWaitBeforeHalf {
+		r.TrialPause, r.HalfMovedAt = longestBackoff(now), time.Time{}
+		return false
+	}
 	r.setTrial(now, pod, SlowTrial{Backoff: r.Trials[pod].next(now), IsRunning: true, StartedAt: now, PeersWaitBefore: c.Peers, PeakWait: c.Own})
+	return true
 }
 
 // FollowTrial ends a running trial if its time is over, or undoes it. It returns when to call it again, or zero.
@@ -107,18 +131,18 @@ func (r *Relief) FollowTrial(now time.Time, pod string, e SlowTrialEvidence) (re
 	waitWithPod := t.PeersWaitBefore + (t.PeakWait-t.PeersWaitBefore)/time.Duration(e.Peers.pods+1)
 	judgeAt := t.StartedAt.Add(reliefTime)
 	hasSlownessMoved := e.NewestSlowPeer.StandsOutSince.After(t.StartedAt) && slowWaitFactor*e.NewestSlowPeer.Own >= t.PeakWait
-	doPeersSuffer := e.Peers.Wait() > max(waitWithPod, MinSlowWait) || hasSlownessMoved
+	doPeersSuffer := e.Peers.Wait() > max(waitWithPod, MinSlowWait) && hasFallen(e.Peers.Wait(), t.PeersWaitBefore) || hasSlownessMoved
 	doClientsStay := e.IsSlow && !now.Before(judgeAt) && !hasFallen(t.PeakWait, e.Wait) && !hasFallen(t.PeakConnections, e.Connections)
 	switch {
 	case doPeersSuffer: // another trial would harm their clients again
-		r.TrialPause, t.IsRunning = Backoff{now.Add(maxTrialDelay), maxTrialDelay}, false
-	case doClientsStay, e.IsNeeded:
+		r.TrialPause, t.IsRunning = longestBackoff(now), false
+	case doClientsStay, e.IsNeeded, e.IsInService && !now.Before(judgeAt):
 		r.TrialPause, t.IsRunning = r.TrialPause.next(now), false
 	case now.Before(judgeAt):
 		recheckAt = judgeAt
 	case t.Lasts(now):
 		recheckAt = t.Until
-	case !e.IsSlow: // otherwise the remaining clients show that the pod hasn't recovered
+	case !e.IsSlow && !e.HasFailed: // otherwise its remaining clients or its probes show that the pod hasn't recovered
 		t.IsRunning, t.Until = false, now
 	}
 	r.setTrial(now, pod, t)

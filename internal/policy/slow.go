@@ -27,9 +27,9 @@ const (
 
 // Traffic sums up the answers and the connections of some pods.
 type Traffic struct {
-	pods, connections, waiting, answers int
-	late                                [wire.LateLimits]int
-	waited                              time.Duration
+	pods, connections, waiting, answers, cpuPercent int
+	late                                            [wire.LateLimits]int
+	waited                                          time.Duration
 }
 
 // Add adds the answers of a pod.
@@ -42,6 +42,7 @@ func (t Traffic) plus(p *Pod, sign int) Traffic {
 	a := &p.Requests.Times
 	t.pods, t.connections, t.waiting = t.pods+sign, t.connections+sign*p.Connections, t.waiting+sign*p.Waiting
 	t.answers, t.waited = t.answers+sign*a.Count, t.waited+time.Duration(sign)*a.Total()
+	t.cpuPercent += sign * p.CPUPercent
 	for i, late := range a.Late {
 		t.late[i] += sign * int(late)
 	}
@@ -94,6 +95,8 @@ type WaitComparison struct {
 	Own          time.Duration `json:"Own"`
 	Peers        time.Duration `json:"Peers"`
 	ArePeersIdle bool          `json:"ArePeersIdle"`
+	// ArePeersBusy is true if each peer works on a request for most of the time, so that it may have little room.
+	ArePeersBusy bool `json:"ArePeersBusy"`
 	// Load is the pod's load as a multiple of the mean, if the pod has a surplus. Otherwise it is zero.
 	Load float64 `json:"Load"`
 	// AnswersMost is true if the pod's number of answers alone shows the surplus. The pod then is no weaker than its peers.
@@ -118,11 +121,12 @@ func (s *Service) compareWaits(p *Pod, peers Traffic) WaitComparison {
 	}
 	c := WaitComparison{Own: a.Typical, Peers: s.withRoom.Wait()}
 	if p.sharesLoad() {
-		c.Load, c.AnswersMost = s.traffic.surplusOf(p, peers.Wait())
+		c.Load, c.AnswersMost = s.traffic.surplusOf(p, peers)
 	}
 	switch {
 	case peers.isQuickerThan(a):
 		c.Peers, c.CanPeersTakeAll = peers.Wait(), s.CompareRequests(*p, true).CanPeersHelp
+		c.ArePeersBusy = 2*peers.waited >= time.Duration(peers.pods)*wire.RequestWindow
 	case c.AnswersMost && s.withRoom.isQuickerThan(a):
 	case c.AnswersMost && s.withRoom.isIdleBeside(a):
 		c.Peers, c.ArePeersIdle = 0, true

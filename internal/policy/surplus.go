@@ -29,12 +29,12 @@ func (s *Service) AddRoom(p Pod) {
 // The pod's share of the answers understates its load, because it answers no more than it can. Its share of the waiting
 // time overstates the load, because a weak pod has long waits without any surplus. Between the two, its share of the
 // connections decides.
-func (t Traffic) surplusOf(p *Pod, peersWait time.Duration) (load float64, answersMost bool) {
+func (t Traffic) surplusOf(p *Pod, peers Traffic) (load float64, answersMost bool) {
 	ratioToMean := func(own, all int64) float64 { return float64(own) * float64(t.pods) / float64(max(1, all)) }
 	answers := ratioToMean(int64(p.Requests.Times.Count), int64(t.answers))
 	waited := ratioToMean(int64(p.Requests.Times.Total()), int64(t.waited))
 	load = max(answers, min(ratioToMean(int64(p.Connections), int64(t.connections)), waited))
-	switch isBusy := p.isBusy(peersWait); {
+	switch isBusy := peers.wouldBeBusyWith(p.Requests.Times.Count); {
 	case answers > lightSurplusRatio, isBusy && answers > surplusRatio:
 		return load, true
 	case isBusy && answers >= minAnswerRatio && load >= minLoadRatio:
@@ -43,9 +43,9 @@ func (t Traffic) surplusOf(p *Pod, peersWait time.Duration) (load float64, answe
 	return 0, false
 }
 
-// isBusy reports whether the pod's requests could cause a queue. That is so if they would occupy a peer with a single
-// worker for half of the time, or if the pod gets less than a whole processor.
-func (p *Pod) isBusy(peersWait time.Duration) bool {
-	// The kernel rounds each wait down to whole milliseconds.
-	return p.IsShortOfResources || 2*time.Duration(p.Requests.Times.Count)*(peersWait+time.Millisecond) >= wire.RequestWindow
+// wouldBeBusyWith reports whether that many requests could cause a queue on one of these pods. That is so if they would
+// take half of a single worker's time, or half of the CPU limit.
+func (t Traffic) wouldBeBusyWith(requests int) bool {
+	wait := t.Wait() + time.Millisecond // the kernel rounds each wait down
+	return 2*time.Duration(requests)*wait >= wire.RequestWindow || 2*requests*t.cpuPercent > 100*t.answers
 }

@@ -14,7 +14,8 @@ type RequestCounts struct {
 	Abandoned int `json:"abandoned,omitempty"`
 	// Dropped counts the requests that got no answer because the server closed the connection.
 	Dropped int `json:"dropped,omitempty"`
-	// Shed counts the status 503 and refused HTTP/2 streams. Errors counts the other 5xx.
+	// Shed counts the status 503 and refused HTTP/2 streams. Errors counts the other 5xx, and with failover.onErrors the
+	// gRPC calls without a message.
 	Errors int `json:"errors,omitempty"`
 	Shed   int `json:"shed,omitempty"`
 	// AbandonedAfter is how long clients waited on average before they abandoned a request. AnsweredAsLate counts the

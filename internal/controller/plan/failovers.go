@@ -105,8 +105,9 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	failed := f.failedServers(p.Mode)
 	readmit, flapping := f.recoveredServers(now, p.Mode)
 	if p.CannotRedirectClients {
-		d.followSlowTrials(now, p, f)
-		readmit = slices.DeleteFunc(readmit, func(name string) bool { return d.IsOnTrial(f.serverByName(name).Incarnation) })
+		d.followSlowTrials(now, p, brake, f)
+		readmit = slices.DeleteFunc(readmit, func(name string) bool { return d.dependsOnTrial(f.serverByName(name)) })
+		failed = append(failed, d.hungOnTrial(p, f)...)
 		d.undoTrialIfPeersWorsen(now, p, f)
 		d.DependsOnRestart = p.RestartOverloadedAfter > 0 && slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && f.mustStayInService(s) })
 		d.trackSlowAnswers(now, p, f)
@@ -117,7 +118,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 			d.BlockedMessage = fmt.Sprintf("failover is stopped (%s): %s", brake.Reason, brake.Message)
 		}
 		if p.CannotRedirectClients && brake.IsStoppedByLimit() {
-			d.ServersToReadmit = readmit
+			d.ServersToReadmit = append(d.ServersToReadmit, readmit...)
 		}
 		if brake.ExemptsUnresponsive {
 			d.planFailovers(now, p, brake, f, failed)
@@ -127,7 +128,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 		d.planRebalanceByClosing(now, p, f, brake, active)
 		return d
 	}
-	d.ServersToReadmit = readmit
+	d.ServersToReadmit = append(d.ServersToReadmit, readmit...)
 	stuck := d.planFailovers(now, p, brake, f, failed)
 	d.planRestart(now, p, brake, f)
 	d.renewShedOrders(p.Mode, f)
@@ -210,7 +211,8 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 	}
 	for _, s := range f.servers {
 		gone := s.OutOfService || p.Mode == ModeAdvise && s.HasAdvisoryFailover && s.Verdict.State.IsFailed()
-		if gone && !s.Verdict.IsOldFailure || f.leavingService[s.Name] && !waitingDrains[s.Name] {
+		// A slow server doesn't count, because it returns when a failed one needs its place: see countLost.
+		if (gone && !s.Verdict.IsOldFailure || f.leavingService[s.Name] && !waitingDrains[s.Name]) && !s.Relief.IsOutAsSlow {
 			f.countOutOfService(s)
 		}
 	}

@@ -30,7 +30,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
-	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // FailoverMode selects whether Rollcall moves clients (ModeAutomatic), only records what it would do (ModeAdvise), or
@@ -145,8 +144,8 @@ type ServerState struct {
 	// policy.Trial shows afterwards whether it can handle them.
 	WaitingClients   int
 	AreWaitsMeasured bool
-	// Requests says how the server's recent requests have ended.
-	Requests wire.RequestCounts `json:",omitzero"`
+	// Relief is what the plan needs to know if the server or one of its peers is slow.
+	Relief ReliefState `json:",omitzero"`
 	// HasBacklog is true if the server answers clients, while others wait for their turn.
 	HasBacklog bool `json:",omitempty"`
 	// BusyConnections is how many of the server's connections are long-lived and carry requests all the time.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // ReliefPolicy says what Rollcall may do for the clients of slow servers: see policy.Relief.
@@ -17,49 +17,17 @@ type ReliefPolicy struct {
 	CanMoveSurplus bool
 }
 
-// IsOnTrial reports whether a server must be out of service because it is slow.
-func (d *Decision) IsOnTrial(incarnation string) bool {
-	return d.History.Relief.Trials[incarnation].IsRunning
-}
-
-// followSlowTrials ends the trials of slow servers that are over, or haven't helped.
-func (d *Decision) followSlowTrials(now time.Time, p Policy, f *fleetState) {
-	if !p.Relief.IsEnabled {
-		return
-	}
-	d.History.Relief = p.History.Relief
-	isOnTrial := func(s *ServerState) bool { return d.IsOnTrial(s.Incarnation) }
-	if !slices.ContainsFunc(f.servers, isOnTrial) {
-		return
-	}
-	var e policy.SlowTrialEvidence
-	peers, full := 0, 0
-	for _, s := range f.servers {
-		if f.isFailedOrRemoved(s) || isOnTrial(s) {
-			continue
-		}
-		peers++
-		e.Peers.Add(s.Requests.Times)
-		if policy.IsFull(s.Requests) {
-			full++
-		}
-		if slowness := s.Verdict.Slowness; slowness.IsSlow && slowness.StandsOutSince.After(e.NewestSlowPeer.StandsOutSince) {
-			e.NewestSlowPeer = slowness
-		}
-	}
-	e.IsNeeded = peers == 0 || 2*full > peers || f.countLost() > p.maxOutOfService(len(f.servers))
-	for _, s := range f.servers {
-		if isOnTrial(s) {
-			e.Wait, e.Connections, e.IsSlow = s.Requests.Times.Typical, s.Sessions, s.Verdict.Slowness.IsSlow
-			d.recheckAt(d.History.Relief.FollowTrial(now, s.Incarnation, e))
-		}
-	}
-}
-
-// countLost counts the servers that have failed or are out of service. Slow servers get only the part of
-// Policy.MaxOutOfService that the others leave, so they never keep a failed server in service.
-func (f *fleetState) countLost() int {
-	return f.count(func(s *ServerState) bool { return !s.ExemptFromFailover && f.isFailedOrRemoved(s) })
+// ReliefState is the part of a ServerState that concerns slow servers.
+type ReliefState struct {
+	// Requests says how the server's recent requests have ended.
+	Requests  wire.RequestCounts
+	IsUnready bool
+	// IsIndispensable is true if one of the server's Services has no other ready pod in service.
+	IsIndispensable bool
+	// IsOutAsSlow is true if a Failover with the reason Slow keeps the server out of service.
+	IsOutAsSlow bool
+	// MoveEndedAt is when the Failover that keeps the server out of service has ended, or zero.
+	MoveEndedAt time.Time
 }
 
 // planRelief begins a round or a trial for the slow servers that are in service.
@@ -73,19 +41,23 @@ func (d *Decision) planRelief(now time.Time, p Policy, f *fleetState, active []A
 		if f.isFailedOrRemoved(s) {
 			continue
 		}
-		service.Add(s.Requests.Times)
-		if s.Verdict.Slowness.IsSlow && !s.IsLastEndpoint && !d.IsOnTrial(s.Incarnation) {
+		service.Add(s.Relief.Requests.Times)
+		if s.Verdict.Slowness.IsSlow && !s.Relief.IsIndispensable && !d.IsOnTrial(s.Incarnation) {
 			slow = append(slow, s)
 		}
 	}
+	if len(slow) == 0 {
+		return
+	}
 	slices.SortStableFunc(slow, func(a, b *ServerState) int { return cmp.Compare(b.Verdict.Slowness.Own, a.Verdict.Slowness.Own) })
 	if p.Relief.CanMoveSurplus {
-		d.planRound(now, p, f.surplusMoves(slow), service.Wait())
+		d.planRound(now, p, f.surplusMoves(slow, func(s *ServerState) float64 { return s.Verdict.Slowness.Load }), service.Wait())
 	}
 	slow = slices.DeleteFunc(slow, func(s *ServerState) bool { return s.Verdict.Slowness.AnswersMost })
 	if len(d.Moves) == 0 && len(slow) > 0 {
 		d.ReliefObstacle = d.planSlowTrial(now, p, f, slow[0])
 	}
+	d.divideRateAmongMoves(p.Rate, MaxServersRebalancedAtOnce)
 }
 
 // planRound begins the moves of a round, unless the last round hasn't helped.
@@ -94,7 +66,6 @@ func (d *Decision) planRound(now time.Time, p Policy, moves []ClientMove, wait t
 	case len(moves) == 0:
 	case relief.TryRound(now, wait):
 		d.Moves = moves
-		d.divideRateAmongMoves(p.Rate, MaxServersRebalancedAtOnce)
 	default:
 		d.ReliefObstacle = d.waitForRelief(relief.RoundPause.Until)
 	}
@@ -102,59 +73,27 @@ func (d *Decision) planRound(now time.Time, p Policy, moves []ClientMove, wait t
 
 func (d *Decision) waitForRelief(until time.Time) (obstacle string) {
 	d.recheckAt(until)
-	return "the last attempt hasn't helped enough, so the next one waits until " + formatClockTime(until)
+	return "after the last attempt, the next one waits until " + formatClockTime(until)
 }
 
-// surplusMoves plans a move for each slow server with a surplus. A drained client may reconnect to the same server, so
-// the severer may drain each connection once, until the server has only its share.
-func (f *fleetState) surplusMoves(slow []*ServerState) (moves []ClientMove) {
+// surplusMoves plans a move for each slow server with a load above 1. A drained client may reconnect to the same server,
+// so the severer may drain each connection once, until the server has only its share.
+func (f *fleetState) surplusMoves(slow []*ServerState, loadOf func(*ServerState) float64) (moves []ClientMove) {
+	peers := slices.DeleteFunc(slices.Clone(f.servers), func(s *ServerState) bool { return !f.isAvailable(s) || s.Verdict.Slowness.IsSlow })
 	for _, s := range slow {
-		keep := int(math.Round(float64(s.Sessions) / max(1, s.Verdict.Slowness.Load)))
-		m := reliefMove(s, ReasonSurplus)
-		m.ClientsToMove, m.ConnectionsToKeep = s.Sessions, max(1, keep)
-		m.Targets = targetsUpTo(m.ConnectionsToKeep, slices.DeleteFunc(slices.Clone(f.servers), func(peer *ServerState) bool {
-			return !f.isAvailable(peer) || peer.Verdict.Slowness.IsSlow
-		}))
-		if m.ConnectionsToKeep < s.Sessions && len(m.Targets) > 0 {
+		keep := max(1, int(math.Round(float64(s.Sessions)/max(1, loadOf(s)))))
+		if keep < s.Sessions && len(peers) > 0 && len(moves) < MaxServersRebalancedAtOnce {
+			m := reliefMove(s, ReasonSurplus)
+			m.ClientsToMove, m.ConnectionsToKeep, m.Targets = s.Sessions, keep, targetsUpTo(keep, peers)
 			moves = append(moves, m)
 		}
 	}
 	return moves
 }
 
-// planSlowTrial takes a slow server out of service, or returns why it doesn't.
-func (d *Decision) planSlowTrial(now time.Time, p Policy, f *fleetState, s *ServerState) (obstacle string) {
-	peers := slices.DeleteFunc(f.receivers(), func(r receiver) bool { return r.Name == s.Name })
-	targets, blocked, _ := peers.distribute(s.Sessions)
-	load := f.forecastLoad(p.Mode, f.receivingArea(s), nil)
-	load.servers, load.percentSum = load.servers-1, load.percentSum-s.Load
-	blocked = cmp.Or(blocked, load.overloadMessage(cmp.Or(p.MaxLoadPercent, DefaultMaxLoadPercent)))
-	switch at := d.History.Relief.NextTrialAt(); {
-	case s.ServiceLacksAcceptingLabel:
-		return "the pod can't leave its Services (see the condition Diverted)"
-	case !s.Verdict.Slowness.CanPeersTakeAll:
-		return "nothing shows that the other pods could serve all its clients"
-	case f.countLost() >= p.maxOutOfService(len(f.servers)):
-		return "as many pods as servers.failover.maxServers allows have failed or are out of service"
-	case blocked != "":
-		return blocked
-	case now.Before(at):
-		return d.waitForRelief(at)
-	}
-	m := reliefMove(s, ReasonSlow)
-	m.Targets, m.Rate = targets, roundRateDown(p.Rate)
-	d.Moves = []ClientMove{m}
-	d.History.Relief.BeginTrial(now, s.Incarnation, s.Verdict.Slowness.WaitComparison)
-	return ""
-}
-
 func reliefMove(s *ServerState, reason string) ClientMove {
-	m := ClientMove{
+	return ClientMove{
 		Server: s.Name, Incarnation: s.Incarnation, Reason: reason, TotalClients: s.Sessions,
-		Evidence: s.Verdict.Message, DetectedAt: s.Verdict.Slowness.StandsOutSince,
+		Evidence: s.Verdict.DescribeSlowness(), DetectedAt: s.Verdict.Slowness.StandsOutSince,
 	}
-	if s.Verdict.Reason != verdict.ReasonSlowAnswers {
-		m.Evidence = verdict.DescribeSlowness(s.Verdict.Slowness)
-	}
-	return m
 }

@@ -47,6 +47,13 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 			return
 		}
 		at := evidence.DelayStartsAt(s.Verdict.Since).Add(p.RestartOverloadedAfter)
+		if d.dependsOnTrial(s) {
+			// Without clients, only its probes judge a slow server. They must go unanswered for the whole time.
+			if s.Verdict.StalledSince.IsZero() {
+				continue
+			}
+			at = timing.Latest(at, s.Verdict.StalledSince.Add(p.RestartOverloadedAfter))
+		}
 		switch {
 		case p.CannotRedirectClients && f.cannotLeaveServiceNow(s):
 			uselessSince := evidence.UselessSince(s.Verdict.StalledSince)
@@ -72,10 +79,10 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 
 // hangs reports whether the evidence proves that a server is Overloaded, or that its process runs but doesn't listen
 // any more. A process that has ended doesn't count, because Kubernetes restarts it. Nor does a server that only fails
-// some requests, or is known to answer its clients late. A restart would fail the requests that it answers.
+// some requests, or is known to be slow for its clients. A restart would fail the requests that it answers.
 func hangs(s *ServerState) bool {
 	v := &s.Verdict
-	if v.Reason == verdict.ReasonRequestsFail || v.Reason == verdict.ReasonAnswersLate && s.Requests.Times.Count > 0 {
+	if v.Reason == verdict.ReasonRequestsFail || v.Reason == verdict.ReasonAnswersLate && s.Relief.Requests.Times.Count > 0 {
 		return false
 	}
 	return v.FailureProven && (v.State == verdict.Overloaded || v.State == verdict.Dead && v.Reason == verdict.ReasonRefused && s.ProcessNotRestarted)

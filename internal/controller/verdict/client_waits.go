@@ -26,7 +26,7 @@ func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 	p.PauseEndedAt, p.IsInService = last.PauseEndedAt, !e.IsOutOfService
 	if e.Kernel.MeasuresWaits() {
 		p.Waiting, p.ClientWaits, p.Requests = e.Kernel.WaitingConnections, e.Kernel.Waits, e.Kernel.Requests
-		p.IsShortOfResources = e.Kernel.PressureKind != ""
+		p.CPUPercent = e.Kernel.CPULoadPercent
 		p.AreRequestsCounted, p.Connections = e.Kernel.CannotCountRequests == "", max(0, e.Kernel.Connections)
 	}
 	return p

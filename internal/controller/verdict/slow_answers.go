@@ -16,14 +16,22 @@ func (j *podJudge) judgeByWaits(v *Verdict, e *ServerEvidence, last Verdict) {
 	if !v.Slowness.IsSlow || v.State != Alive || e.Terminating {
 		return
 	}
-	v.Reason, v.Message = ReasonSlowAnswers, DescribeSlowness(v.Slowness)
+	v.Reason, v.Message = ReasonSlowAnswers, describeWaits(v.Slowness)
 	if e.Kernel.showsResourcePressure(j.controller.Now) {
 		v.Message += "; " + j.describeSource(sourcePressure, e)
 	}
 }
 
-// DescribeSlowness returns a sentence such as "Its clients wait 1.5 s for an answer, and those of its peers 21 ms".
-func DescribeSlowness(s policy.Slowness) string {
+// DescribeSlowness returns the evidence that the server is slow, even if Message is about something else.
+func (v *Verdict) DescribeSlowness() string {
+	if v.Reason == ReasonSlowAnswers {
+		return v.Message
+	}
+	return describeWaits(v.Slowness)
+}
+
+// describeWaits returns a sentence such as "Its clients wait 1.5 s for an answer, and those of its peers 21 ms".
+func describeWaits(s policy.Slowness) string {
 	peers := "and those of its peers " + describeWait(s.Peers)
 	if s.ArePeersIdle {
 		peers = "while peers are idle"
@@ -43,4 +51,9 @@ func describeWait(d time.Duration) string {
 		return fmt.Sprintf("%d ms", d.Milliseconds())
 	}
 	return fmt.Sprintf("%.1f s", d.Seconds())
+}
+
+// HasStoppedAnswering reports whether the present evidence proves that the server is dead or stalls, and isn't only slow.
+func (v *Verdict) HasStoppedAnswering() bool {
+	return v.FailureProven && (v.State == Dead || v.IsUnresponsive)
 }

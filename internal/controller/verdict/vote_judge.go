@@ -138,6 +138,9 @@ func (j *voteJudge) setNonFailedState(v *Verdict, e *ServerEvidence, refusalDoub
 		v.State, v.Reason = Alive, ReasonAnswering
 		v.Message = fmt.Sprintf("%d of %d observers wait until a worker is free. Its kernel says that %s",
 			j.waitingForWorkerCount, j.assignedObserverCount, e.Kernel.Detail)
+		if e.Kernel.MeasuresWaits() && !e.Kernel.ShowsBacklog() {
+			v.Message = fmt.Sprintf("%d of %d observers get late answers, but the waits of its clients decide", j.waitingForWorkerCount, j.assignedObserverCount)
+		}
 	case j.usableVoteCount() == 0 && len(j.neverAnsweredVotes) > 0:
 		v.State, v.Reason = Suspect, ReasonNeverAnswered
 		v.EvidenceSources = append(voterNames(j.neverAnsweredVotes), sources...)

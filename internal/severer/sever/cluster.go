@@ -344,6 +344,10 @@ func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s
 }
 
 func (k *kubeCluster) emitSeveredEvent(fo *v1alpha1.Failover, connections int) {
+	verb := "Closed"
+	if fo.Spec.Reason == v1alpha1.FailoverSlow || fo.Spec.Reason == v1alpha1.FailoverSurplus {
+		verb = "Drained"
+	}
 	k.recorder.Eventf(fo, nil, corev1.EventTypeNormal, v1alpha1.EventClientsSevered, "Sever",
-		"Closed %d client connections of %s on node %s", connections, fo.Spec.Server, k.node)
+		"%s %d client connections of %s on node %s", verb, connections, fo.Spec.Server, k.node)
 }

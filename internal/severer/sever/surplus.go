@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
@@ -47,7 +48,8 @@ type surplusConnState struct {
 func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) error {
 	s, keep, count := &j.surplus, int(*fo.Spec.Keep), int(*fo.Spec.Count)
 	rate, canDrain := order.ClientsPerSecond, j.canDrain(order)
-	if s.onlyDrains = fo.Spec.Reason == v1alpha1.FailoverSurplus; s.onlyDrains {
+	s.onlyDrains = fo.Spec.Reason == v1alpha1.FailoverSurplus
+	if s.onlyDrains {
 		rate, canDrain = order.Drain.ConnectionsPerSecond, true
 		if err := j.severer.taker.Problem(order.PodUID); err != nil {
 			return err
@@ -55,7 +57,7 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	}
 	if now.Sub(s.connsListedAt) >= maxConnListAge {
 		isFirstCount := !s.isClosableListFinal
-		if err := j.recountSurplusConns(ctx, max(count, wire.MaxFewConnections)); err != nil {
+		if err := j.recountSurplusConns(ctx, order.PodUID, max(count, wire.MaxFewConnections)); err != nil {
 			return err
 		}
 		if isFirstCount {
@@ -139,7 +141,7 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 
 // recountSurplusConns counts the server's connections. On the first call, it also chooses the connections
 // that may be closed.
-func (j *severJob) recountSurplusConns(ctx context.Context, limit int) error {
+func (j *severJob) recountSurplusConns(ctx context.Context, uid types.UID, limit int) error {
 	s := &j.surplus
 	found := reservoirSample[sockets.Socket]{capacity: min(limit, maxSurplusConns), random: j.severer.source}
 	if s.isClosableListFinal {
@@ -147,6 +149,11 @@ func (j *severJob) recountSurplusConns(ctx context.Context, limit int) error {
 	}
 	idle := 0
 	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: s.onlyDrains}, j.severer.source.Now(), func(c podconns.Conn) {
+		if j.drain.leaving[c.Cookie] && j.severer.taker.Protocol(uid, c.Socket) == handover.Streaming {
+			// The connection was to leave at the end of its answer, but that has turned out to be a stream.
+			delete(j.drain.leaving, c.Cookie)
+			s.closableConns, s.closedConns = append(s.closableConns, c.Socket), s.closedConns-1
+		}
 		switch {
 		case c.Caller != podconns.Client || j.drain.leaving[c.Cookie]:
 		case s.onlyDrains && !isInUse(c):

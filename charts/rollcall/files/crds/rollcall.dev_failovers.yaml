@@ -215,6 +215,10 @@ spec:
                 all clients of a pod, leave out spec.reason'
               rule: '!has(self.reason) || self.reason != ''Stuck'' || has(self.count)
                 && !has(self.keep)'
+            - fieldPath: .reason
+              message: 'spec.reason Surplus needs spec.keep: to move all clients of
+                a pod, leave out spec.reason'
+              rule: '!has(self.reason) || self.reason != ''Surplus'' || has(self.keep)'
             - message: 'the spec of a Failover is immutable: delete the Failover,
                 which cancels it, and create another one'
               rule: self == oldSelf

@@ -464,7 +464,8 @@ spec:
                       onErrors:
                         description: |-
                           Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
-                          The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
+                          The severer sees the statuses of plain HTTP/1.x. A cleartext gRPC call that ends without any message counts too,
+                          whatever its status. Absent: Rollcall only reports a pod with 5xx statuses. Not for heartbeat servers.
                         type: boolean
                       onSlowAnswers:
                         description: |-

@@ -110,7 +110,7 @@ func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []
 // hang while that Failover runs.
 func (g *MemberGroup) mayHandOver(fo *v1alpha1.Failover) bool {
 	switch {
-	case !g.HandsOver(), fo.Trims():
+	case !g.HandsOver(), fo.Trims(), failover.IsTrial(fo):
 		return false
 	case fo.Spec.Reason != v1alpha1.FailoverDrain && g.Presence.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
 		return false

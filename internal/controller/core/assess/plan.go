@@ -26,7 +26,7 @@ func (s *groupSteps) planMoves(failovers []*v1alpha1.Failover) {
 	group.planPolicy = policyOf(group.Presence.Spec.Servers)
 	group.planPolicy.ConnectionRebalance, group.planPolicy.History = group.rebalancePolicy(), s.planHistories[group.Key()]
 	group.planPolicy.RecentRestarts, group.planPolicy.NodesStopFailover = restartTimes(group.RecentRestarts), r.nodeBrakeForClients().FailoverStopped
-	group.planPolicy.MinHealthy, group.planPolicy.Relief = group.Policy.MinHealthy, group.reliefPolicy()
+	group.planPolicy.MinHealthy, group.planPolicy.Relief = group.Policy.MinHealthy, group.reliefPolicy(s.input.IsLeader)
 	for _, fo := range failovers {
 		seen := s.cfg.Failovers.FirstSeenAt(fo)
 		if !failover.IsFinished(fo) {

@@ -3,19 +3,38 @@ package assess
 import (
 	"slices"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// reliefPolicy returns what Rollcall may do for the clients of the group's slow pods.
-func (g *MemberGroup) reliefPolicy() plan.ReliefPolicy {
+// reliefPolicy returns what Rollcall may do for the clients of the group's slow pods. A standby plans nothing,
+// because it would remember attempts that never happened.
+func (g *MemberGroup) reliefPolicy(isLeader bool) plan.ReliefPolicy {
 	spec := &g.Presence.Spec.Servers.Failover
 	return plan.ReliefPolicy{
-		IsEnabled:      spec.OnSlowAnswers && spec.Mode == v1alpha1.ModeAutomatic && g.serviceWithAffinity() == "",
+		IsEnabled:      isLeader && spec.OnSlowAnswers && spec.Mode == v1alpha1.ModeAutomatic && g.serviceWithAffinity() == "",
 		CanMoveSurplus: spec.OnSlowAnswers && g.HandsOver() && g.Diversion.TopologyAwareService == "",
 	}
+}
+
+// reliefState describes a pod for the plan's decisions on slow pods.
+func (j *podJudge) reliefState(e *verdict.ServerEvidence, isLastEndpoint bool) plan.ReliefState {
+	s := plan.ReliefState{IsUnready: e.IsUnready, IsIndispensable: isLastEndpoint}
+	if e.Kernel.ObserverOnline {
+		s.Requests = e.Kernel.Requests
+	}
+	if d := j.cfg.Evidence.Directives()[e.Name]; d.Drain {
+		if fo := j.result.Failover(d.Failover); fo != nil {
+			s.IsOutAsSlow, s.MoveEndedAt = failover.IsTrial(fo), ptr.Deref(fo.Status.CompletedAt, metav1.MicroTime{}).Time
+		}
+	}
+	return s
 }
 
 // SlowPodProblem describes the first pod that is slow or on trial, and what Rollcall does about it.

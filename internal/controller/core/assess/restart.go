@@ -40,11 +40,10 @@ func whyNotReplaced(p cluster.Pod) string {
 	return ""
 }
 
-// lastEndpoints returns the pods that can't leave one of their Services, because it has no other pod in
-// service.
+// lastEndpoints returns the pods with a Service that has no other pod in service.
 func (r *Result) lastEndpoints(d *cluster.Diversion) map[string]bool {
 	last := map[string]bool{}
-	for service, pods := range d.PodsByService {
+	for service, pods := range d.MembersByService() {
 		// In the mode EndpointSlice, a pod leaves each Service separately, so only the Services for servers.port
 		// matter. A readiness gate removes the pod from all its Services at once, so each of them needs another
 		// pod.

@@ -114,13 +114,15 @@ func (j *podJudge) describeAllForPlan(all []verdict.ServerEvidence, failovers []
 		if !diversion.IsRoutable(*p) {
 			server.Address = ""
 		}
-		if isLastEndpoint[p.Name] || server.OutOfService && e.ClientsMoved {
+		server.Relief = j.reliefState(e, isLastEndpoint[p.Name])
+		// The label takes even the last pod out of its Service.
+		if isLastEndpoint[p.Name] && !diversion.UsesAcceptingLabel() || server.OutOfService && e.ClientsMoved {
 			server.IsLastEndpoint = !isOutOfService(*p)
 		}
 
 		server.BusyConnections = e.Kernel.BusyConnections
 		if k := &e.Kernel; k.ObserverOnline {
-			server.Load, server.HasBacklog, server.Requests = k.CPULoadPercent, k.ShowsBacklog(), k.Requests
+			server.Load, server.HasBacklog = k.CPULoadPercent, k.ShowsBacklog()
 			server.WaitingClients, server.AreWaitsMeasured = k.WaitingConnections, k.MeasuresWaits()
 		}
 		// End a pending failback at once, because a Service can't send clients back to one particular pod.

@@ -39,7 +39,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 	in.FailoverMode, in.IsObservedOnly, in.ClientsPerSecond = policy.Mode, cluster.IsObservedOnly(group.Presence), float64(policy.ClientsPerSecond)
 	v := group.Judgement.Verdicts[server]
 	in.ServerState, in.ServerStateProven = v.State, v.FailureProven
-	in.IsOnTrial = group.PlanDecision.IsOnTrial(fo.Spec.Incarnation)
+	in.Trial = failover.TrialInput{IsRunning: group.PlanDecision.IsOnTrial(fo.Spec.Incarnation), HasStoppedAnswering: v.HasStoppedAnswering()}
 	rebalance := group.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
 		in.FailoverMode, in.SurplusConnections = v1alpha1.ModeAutomatic, group.rebalanceProgress(r, j.cfg.Failovers.PendingCreations())
@@ -88,14 +88,14 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 		in.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
 	case !exists && !isMoving:
 		in.CancelReason = "The Presence selects no pod of this name."
-	case (failover.IsForHang(fo) || failover.IsTrial(fo)) && group.Hangs[server].IsDependencyShared:
+	case failover.IsForHang(fo) && group.Hangs[server].IsDependencyShared:
 		in.CancelReason = group.sharedDependencyProblem(server).Message()
 	case fo.Trims() && in.Connections == nil:
 		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
 		in.CancelReason = "The Presence no longer has servers.rebalance.mode Automatic."
-	case fo.Spec.Reason == v1alpha1.FailoverSurplus && !group.planPolicy.Relief.IsEnabled:
-		in.CancelReason = "The Presence no longer acts on slow answers."
+	case fo.Spec.Reason == v1alpha1.FailoverSurplus && (!group.planPolicy.Relief.IsEnabled || !group.planPolicy.Relief.CanMoveSurplus):
+		in.CancelReason = "The Presence no longer drains slow pods."
 	case !canDivert && !isMoving && !fo.Trims() && !fo.ClosesStuckConnections():
 		_, undiverted := group.Diversion.DivertedCondition()
 		in.CancelReason = "Rollcall moves no clients. " + undiverted.Message()

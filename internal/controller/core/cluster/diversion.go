@@ -66,6 +66,8 @@ type Diversion struct {
 	// only set with the modes EndpointSlice and ReadinessGate. Services for other ports are included, because
 	// they can lose their last endpoint, too.
 	PodsByService map[string][]string
+	// PodsByLabelService takes its place if the Services select AcceptingLabel.
+	PodsByLabelService map[string][]string
 	// ModeUnavailable is true if this installation can't use DivertMode, because the controller may not write
 	// the status of pods, or because no admission policy or webhook handles EndpointSlices.
 	ModeUnavailable bool
@@ -148,6 +150,14 @@ func (d Diversion) IsRoutable(p Pod) bool {
 	return p.HasAcceptingLabel || len(d.DivertableServices) == 0 || !d.UsesAcceptingLabel()
 }
 
+// MembersByService returns the pods of each Service that a Failover takes them out of.
+func (d *Diversion) MembersByService() map[string][]string {
+	if d.UsesAcceptingLabel() {
+		return d.PodsByLabelService
+	}
+	return d.PodsByService
+}
+
 // UsesAcceptingLabel reports whether Rollcall takes pods out of service by changing their AcceptingLabel.
 func (d Diversion) UsesAcceptingLabel() bool {
 	return d.DivertMode == "" || d.DivertMode == v1alpha1.DivertLabel
@@ -214,7 +224,7 @@ func chooseOutOfServiceMethod(s *v1alpha1.ServersSpec, a AdmissionFeatures, serv
 // Services that don't route to the servers' port appear only in ServicesWithoutEndpoints, PodsByService and
 // UndivertableOtherServices.
 func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString) Diversion {
-	d := Diversion{DivertMode: mode, PodsByService: map[string][]string{}, workloads: map[types.UID]*workloadPods{}}
+	d := Diversion{DivertMode: mode, PodsByService: map[string][]string{}, PodsByLabelService: map[string][]string{}, workloads: map[types.UID]*workloadPods{}}
 	divertable, undivertable, headless := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	routed, lacking := map[string]bool{}, map[string]bool{}
 	podsWithPort := 0
@@ -251,9 +261,8 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 			canDivert := d.canDivertService(s, pod)
 			if canDivert {
 				d.detectSessionAffinity(s)
-			}
-			if canDivert && !d.UsesAcceptingLabel() {
-				d.PodsByService[s.Name] = append(d.PodsByService[s.Name], pod.Namespace+"/"+pod.Name)
+				members := d.MembersByService()
+				members[s.Name] = append(members[s.Name], pod.Namespace+"/"+pod.Name)
 			}
 			d.addOtherPorts(s, pod, port, canDivert)
 			if !pods.ServiceRoutesTo(s, pod, port) {

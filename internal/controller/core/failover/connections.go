@@ -102,7 +102,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	// The order to close connections expires while the API server is down, because it can't be renewed. That
 	// time must not count toward the Failover's timeout.
 	orderExpired := s.Status.Sever != nil && in.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if orderExpired || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) || IsTrial(fo) && !in.ServerState.IsFailed() {
+	if orderExpired || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
 		c.LastProgressAt = in.Now
 	}
 	c.Initialized = true
@@ -144,6 +144,9 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		// The other servers' counts can miss these clients, because severers report small changes late.
 		s.Status.Moved = int32(max(moved, clients))
 		s.Status.MovedBy.OwnTimeout = s.Status.Moved - s.Status.MovedBy.Severed
+		if IsTrial(fo) {
+			return s.finish(fo, in, v1alpha1.ReasonMoved, "The server is out of service on trial, and all its clients have moved.")
+		}
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf(
 			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.",
 			clients, in.severedConnections(), min(moved, max(0, in.Connections.OnOtherServers-c.InitialCountOnOtherServers))))
@@ -151,6 +154,8 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The other servers gained %d connections, as many as the failed server had.", moved))
 	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
+	case !in.Now.Before(deadline) && IsTrial(fo):
+		return s.finish(fo, in, v1alpha1.ReasonMoved, trialMessage)
 	case !in.Now.Before(deadline) && left < 0 && in.Connections.UnreadableReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonNotCounted, fmt.Sprintf("Connections left when last counted: %d.%s", pending, in.unreadableMessage()))
 	case !in.Now.Before(deadline) && left < 0:

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -10,13 +11,16 @@ import (
 // never be drainable, and the controller can't try anything else while the move lasts.
 const maxDrainGap = 10 * time.Second
 
-const (
-	trialMessage     = "The server is out of service on trial. It keeps the connections that can't be drained."
-	trialOverMessage = "The trial is over, and the server returns to service."
-)
+const trialMessage = "The server is out of service on trial. It keeps the connections that can't be drained."
 
-// IsTrial reports whether a Failover takes a slow pod out of service on trial. It goes on while the pod has connections.
-// If the pod fails in that time, this Failover treats them like those of any failed pod.
+// TrialInput describes the server of a Failover with the reason Slow.
+type TrialInput struct {
+	// IsRunning is true while the server must be out of service because it is slow.
+	IsRunning           bool
+	HasStoppedAnswering bool
+}
+
+// IsTrial reports whether a Failover takes a slow pod out of service on trial. It never resets a connection.
 func IsTrial(fo *v1alpha1.Failover) bool { return fo.Spec.Reason == v1alpha1.FailoverSlow }
 
 // IsRelief reports whether a Failover moves clients only because their pod is slow.
@@ -32,4 +36,23 @@ func (s Step) isSurplusDrained(in StepInput) bool {
 		gap = MinMoveTimeout
 	}
 	return in.Now.Sub(s.Progress.LastDisconnectAt) >= gap
+}
+
+// endSurplusMove ends the move of a slow pod's surplus.
+func (s Step) endSurplusMove(fo *v1alpha1.Failover, in StepInput, drained, left int) Step {
+	switch pauseReason := s.Progress.Pace.PauseReason; {
+	case drained > 0:
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %d connections, and the server has %d left.", drained, left))
+	case pauseReason != "":
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Paused: "+pauseReason+".")
+	}
+	return s.finish(fo, in, v1alpha1.ReasonCancelled, "The severer has drained no connection. The condition Severing says why. If it is missing, check the severer.")
+}
+
+// endTrialMove ends the Failover of a trial before all clients have moved. It leaves the directive to package plan.
+func (s Step) endTrialMove(fo *v1alpha1.Failover, in StepInput) Step {
+	if in.Trial.HasStoppedAnswering {
+		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has stopped answering. Another Failover moves its remaining clients.")
+	}
+	return s.finish(fo, in, v1alpha1.ReasonRecovered, "The trial is over, and the server keeps its remaining clients.")
 }

@@ -105,7 +105,7 @@ func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 		return deleteDirectiveOf(fo)
 	}
 	d := effect.PutDirective{Server: serverOf(fo), Directive: *s.PutDirective}
-	if fo.Spec.DetectedAt != nil && !s.OnlyRateOrTargetsChanged {
+	if fo.Spec.DetectedAt != nil && !s.OnlyRateOrTargetsChanged && !IsRelief(fo) {
 		d.FailureDetectedAt = fo.Spec.DetectedAt.Time
 	}
 	return d

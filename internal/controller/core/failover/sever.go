@@ -156,12 +156,11 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.Progress.Pace.AdjustedAt.IsZero() && hasDirective {
 		rate = in.Directive.ClientsPerSecond // read the rate from etcd, because a previous leader wrote the directive
 	}
-	hasFailed := in.ServerStateProven && in.ServerState.IsFailed()
-	isOnlySlow := IsTrial(fo) && !hasFailed
-	if isOnlySlow && rate > 0 {
+	hasFailed := in.ServerStateProven && in.ServerState.IsFailed() && !IsTrial(fo)
+	if IsTrial(fo) && rate > 0 {
 		s.setState(fo, in, v1alpha1.ReasonMoving, trialMessage)
 	}
-	onlyDrains := in.Sever.DrainsConnections && (isOnlySlow || !isCreatedByController(fo) && in.ServerState == verdict.Alive)
+	onlyDrains := in.Sever.DrainsConnections && (IsTrial(fo) || !isCreatedByController(fo) && in.ServerState == verdict.Alive)
 	canSever := in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.PodOutOfService && !in.Sever.NodeFailed &&
 		DrainsServer(fo) && (hasFailed || onlyDrains) && hasDirective && rate > 0 &&
 		(in.Connections == nil || in.Server.Record.Incarnation == s.Progress.Incarnation)

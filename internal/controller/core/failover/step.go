@@ -55,8 +55,7 @@ type StepInput struct {
 	ServerState       verdict.State
 	ServerStateProven bool
 	Server            evidence.ServerInfo
-	// IsOnTrial is true while the server must be out of service because it is slow.
-	IsOnTrial bool
+	Trial             TrialInput
 	// TakeoversFromIncarnation returns how many clients have moved from the given server instance to other
 	// servers.
 	TakeoversFromIncarnation func(incarnation string) record.TakeoverCounts
@@ -212,8 +211,8 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 	switch {
 	case fo.ClosesStuckConnections():
 		return s.trackStuckConnections(fo, in)
-	case IsTrial(fo) && !in.IsOnTrial && !in.ServerState.IsFailed():
-		return s.finish(fo, in, v1alpha1.ReasonRecovered, trialOverMessage)
+	case IsTrial(fo) && (!in.Trial.IsRunning || in.Trial.HasStoppedAnswering):
+		return s.endTrialMove(fo, in)
 	case IsMovingClients(fo):
 		return s.continueMove(fo, in)
 	case in.hasDirectiveOf(fo) && in.Directive.Incarnation == s.Progress.Incarnation:

@@ -118,7 +118,7 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 	deadline := s.Progress.LastDisconnectAt.Add(MinMoveTimeout)
 	switch pauseReason := s.Progress.Pace.PauseReason; {
 	case IsRelief(fo) && s.isSurplusDrained(in):
-		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %d connections, and the server has %d left.", closed, left))
+		return s.endSurplusMove(fo, in, closed, left)
 	case IsRelief(fo):
 	case in.SurplusConnections.AllSeverersReady && !in.SurplusConnections.HasSurplusConnections && in.Now.Sub(s.Progress.LastClientMovedAt) >= quietTime:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.", closed, left))

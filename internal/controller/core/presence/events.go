@@ -76,7 +76,7 @@ func stateChangeEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, previou
 func slowAnswersEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, v verdict.Verdict) effect.Event {
 	return effect.Event{
 		Regarding: effect.RefOf("Presence", presence), Related: pod, Type: corev1.EventTypeWarning, Reason: v1alpha1.EventSlowAnswers, Action: "Judge",
-		Note: pod.Name + " is slow: " + verdict.DescribeSlowness(v.Slowness),
+		Note: pod.Name + " is slow: " + v.DescribeSlowness(),
 	}
 }
 

@@ -43,7 +43,7 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 	if probe != nil && probe.Reason == v1alpha1.ReasonProbeBlocked && healthy != nil && healthy.Reason == v1alpha1.ReasonSuspect {
 		return probe.Reason // the blocked probe is why the servers are Suspect
 	}
-	if healthy != nil && (healthy.Status == metav1.ConditionFalse || healthy.Reason == v1alpha1.ReasonSlowAnswers) {
+	if healthy != nil && healthy.Status == metav1.ConditionFalse {
 		return healthy.Reason
 	}
 	if probe != nil && probe.Status != metav1.ConditionTrue && isModeEnabled(p) {
@@ -54,6 +54,9 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 	}
 	if c := find(v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && isModeEnabled(p) {
 		return c.Reason
+	}
+	if healthy != nil && healthy.Reason == v1alpha1.ReasonSlowAnswers {
+		return healthy.Reason
 	}
 	if c := find(v1alpha1.ConditionSpread); c != nil && c.Status == metav1.ConditionFalse {
 		return c.Reason
