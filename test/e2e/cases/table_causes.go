@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -30,7 +31,12 @@ func causeCases() []testCase {
 		hang("stopped-poll", node.exporting("LONG_POLL=$REDIS_SERVICE_HOST"), ownRedis, ofPod("a pod with an open `BLPOP` is stopped", stop), v1alpha1.CauseIdle, "is stopped"),
 		hang("deadlock", node, nil, ofPod("the event loop blocks for good", deadlock), v1alpha1.CauseIdle, "deadlock"),
 		hang("deadlock-poll", gthread.exporting("LONG_POLL=$REDIS_SERVICE_HOST"), ownRedis, ofPod("a deadlock, with an open `BLPOP`", deadlock), v1alpha1.CauseIdle, "deadlock"),
-		hang("quota", worker.exporting("WORK_MS=10"), nil, ofPod("a pod has 1 % of a CPU", toVictim(limitCPU(1))), v1alpha1.CauseThrottled, "throttled"),
+		{
+			// The pod still answers, so it is slow. It counts as hung only while it gives too few answers for a comparison.
+			name: "cause-quota", server: worker.exporting("WORK_MS=10"), presence: presenceWith("failover: {mode: Automatic, onSlowAnswers: true}"), clients: []clients{python("http", 12)},
+			fault: ofPod("a pod has 1 % of a CPU, with `onSlowAnswers`", toVictim(limitCPU(1))), watch: slowWatch,
+			want: []expectation{namesThrottling, lossless, leavesWithin(25 * time.Second)},
+		},
 		freeingAll(hang("own-peer", worker.exporting("OWN_REDIS=$REDIS_SERVICE_HOST"), ownRedis,
 			ofPod("a Redis that only one pod uses is stopped", toVictim(plant("own-peer")), wait(time.Second), stopRedis), v1alpha1.CauseWaitsForPeer, "redis.")),
 		burning(thrashing),
@@ -40,3 +46,11 @@ func causeCases() []testCase {
 		},
 	}
 }
+
+// namesThrottling also accepts the Failover of a slow pod, which has the cause in its evidence.
+var namesThrottling = expectation{"names the cause", func(o *outcome) error {
+	if f, err := o.victimFailover(); err == nil && (f.Spec.Reason == v1alpha1.FailoverSlow || f.Spec.Reason == v1alpha1.FailoverSurplus) {
+		return unless(strings.Contains(f.Spec.Evidence, "throttled"), "the evidence is %q", f.Spec.Evidence)
+	}
+	return namesCause(v1alpha1.CauseThrottled, "throttled").check(o)
+}}

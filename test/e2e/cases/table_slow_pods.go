@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/meta"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 	"github.com/rollcall-dev/rollcall/test/results"
@@ -60,7 +62,7 @@ var slowPodCases = []testCase{
 	{
 		name: "slow-pod-throttled", weight: heavy, server: node.exporting("CPU_MS=5").limitedTo("cpu: 150m"), presence: onSlowAnswers, clients: []clients{keptAlive(24)}, rivals: leastConn,
 		fault: ofPod("a background job uses up a pod's CPU limit", toVictim(plant("jobs 3"))),
-		want:  []expectation{relieved(100 * time.Millisecond), leavesService, drains, drainedOnce},
+		want:  []expectation{relieved(100 * time.Millisecond), namesThrottling, leavesService, drains, drainedOnce},
 	},
 	{
 		name: "slow-pod-grpc", server: goGRPC.exporting("WORK_SECONDS=0.02"), presence: presenceWith("probe: {grpc: {}}", slowSettings), clients: []clients{grpcGo(30)},
@@ -75,7 +77,7 @@ var slowPodCases = []testCase{
 	{
 		name: "slow-pod-reported", server: queryingNode, presence: withHandover, clients: []clients{keptAlive(30)},
 		fault: ofPod(slowQueries.text+", without `onSlowAnswers`", slowQueries.steps...), epilogue: onlyWatched(checkSlownessIsExplained),
-		want: []expectation{lateInTwin(time.Second), says(v1alpha1.ReasonSlowAnswers), noFailover, movesAtMost(0)},
+		want: []expectation{lateInTwin(time.Second), says(v1alpha1.ReasonSlowAnswers), countsAsHealthy, noFailover, movesAtMost(0)},
 	},
 	{
 		// WebSockets can't be drained, so they must stay beyond all deadlines.
@@ -110,6 +112,12 @@ func patientClients(text string, count int, flags string) clients {
 	c.text, c.isSlow, c.startsWithFault = text, true, true
 	return c
 }
+
+// countsAsHealthy demands that a slow pod only changes the reason of the condition Healthy.
+var countsAsHealthy = expectation{"counts as healthy", func(o *outcome) error {
+	conditions := o.status.Conditions
+	return unless(meta.IsStatusConditionTrue(conditions, v1alpha1.ConditionHealthy), "the condition is %+v", meta.FindStatusCondition(conditions, v1alpha1.ConditionHealthy))
+}}
 
 var reportsNoSlowPod = expectation{"no false report", func(o *outcome) error {
 	return unless(!slices.Contains(o.reasons, v1alpha1.ReasonSlowAnswers), "the Presence has said %v", o.reasons)
