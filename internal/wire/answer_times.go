@@ -19,7 +19,7 @@ type AnswerTimes struct {
 	// without other clients, and if Typical is too short to matter.
 	Typical       time.Duration `json:"typicalWait,omitempty"`
 	OthersTypical time.Duration `json:"othersTypicalWait,omitempty"`
-	// IsEasing is true if the latest answers were much quicker than Typical, as they are after a pause.
+	// IsEasing is true if the latest answers were much quicker than Typical, or if no client waits any more.
 	IsEasing bool `json:"easing,omitempty"`
 }
 

@@ -41,10 +41,14 @@ func (w *Window) answerTimes() (a wire.AnswerTimes) {
 	return a
 }
 
-// recentWait returns the mean wait of the requests that have ended last. The window must not be empty.
+// recentWait returns the mean wait of the requests that have ended in the last recentPeriod, or zero. While clients
+// wait, that period ends with the last answer, because a slow server answers rarely. The window must not be empty.
 func (w *Window) recentWait() time.Duration {
 	var ended, micros uint64
-	since := w.steps[len(w.steps)-1].at.Add(-recentPeriod)
+	since := w.readAt.Add(-recentPeriod)
+	if w.HasOpenRequests {
+		since = w.steps[len(w.steps)-1].at.Add(-recentPeriod)
+	}
 	for i := len(w.steps) - 1; i >= 0 && w.steps[i].at.After(since); i-- {
 		s := &w.steps[i]
 		ended, micros = ended+s.Ended(), micros+s.AnswerWaitMicros+s.AbandonWaitMicros

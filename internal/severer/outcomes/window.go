@@ -19,11 +19,13 @@ const (
 
 // Window sums up the requests of the last wire.RequestWindow. The zero value is ready for the Counts of a new Tap.
 type Window struct {
+	// HasOpenRequests is true if a client waits now.
+	HasOpenRequests bool
 	// total is the last reading. sum is the sum of all steps.
 	total, sum Counts
 	// steps has the changes within the window, the oldest first.
-	steps         []step
-	lastFailureAt time.Time
+	steps                 []step
+	lastFailureAt, readAt time.Time
 	// peaks has the highest values of sum.AnswerWaits since peaksSince, and lastPeaks those of the period before.
 	peaks, lastPeaks [WaitBuckets]uint64
 	peaksSince       time.Time
@@ -40,6 +42,7 @@ type step struct {
 // Add adds a reading. Set ignoreDrops while the severer may reset the pod's connections, because its resets look like
 // requests that the server has dropped.
 func (w *Window) Add(now time.Time, total *Counts, ignoreDrops bool) {
+	w.readAt = now
 	for len(w.steps) > 0 && now.Sub(w.steps[0].at) >= wire.RequestWindow {
 		w.sum.subtract(&w.steps[0].Counts)
 		w.steps = slices.Delete(w.steps, 0, 1)

@@ -69,7 +69,7 @@ func (w *serverWatcher) readRequests(now time.Time) {
 		return
 	}
 	r.window.Add(now, &r.total, w.mayGetResets())
-	r.report.AreClientsMoving = w.isMovingClients()
+	r.window.HasOpenRequests, r.report.AreClientsMoving = len(r.waits.Open) > 0, w.isMovingClients()
 	r.reported = r.report.Update(now, r.window.Sum())
 	r.silence.Add(now, &r.total, r.waits)
 	r.isSilenceScanned = r.isSilenceScanned && r.silence.State() != outcomes.Answering

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/meta"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
@@ -171,7 +173,8 @@ func TestWithoutTheSettingASlowPodIsOnlyReported(t *testing.T) {
 		s.runUntil(slowFrom + 30*time.Second)
 		status := s.rollcall.api.presence.Status
 		namesSetting := slices.ContainsFunc(status.Problems, func(p v1alpha1.Problem) bool { return strings.Contains(p.Fix, "onSlowAnswers") })
-		if status.Reason != v1alpha1.ReasonSlowAnswers || !namesSetting || s.rollcall.api.failoversCreated > 0 {
+		isHealthy := meta.IsStatusConditionTrue(status.Conditions, v1alpha1.ConditionHealthy)
+		if status.Reason != v1alpha1.ReasonSlowAnswers || !isHealthy || !namesSetting || s.rollcall.api.failoversCreated > 0 {
 			t.Errorf("got %d Failovers, and %+v", s.rollcall.api.failoversCreated, status)
 		}
 		if s.runUntil(s.now + 15*time.Second); s.rollcall.api.presence.Status.Reason != "" {
@@ -224,5 +227,15 @@ func TestAClientThatSlowsEachPodIsNotChased(t *testing.T) {
 			t.Errorf("got %d Failovers", s.rollcall.api.failoversCreated)
 		}
 		checkNoHarm(t, s)
+	})
+}
+
+func TestTheLateAnswersAfterAPauseMakeNoSlowPod(t *testing.T) {
+	forSlowPodWorlds(t, func(w *World) {
+		w.Clients[0].Kind, w.HandsOver, w.Fault = Fresh, false, Fault{Kind: Stop, At: slowFrom, Length: 12 * time.Second}
+	}, func(s *simulation) {
+		if s.runUntil(time.Minute); s.countFailovers(v1alpha1.FailoverSlow) > 0 || !s.isVictimInService() {
+			t.Errorf("the Service routes to %v", s.service.routed)
+		}
 	})
 }

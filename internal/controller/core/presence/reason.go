@@ -55,9 +55,6 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 	if c := find(v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && isModeEnabled(p) {
 		return c.Reason
 	}
-	if healthy != nil && healthy.Reason == v1alpha1.ReasonSlowAnswers {
-		return healthy.Reason
-	}
 	if c := find(v1alpha1.ConditionSpread); c != nil && c.Status == metav1.ConditionFalse {
 		return c.Reason
 	}
@@ -71,6 +68,9 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && isModeEnabled(p) &&
 		(hasAutomaticNodeFailover(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
 		return c.Reason // the severer is supposed to close connections, but can't
+	}
+	if healthy != nil && healthy.Reason == v1alpha1.ReasonSlowAnswers {
+		return healthy.Reason
 	}
 	if diverted != nil && IsPartlyDiverted(diverted.Reason) && isModeEnabled(p) {
 		return diverted.Reason
