@@ -97,7 +97,7 @@ func (r *Report) needsNewTimes(now time.Time, current wire.AnswerTimes) bool {
 
 // haveWaitsChanged reports whether the clients wait clearly longer or shorter than reported, or have all left.
 func haveWaitsChanged(reported, current wire.AnswerTimes) bool {
-	if reported.Count == 0 || !doWaitsDiffer(reported, current, clearWaitFactor) {
+	if reported.Count == 0 && current.Count < minVolumeChange || !doWaitsDiffer(reported, current, clearWaitFactor) {
 		return false
 	}
 	isHuge := isMultiple(reported.Typical, current.Typical, hugeWaitFactor)
