@@ -35,6 +35,7 @@ const httpPort, grpcPort = 80, 81
 // runDrainer is a severer that hands over and drains whatever it can, without a rest.
 func runDrainer(namespacesDir string) error {
 	ctx, counter, order := context.Background(), outcomes.Load(), newOrder()
+	order.IncludesBusy = true
 	n, err := newFollowingNode(ctx, namespacesDir, "/proc", counter, httpPort, grpcPort)
 	if err != nil {
 		return err
