@@ -80,10 +80,11 @@ var slowPodCases = []testCase{
 		want: []expectation{lateInTwin(time.Second), says(v1alpha1.ReasonSlowAnswers), countsAsHealthy, noFailover, movesAtMost(0)},
 	},
 	{
-		// WebSockets can't be drained, so they must stay beyond all deadlines.
-		name: "slow-pod-websockets", isQuick: true, deadlines: speedyForAll, server: queryingNode, clients: []clients{keptAlive(45), listeningWebSockets(18), webSockets(6)},
+		// WebSockets can't be drained, so they must stay beyond all deadlines. The peers have little to do, so the trial
+		// begins at once.
+		name: "slow-pod-websockets", isQuick: true, deadlines: speedyForAll, server: node.exporting("QUERY_MS=5"), clients: []clients{keptAlive(45), listeningWebSockets(18), webSockets(6)},
 		presence: presenceWith("failover: {mode: Automatic, handover: HTTP, onSlowAnswers: true, restart: {after: 10s}}"),
-		fault:    ofPod(slowQueries.text+", with WebSockets, deadlines of 4 s and `restart.after: 10s`", slowQueries.steps...),
+		fault:    ofPod("a pod needs 1.5 s instead of 5 ms, with WebSockets, deadlines of 4 s and `restart.after: 10s`", slowQueries.steps...),
 		want:     []expectation{relieved(time.Second), leavesService, keepsStreams, notEvicted},
 	},
 }
