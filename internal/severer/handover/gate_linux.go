@@ -114,7 +114,7 @@ func (p *pod) watchGates() {
 	}
 }
 
-// checkGates takes the connections whose answers have ended, and removes the gates that are of no more use.
+// checkGates takes each gated connection once its answer has ended. It also removes unneeded gates.
 func (p *pod) checkGates(includesUntripped bool) {
 	g, now := &p.gating, time.Now()
 	var due []sockets.Socket

@@ -1,7 +1,7 @@
 // Package traffic defines what a severer tells kubectl presence about the current requests of its node's pods.
 //
-// The plugin asks the severers themselves, because the counts in etcd change only when a decision needs them. Everybody
-// who can read a severer's metrics can read a Report too, so it must only summarize what the metrics show.
+// The plugin asks the severers themselves, because the counts in etcd change only when a decision needs them.
+// A Report is as open as the severer's metrics, so it must only summarize these.
 package traffic
 
 // Path is the route of a Report, on the severer's port for metrics.

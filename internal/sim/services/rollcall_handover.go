@@ -140,7 +140,7 @@ func countReachableRequests(p *pod, o handover.Order) (count int) {
 	return count
 }
 
-// dequeue accepts connections in place of the server, until it has handed over count requests whose clients wait.
+// dequeue accepts connections in place of the server, until it has handed over count waiting clients.
 func (h *podHandover) dequeue(p *pod, o handover.Order, count int) {
 	for count > 0 && h.relays < maxRelays {
 		h.dequeuedAt = epoch.Add(h.sim.now)
@@ -175,7 +175,7 @@ func (h *podHandover) handOver(c *conn, to *pod, o handover.Order) {
 	h.take(c, o.MaxSilence, o.OnEnd).dial(to)
 }
 
-// nextReceiver returns the receiver whose turn it is, or the next one. It returns nil if neither can be reached.
+// nextReceiver tries the next two receivers in turn. It returns nil if neither can be reached.
 func (h *podHandover) nextReceiver(receivers []netip.AddrPort) *pod {
 	h.receiverIndex++
 	for i := range maxDials {

@@ -14,7 +14,7 @@ import (
 
 const slowFrom = 15 * time.Second
 
-// slowPodWorld has 30 clients whose requests take 20 ms, and from slowFrom on 1.5 s on the first pod.
+// slowPodWorld has 30 clients. A request takes 20 ms, but the first pod needs 1.5 s from slowFrom on.
 func slowPodWorld(seed uint64) World {
 	return World{
 		Seed: seed, Nodes: 3, Pods: 3, ProxyDelay: 100 * time.Millisecond, Presence: probedPresence, OnSlowAnswers: true, HandsOver: true,

@@ -16,8 +16,8 @@ import (
 // maxEvidenceBytes is the maximum length of the explanation of a server's state in a Kubernetes Event.
 const maxEvidenceBytes = 900
 
-// stateChanges returns an effect for each server of a Presence whose state has changed since the last result, or
-// that has become slow.
+// stateChanges compares a Presence's servers with the last result. It returns an effect for each server that has
+// changed its state or become slow.
 func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effects []effect.Effect) {
 	if group.MemberKind != v1alpha1.SubjectServers {
 		return nil
