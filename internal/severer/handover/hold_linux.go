@@ -166,15 +166,21 @@ func (p *pod) hold(o Order, r request, discarded []byte) error {
 	return nil
 }
 
-// relayNextRequest passes on the request that begins with x.unread. If the receivers whose turn it is can't be reached,
-// it falls back to the first receiver, which is the one that checkReachable has tried.
+// relayNextRequest passes on the request that begins with x.unread.
 func (p *pod) relayNextRequest(ctx context.Context, x *exchange, receivers []netip.AddrPort, slot *slot) error {
 	r, err := x.readFirstRequest(p.names, x.maxSilence)
 	if err != nil || r.Kind != httpflow.ForService && r.Kind != httpflow.Upgrade || len(receivers) == 0 {
 		return errUnfinished
 	}
+	return p.dialAndRelay(ctx, x, r, receivers, slot)
+}
+
+// dialAndRelay passes on a request whose connection the server has already lost. No later round can save that request.
+// So if the receivers whose turn it is don't connect at once, dialAndRelay waits longer for the first receiver. In a
+// drain, that is the one that checkReachable has tried.
+func (p *pod) dialAndRelay(ctx context.Context, x *exchange, r httpflow.Request, receivers []netip.AddrPort, slot *slot) (err error) {
 	if x.server, err = p.dialReceiver(receivers); err != nil {
-		if x.server, err = p.dialReceiver(receivers[:1]); err != nil {
+		if x.server, err = p.dial(receivers[0], lastDialTimeout); err != nil {
 			return err
 		}
 	}

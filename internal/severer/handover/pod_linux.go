@@ -22,9 +22,8 @@ import (
 const (
 	// dialTimeout is for one receiver. A request tries maxDials of them.
 	dialTimeout, maxDials = 750 * time.Millisecond, 2
-	// pipeBackDialTimeout is the dial timeout of pipeBackToServer. It outlasts two lost SYNs, because pipeBackToServer
-	// dials only once.
-	pipeBackDialTimeout = 4 * time.Second
+	// lastDialTimeout is for an attempt whose failure resets a client. It outlasts two lost SYNs.
+	lastDialTimeout = 4 * time.Second
 	// maxEndedFlows is by how many entries a pod's httpflow table may exceed the pod's number of sockets. Beyond that,
 	// update lists the sockets, and removes the entries of connections that have ended.
 	maxEndedFlows = 64

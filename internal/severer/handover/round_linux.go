@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"time"
 
@@ -153,12 +154,17 @@ func (p *pod) beginRequest(o Order, r request) bool {
 	return true
 }
 
-// relay passes a taken request to its receiver. The answer leaves through this pod's interface, so relay first tells
-// the counter not to count it as this pod's answer.
+// relay passes a taken request to its receiver.
 func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Request) {
-	p.node.counter.Ignore(addressOf(x.client.LocalAddr()), addressOf(x.client.RemoteAddr()))
-	o.OnTaken()
+	p.reportTaken(o, x.client)
 	o.OnEnd(x.relayOrPipe(ctx, r))
+}
+
+// reportTaken calls o.OnTaken. The receiver's answer leaves through this pod's interface, so reportTaken also tells the
+// counter not to count it as this pod's answer.
+func (p *pod) reportTaken(o Order, client net.Conn) {
+	p.node.counter.Ignore(addressOf(client.LocalAddr()), addressOf(client.RemoteAddr()))
+	o.OnTaken()
 }
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.

@@ -14,6 +14,7 @@ import (
 )
 
 // strayWait is how long the severer waits for the first byte on a connection that it has taken from the accept queue.
+// It then waits as long for the rest of the request's head.
 const strayWait = 5 * time.Second
 
 // mayPipeBack reports whether the severer may connect a caller back to the server. The server then sees the pod's own
@@ -41,7 +42,7 @@ func (d *dequeuer) routeStray(listener serverSocket, x *exchange, slot *slot) {
 // accept queue. The server sees a new connection from the pod's own address.
 func (d *dequeuer) pipeBackToServer(listener serverSocket, x *exchange, slot *slot) {
 	var err error
-	if x.server, err = d.dial(addressOf(x.client.LocalAddr()), pipeBackDialTimeout); err != nil {
+	if x.server, err = d.dial(addressOf(x.client.LocalAddr()), lastDialTimeout); err != nil {
 		return
 	}
 	slot.concealSockets(cookieOf(x.server))
@@ -56,16 +57,12 @@ func (d *dequeuer) handOverStray(listener serverSocket, x *exchange, slot *slot)
 		closeGently(x.client)
 		return
 	}
-	r, err := x.readFirstRequest(d.names, firstRequestWait)
+	r, err := x.readFirstRequest(d.names, strayWait)
 	if err != nil || r.Kind != httpflow.ForService && r.Kind != httpflow.Upgrade {
 		return
 	}
-	if x.server, err = d.dialReceiver(d.order.Receivers[d.queue.port]); err != nil {
-		d.noteResult(err)
-		return
-	}
-	slot.concealSockets(cookieOf(x.server))
-	d.relay(listener.relays, d.order, x, r)
+	d.reportTaken(d.order, x.client)
+	d.order.OnEnd(d.dialAndRelay(listener.relays, x, r, d.order.Receivers[d.queue.port], slot))
 }
 
 // readFirstRequest reads and parses the head of a request whose first bytes are in x.unread. It appends all further
