@@ -11,7 +11,8 @@ last_result() { rows "\$2 == \"$1\" { print \$4, \$6 }" | tail -1; }
 
 # add_row STEP RESULT CHECKSUM COMMIT also removes the step's rows about other inputs.
 add_row() {
-	local model all
+	local model all cases
+	cases=$(grep -s '^<!-- ' $step_table || true)
 	model=$(awk -F ': ' '/^model name/ { print $2; exit }' /proc/cpuinfo)
 	all=$(
 		rows "\$2 != \"$1\" || \$6 == \"$3\""
@@ -28,7 +29,35 @@ add_row() {
 		|---|---|---|---|---|---|
 		$all
 	END
+	[ -z "$cases" ] || echo "$cases" >>$step_table
 }
+
+# save_cases STEP copies the results of a step's cases into comments below the table: <!-- STEP FILE JSON -->.
+save_cases() {
+	local file
+	[ ! -f $step_table ] || sed -i "/^<!-- $1 /d" $step_table
+	for file in "$out/all/$1"/*.json; do
+		[ ! -f "$file" ] || echo "<!-- $1 ${file##*/} $(<"$file") -->" >>$step_table
+	done
+}
+
+# restore_cases STEP adds the saved results that this clone lacks.
+restore_cases() {
+	local dir=$out/all/$1 file result
+	[ -f $step_table ] || return 0
+	mkdir -p "$dir"
+	sed -n "s/^<!-- $1 \(.*\) -->\$/\1/p" $step_table | while read -r file result; do
+		[ -f "$dir/$file" ] || echo "$result" >"$dir/$file"
+	done
+}
+
+# resume_step STEP CHECKSUM runs a step. Unless the step passes, it saves the cases, also after an interruption.
+resume_step() (
+	step=$1
+	trap 'exit 130' INT TERM
+	trap 'save_cases "$step"' EXIT
+	restore_cases "$step" && run_step "$step" "$2" "$out/all/$step" && rm -rf "$out/all/$step"
+)
 
 # run_steps STEP... runs the steps that haven't passed on their present inputs, the failed ones first. It fails unless
 # all steps have passed.
@@ -48,9 +77,13 @@ run_steps() {
 	[ -z "$failed$outdated" ] || build
 
 	for step in $failed $outdated; do
-		if run_step "$step" "${checksums[$step]}" "$out/all/$step"; then result=passed; else result=FAILED; fi
-		# Only a step that hasn't passed resumes from its saved cases.
-		[ $result = FAILED ] || rm -rf "$out/all/$step"
+		if resume_step "$step" "${checksums[$step]}"; then
+			result=passed
+		elif [ $? = 130 ]; then
+			return 130
+		else
+			result=FAILED
+		fi
 		if [ $result = passed ] && [ "$(checksum_of "$step")" != "${checksums[$step]}" ]; then
 			say "the inputs of $step have changed during the run, so its result doesn't count"
 		else

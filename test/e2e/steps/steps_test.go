@@ -10,6 +10,7 @@ import (
 
 // setUp creates a repository, and the function e2e. That function runs the steps a, b and c, and prints their names
 // and its status. The step $fail fails, and the step $stop is interrupted. The step $edit changes its own input.
+// With $report, each step saves a case.
 const setUp = `
 git init -q first && cd first
 mkdir -p test/results && echo bin >.gitignore && echo 1 | tee a b c >/dev/null
@@ -20,7 +21,15 @@ say() { :; }
 build() { :; }
 checksum_of() { cat $1; }
 results_of_b() { rows '$2 == "b" { print $4 }'; }
-run_step() { echo $1; mkdir -p $3; [ $1 != "${edit:-}" ] || echo 2 >$1; [ $1 != "${stop:-}" ] || exit 130; [ $1 != "${fail:-}" ]; }
+clone() { commit; git clone -q . ../second; cd ../second; }
+run_step() {
+	echo $1
+	mkdir -p $3
+	[ -z "${report:-}" ] || printf %s "$report" >$3/hang.json
+	[ $1 != "${edit:-}" ] || echo 2 >$1
+	[ $1 != "${stop:-}" ] || exit 130
+	[ $1 != "${fail:-}" ]
+}
 e2e() { (set -euo pipefail; run_steps a b c); echo $?; }
 `
 
@@ -41,7 +50,11 @@ func TestAStepRunsUntilItHasPassedOnItsInputs(t *testing.T) {
 		{"a row without a checksum doesn't count", "add_row a passed 'not recorded' 1234abcd; e2e", "a b c 0"},
 		{"saved cases stay until their step passes", "fail=b stop=c e2e; ls $out/all", "a b c 130 b c"},
 		{"each row keeps its commit", "stop=b e2e; commit; e2e; rows '{ print $8 }' | uniq | wc -l", "a b 130 b c 0 2"},
-		{"another clone resumes", "stop=c e2e; commit; git clone -q . ../second; cd ../second; e2e", "a b c 130 c 0"},
+		{"another clone resumes", "stop=c e2e; clone; e2e", "a b c 130 c 0"},
+		{"another clone gets the cases of an interrupted step", `report='"a\n $b"' stop=c e2e; clone; stop=c e2e; cat $out/all/*/*`, `a b c 130 c 130 "a\n $b"`},
+		{"another clone gets the cases of a failed step", "report=old fail=b e2e; clone; stop=b e2e; cat $out/all/*/*", "a b c 1 b 130 old"},
+		{"a clone keeps its own cases", "report=old fail=b e2e; echo new >$out/all/b/hang.json; stop=b e2e; cat $out/all/*/*", "a b c 1 b 130 new"},
+		{"a pass removes the cases from the table", "report=old fail=b e2e; e2e; sed -n /hang.json/p $step_table", "a b c 1 b 0"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), "bash", "-c", string(script)+setUp+tt.commands)
