@@ -13,6 +13,11 @@ const (
 	MeasurementError = 400 * time.Millisecond
 )
 
+// ResetTrackingTime is how long a node's kernel tracks a connection that its server has reset
+// (nf_conntrack_tcp_timeout_close). Meanwhile, a new connection from the same client port reaches the same pod, even if
+// the Service no longer routes to it.
+const ResetTrackingTime = 10 * time.Second
+
 // The defaults of nodes.failover.severAfter. A node that answers nothing at all rarely comes back soon.
 const (
 	// DeadNodeDeadline and frozenNodeDeadline apply to pods with a Presence in mode Automatic. The kernel of a frozen

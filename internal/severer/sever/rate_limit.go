@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -47,12 +48,9 @@ type closedAddressSet struct {
 	generationStartedAt                   time.Time
 }
 
-// closedAddressTTL is the minimum time for which the client address of a closed connection is remembered. The
-// kernel tracks a reset connection for 10 s (nf_conntrack_tcp_timeout_close).
-const closedAddressTTL = 10 * time.Second
-
+// add remembers an address for at least policy.ResetTrackingTime.
 func (s *closedAddressSet) add(remote netip.AddrPort, now time.Time) {
-	if s.currentGeneration == nil || now.Sub(s.generationStartedAt) >= closedAddressTTL {
+	if s.currentGeneration == nil || now.Sub(s.generationStartedAt) >= policy.ResetTrackingTime {
 		s.currentGeneration, s.previousGeneration, s.generationStartedAt = map[netip.AddrPort]bool{}, s.currentGeneration, now
 	}
 	s.currentGeneration[remote] = true

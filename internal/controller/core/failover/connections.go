@@ -8,6 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -118,6 +119,17 @@ func (s Step) remainingConnections(in StepInput) int {
 	return in.Connections.OnSourceServer
 }
 
+// settleTime returns how long the server must have had no connections before its Failover ends. A client that has got a
+// reset can still reach a hung pod for a while. Only a Failover in progress frees that client again.
+func (s Step) settleTime(in StepInput) time.Duration {
+	d := in.SevererReport
+	hasResetClients := d != nil && d.Connections > d.HandedOver+d.Drained
+	if hasResetClients && in.ServerState != verdict.Alive && !s.isPodGone(in) {
+		return policy.ResetTrackingTime
+	}
+	return minTimeWithoutConnections
+}
+
 // trackConnections updates a Failover's status from the connection counts, and ends the Failover when its server
 // has no connections left.
 //
@@ -179,7 +191,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 
 	deadline := c.LastProgressAt.Add(MinMoveTimeout)
-	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= minTimeWithoutConnections; {
+	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= s.settleTime(in); {
 	case isSettled && c.EndedWithPod && c.SeveredIfAllMove > in.severedConnections() && !isCreatedByController(fo):
 		return s.cancelAfterExit(fo, in)
 	case left == 0 && isSettled:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // Each case is a Failover of a server with 100 connections. A countStep contains what the kernels and the
@@ -28,6 +29,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 	}
 	withoutReport := func(l countStep) countStep { l.remaining = -1; return l }
 	unreadable := func(f *StepInput) { f.Connections.UnreadableReason = "a sandbox hides them" }
+	lossless := func(f *StepInput) { f.SevererReport.HandedOver, f.SevererReport.Drained = 60, 40 }
 	recovered := func(f *StepInput) { f.ServerState, f.ServerStateProven = verdict.Alive, false }
 	for _, c := range []struct {
 		name  string
@@ -38,13 +40,13 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			{after: time.Second, onServer: 100, onOthers: 205, closed: 20, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 20, pending: 80, severed: 20},
 			{after: time.Second, onServer: 100, onOthers: 290, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
 			{after: time.Second, onServer: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
-			{after: minTimeWithoutConnections, onServer: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
+			{after: policy.ResetTrackingTime, onServer: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
 				message: "The server has no connections left. It had 100: the severer closed 100, and the other servers gained 100."},
 		}},
 		{"closed connections count, although the other servers don't show all of them", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
-			{after: minTimeWithoutConnections - 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: policy.ResetTrackingTime - 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
 			{after: 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100, message: "the other servers gained 30."},
 		}},
 		{"some clients reconnect to the same server before its Services have changed", []countStep{
@@ -52,6 +54,20 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			{after: time.Second, onOthers: 290, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
 			{after: minTimeWithoutConnections - 1, onOthers: 290, closed: 100, remaining: 3, outcome: v1alpha1.ReasonMoving, moved: 100, pending: 3, severed: 100},
 			{after: 1, onOthers: 293, closed: 103, outcome: v1alpha1.ReasonMoving, moved: 103, severed: 103},
+		}},
+		{"a client reuses the port of its reset connection, and reaches the hung pod again", []countStep{
+			{onOthers: 300, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: 9 * time.Second, onOthers: 300, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: time.Second, onOthers: 300, closed: 101, outcome: v1alpha1.ReasonMoving, moved: 101, severed: 101},
+			{after: policy.ResetTrackingTime, onOthers: 300, closed: 101, outcome: v1alpha1.ReasonMoved, moved: 101, severed: 101},
+		}},
+		{"without a reset, the Failover ends sooner", []countStep{
+			{onOthers: 300, closed: 100, change: lossless, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: minTimeWithoutConnections, onOthers: 300, closed: 100, change: lossless, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100},
+		}},
+		{"a server that answers again serves the clients that return", []countStep{
+			{onOthers: 300, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: minTimeWithoutConnections, onOthers: 300, closed: 100, change: recovered, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100},
 		}},
 		{"many clients connected after the last count", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
@@ -100,7 +116,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			{after: time.Second, onServer: 100, onOthers: 210, closed: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 10, pending: 90, severed: 10},
 			{after: time.Second, onServer: -1, onOthers: 280, closed: 10, remaining: 90, change: func(f *StepInput) { f.ServerState = verdict.Dead }, outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, severed: 10, ownTimeout: 70},
 			{after: time.Second, onServer: -1, onOthers: 310, closed: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 10, ownTimeout: 90},
-			{after: minTimeWithoutConnections, onServer: -1, onOthers: 310, closed: 10, remaining: 90, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 10, ownTimeout: 90},
+			{after: policy.ResetTrackingTime, onServer: -1, onOthers: 310, closed: 10, remaining: 90, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 10, ownTimeout: 90},
 		}},
 		{"the estimates for a dead server differ", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
