@@ -72,8 +72,8 @@ func (o *observer) stop() observations {
 }
 
 // maxSettleTime is how long a Failover may go on once no client is left. For 10 s, conntrack still routes the source
-// ports of reset connections to the pod. The Failover ends 5 s after the last such connection.
-const maxSettleTime = 15 * time.Second
+// ports of reset connections to the pod. The Failover ends 10 s after the last such connection.
+const maxSettleTime = 30 * time.Second
 
 // waitUntilSettled waits for the end of the Failovers that have moved all their clients, at most for maxSettleTime.
 func (o *observer) waitUntilSettled(ctx context.Context) {
