@@ -5,10 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -31,18 +28,16 @@ const (
 )
 
 // soakGroup runs some programs at the same time, and adds its findings to a report. After an error, it leaves their
-// namespace for inspection.
+// namespaces for inspection.
 func soakGroup(ctx context.Context, group []program, r *report) error {
-	namespace := "soak-" + group[0].name
 	// Not in the directory for temporary files, which may be in memory.
 	dataDir, err := os.MkdirTemp("/var/tmp", "rollcall-soak-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dataDir) }()
-	mounts, err := findMounts(dataDir)
-	if err := errors.Join(err, os.Chmod(dataDir, 0o755), kubectl(ctx, "create namespace %s", namespace),
-		kubectl(ctx, "label namespace %s %s=%s", namespace, v1alpha1.ModeLabel, v1alpha1.ModeAutomatic)); err != nil {
+	sides, err := createPair(ctx, "soak-"+group[0].name, dataDir)
+	if err != nil {
 		return err
 	}
 
@@ -52,7 +47,7 @@ func soakGroup(ctx context.Context, group []program, r *report) error {
 	background.Go(func() { restartRollcall(backgroundCtx, r) })
 	programs, programsCtx := errgroup.WithContext(ctx)
 	for _, p := range group {
-		programs.Go(func() error { return p.soak(programsCtx, namespace, mounts, r) })
+		programs.Go(func() error { return p.soak(programsCtx, sides, r) })
 	}
 	err = programs.Wait()
 	stopBackground()
@@ -60,7 +55,7 @@ func soakGroup(ctx context.Context, group []program, r *report) error {
 		return err
 	}
 
-	if err := errors.Join(kubectl(ctx, "delete namespace %s", namespace), timing.Sleep(ctx, calm)); err != nil {
+	if err := errors.Join(kubectl(ctx, "delete namespaces %s %s", sides.watched.namespace, sides.twin.namespace), timing.Sleep(ctx, calm)); err != nil {
 		return err
 	}
 	usages, err := measureUsages(ctx)
@@ -68,69 +63,68 @@ func soakGroup(ctx context.Context, group []program, r *report) error {
 	return err
 }
 
-// findMounts returns the directories of this machine that the pods need, by their names in the pods.
-func findMounts(dataDir string) (map[string]string, error) {
-	programs, programsErr := filepath.Abs("bin/e2e-programs")
-	etcd, etcdErr := exec.LookPath("etcd")
-	node, nodeErr := exec.LookPath("node")
-	if nodeErr == nil {
-		node, nodeErr = filepath.EvalSymlinks(node)
+// soak starts a program and its load. It repeats the operations and a rollout until the time is over.
+func (p program) soak(ctx context.Context, sides pair, r *report) error {
+	r.begin(p.name, "the start")
+	if err := sides.onBothSides(func(s side) error { return p.start(ctx, s) }); err != nil {
+		return err
 	}
-	return map[string]string{
-		"usr": "/usr", "bin": "/bin", "lib": "/lib", "lib64": "/lib64", "etc": "/etc",
-		"programs": programs, "lab": filepath.Dir(etcd), "node": filepath.Dir(node), "data": dataDir,
-	}, errors.Join(programsErr, etcdErr, nodeErr)
+	var rollouts []period
+	began := time.Now()
+	for isAnotherRoundDue(time.Since(began), len(rollouts)) {
+		if err := p.runOperations(ctx, sides, r); err != nil {
+			return err
+		}
+		r.begin(p.name, "a rollout")
+		from := time.Now()
+		if err := sides.onBothSides(func(s side) error { return p.rollOut(ctx, s) }); err != nil {
+			return err
+		}
+		rollouts = append(rollouts, period{from, time.Now()})
+	}
+	watchedLog, watchedErr := p.logOfLoad(ctx, sides.watched)
+	twinLog, twinErr := p.logOfLoad(ctx, sides.twin)
+	r.addProgram(programResult{
+		program: p, length: time.Since(began), rounds: len(rollouts),
+		watched: countLoads(watchedLog, rollouts), twin: countLoads(twinLog, rollouts),
+	})
+	return errors.Join(watchedErr, twinErr)
 }
 
-// soak starts a program and its load. It repeats the operations until the time is over.
-func (p program) soak(ctx context.Context, namespace string, mounts map[string]string, r *report) error {
-	manifest, err := p.manifest(namespace, mounts)
+// isAnotherRoundDue reports whether one more round brings a program's time closer to the wanted length.
+func isAnotherRoundDue(elapsed time.Duration, rounds int) bool {
+	return rounds == 0 || elapsed+elapsed/time.Duration(2*rounds) < *length
+}
+
+func (p program) start(ctx context.Context, s side) error {
+	manifest, err := p.manifest(s)
 	if err != nil {
 		return err
 	}
-	r.begin(p.name, "the start")
-	if _, err := kubectlWithInput(ctx, manifest, "apply -f - -n "+namespace); err != nil {
+	if _, err := kubectlWithInput(ctx, manifest, "apply -f - -n "+s.namespace); err != nil {
 		return err
 	}
-	if err := errors.Join(p.waitForRollout(ctx, namespace), kubectl(ctx, "scale -n %s deployment/%s-load --replicas 1", namespace, p.name)); err != nil {
-		return err
-	}
-	began, rounds := time.Now(), 0
-	for ; time.Since(began) < *length; rounds++ {
-		if err := p.runOperations(ctx, namespace, r); err != nil {
-			return err
-		}
-	}
-	log, err := kubectlWithInput(ctx, "", fmt.Sprintf("logs -n %s deployment/%s-load", namespace, p.name))
-	r.addProgram(programResult{
-		program: p, length: time.Since(began), rounds: rounds,
-		passedLoads: strings.Count(log, "soak: round passed"), failedLoads: strings.Count(log, "soak: round failed"),
-	})
-	return err
+	return errors.Join(p.waitForRollout(ctx, s), kubectl(ctx, "scale -n %s deployment/%s-load --replicas 1", s.namespace, p.name))
 }
 
-func (p program) runOperations(ctx context.Context, namespace string, r *report) error {
+func (p program) runOperations(ctx context.Context, sides pair, r *report) error {
 	for _, o := range p.operations {
 		if err := timing.Sleep(ctx, calm); err != nil {
 			return err
 		}
 		r.begin(p.name, o.text)
-		if err := p.runOperation(ctx, namespace, o); err != nil {
+		if err := sides.onBothSides(func(s side) error { return p.runOperation(ctx, s, o) }); err != nil {
 			r.addProblem(err) // the soak fails, but its other findings still count
 		}
 	}
 	// The load gets a whole run without a rollout, which breaks connections.
-	if err := timing.Sleep(ctx, 3*calm); err != nil {
-		return err
-	}
-	r.begin(p.name, "a rollout")
-	return errors.Join(kubectl(ctx, "rollout restart -n %s statefulset/%s", namespace, p.name), p.waitForRollout(ctx, namespace))
+	return timing.Sleep(ctx, 3*calm)
 }
 
 // runOperation tries an operation several times, as its user would. A cluster may refuse it just after a rollout.
-func (p program) runOperation(ctx context.Context, namespace string, o operation) error {
+func (p program) runOperation(ctx context.Context, s side, o operation) error {
 	for attempt := 1; ; attempt++ {
-		err := kubectl(ctx, "exec -n %[1]s %[2]s-0 -- %[3]s %[2]s %[4]s", namespace, p.name, runScript, o.function)
+		err := kubectl(ctx, "exec -n %[1]s %[2]s-0 -- %[3]s %[2]s %[4]s", s.namespace, p.name, runScript, o.function)
 		if err == nil || attempt == maxAttempts {
 			return err
 		}
@@ -141,8 +135,16 @@ func (p program) runOperation(ctx context.Context, namespace string, o operation
 	}
 }
 
-func (p program) waitForRollout(ctx context.Context, namespace string) error {
-	return kubectl(ctx, "rollout status -n %s statefulset/%s --timeout 6m", namespace, p.name)
+func (p program) rollOut(ctx context.Context, s side) error {
+	return errors.Join(kubectl(ctx, "rollout restart -n %s statefulset/%s", s.namespace, p.name), p.waitForRollout(ctx, s))
+}
+
+func (p program) waitForRollout(ctx context.Context, s side) error {
+	return kubectl(ctx, "rollout status -n %s statefulset/%s --timeout 6m", s.namespace, p.name)
+}
+
+func (p program) logOfLoad(ctx context.Context, s side) (string, error) {
+	return kubectlWithInput(ctx, "", fmt.Sprintf("logs -n %s deployment/%s-load", s.namespace, p.name))
 }
 
 // restartRollcall deletes one of Rollcall's pods after the other, until ctx ends.

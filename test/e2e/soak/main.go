@@ -1,8 +1,9 @@
 // Command soak runs Rollcall for hours beside software that we didn't write. hack/e2e starts it on the lab.
 //
-// Rollcall has the recommended values, and each namespace the label for the mode Automatic. The servers go through
-// their usual operations, and Rollcall's pods restart. No server hangs. So the soak fails if Rollcall resets a
-// connection. It also fails if Rollcall's memory, descriptors or goroutines grow.
+// Rollcall has the recommended values. Each program runs in a namespace with the label for the mode Automatic, and in a
+// twin that Rollcall ignores. The servers go through their usual operations, and Rollcall's pods restart. No server
+// hangs. So the soak fails if Rollcall resets a connection, or if clients see more errors than in the twin. It also fails
+// if Rollcall's memory, descriptors or goroutines grow.
 package main
 
 import (
@@ -28,7 +29,7 @@ const (
 	fullLength = 30 * time.Minute
 )
 
-var length = flag.Duration("each", fullLength, "how long each group of programs runs, at least")
+var length = flag.Duration("each", fullLength, "about how long each group of programs runs")
 
 func main() {
 	flag.Usage = func() {

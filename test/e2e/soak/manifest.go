@@ -70,11 +70,11 @@ spec:
           command: [{{.Run}}, {{.Name}}, load_for_ever]
 `))
 
-// manifest returns the objects of a program. mounts has a directory of this machine for each one in the pods' root.
-func (p program) manifest(namespace string, mounts map[string]string) (string, error) {
+// manifest returns the objects of a program.
+func (p program) manifest(s side) (string, error) {
 	var text strings.Builder
 	err := manifestTemplate.Execute(&text, map[string]any{
-		"Name": p.name, "Namespace": namespace, "Replicas": p.replicas, "Ports": p.ports, "Readiness": p.readiness, "Mounts": mounts, "Run": runScript,
+		"Name": p.name, "Namespace": s.namespace, "Replicas": p.replicas, "Ports": p.ports, "Readiness": p.readiness, "Mounts": s.mounts, "Run": runScript,
 	})
 	return text.String(), err
 }

@@ -26,22 +26,23 @@ func execReadiness(name string) string {
 	return "exec: {command: [" + runScript + ", " + name + ", is_ready]}"
 }
 
-// groups run one after another, because the lab has two processors.
+// groups run one after another, because the lab has two processors. The first ones speak HTTP and gRPC. Only such
+// connections get handovers and drains, so a fault of Rollcall is likeliest there.
 var groups = [][]program{
 	{
-		{"rabbitmq", 3, []int{5672, 4369, 25672}, "tcpSocket: {port: 5672}", []operation{{"raise_memory_alarm", "a memory alarm"}, election, backup}},
-		{"mosquitto", 3, []int{1883}, "tcpSocket: {port: 1883}", []operation{backup}},
+		{"tomcat", 3, []int{8080}, "httpGet: {port: 8080}", []operation{{"redeploy", "a redeployment"}, {"dump_heap", "a heap dump"}}},
+		{"socketio", 3, []int{8080}, "httpGet: {port: 8080}", nil},
 	},
 	{
 		{"etcd", 3, []int{2379, 2380}, "httpGet: {path: /readyz, port: 2379}", []operation{election, defragmentation, backup}},
 		{"nats", 3, []int{4222, 6222, 8222}, "httpGet: {path: /healthz, port: 8222}", []operation{election, backup}},
 	},
 	{
-		{"postgres", 3, []int{5432}, execReadiness("postgres"), []operation{{"migrate", "a lock of 45 s"}, defragmentation, backup}},
-		{"redis", 3, []int{6379}, execReadiness("redis"), []operation{defragmentation, backup}},
+		{"rabbitmq", 3, []int{5672, 4369, 25672}, "tcpSocket: {port: 5672}", []operation{{"raise_memory_alarm", "a memory alarm"}, election, backup}},
+		{"mosquitto", 3, []int{1883}, "tcpSocket: {port: 1883}", []operation{backup}},
 	},
 	{
-		{"tomcat", 3, []int{8080}, "httpGet: {port: 8080}", []operation{{"redeploy", "a redeployment"}, {"dump_heap", "a heap dump"}}},
-		{"socketio", 3, []int{8080}, "httpGet: {port: 8080}", nil},
+		{"postgres", 3, []int{5432}, execReadiness("postgres"), []operation{{"migrate", "a lock of 45 s"}, defragmentation, backup}},
+		{"redis", 3, []int{6379}, execReadiness("redis"), []operation{defragmentation, backup}},
 	},
 }

@@ -37,8 +37,8 @@ type programResult struct {
 	program
 	length time.Duration
 	// rounds is how often each operation has happened.
-	rounds                   int
-	passedLoads, failedLoads int
+	rounds        int
+	watched, twin loads
 }
 
 type observedFailover struct {
@@ -73,6 +73,7 @@ func (r *report) begin(program, activity string) {
 func (r *report) addProgram(p programResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	logf("%s: between rollouts, %v runs had no error, and %v in the twin", p.name, p.watched.betweenRollouts, p.twin.betweenRollouts)
 	r.programs = append(r.programs, p)
 }
 
@@ -131,8 +132,12 @@ func (r *report) check() error {
 		}
 	}
 	for _, p := range r.programs {
-		if p.passedLoads == 0 {
+		watched, twin := p.watched.betweenRollouts, p.twin.betweenRollouts
+		if watched.passed+p.watched.inRollouts.passed == 0 {
 			errs = append(errs, fmt.Errorf("the load of %s has never passed", p.name))
+		}
+		if watched.isWorseThan(twin) {
+			errs = append(errs, fmt.Errorf("between rollouts, the load of %s has passed in %v runs, and in the twin in %v", p.name, watched, twin))
 		}
 		if !r.wasHealthy[p.name] {
 			errs = append(errs, fmt.Errorf("%s has never had a healthy Presence with the recommended settings", p.name))
@@ -159,7 +164,7 @@ func (r *report) format() string {
 }
 
 func (r *report) formatPrograms() string {
-	rows := [][]string{{"program", "pods", "minutes", "operations", "times each", "runs of the load without an error", "its Presences said"}}
+	rows := [][]string{{"program", "pods", "minutes", "operations", "times each", "runs without an error between rollouts", "in the twin", "runs without an error in rollouts", "in the twin", "its Presences said"}}
 	for _, p := range r.programs {
 		var operations []string
 		for _, o := range p.operations {
@@ -167,7 +172,8 @@ func (r *report) formatPrograms() string {
 		}
 		rows = append(rows, []string{
 			p.name, fmt.Sprint(p.replicas), fmt.Sprintf("%.0f", p.length.Minutes()), strings.Join(append(operations, "a rollout"), ", "), fmt.Sprint(p.rounds),
-			fmt.Sprintf("%d of %d", p.passedLoads, p.passedLoads+p.failedLoads), cmp.Or(strings.Join(r.reasons[p.name], ", "), "nothing"),
+			p.watched.betweenRollouts.String(), p.twin.betweenRollouts.String(), p.watched.inRollouts.String(), p.twin.inRollouts.String(),
+			cmp.Or(strings.Join(r.reasons[p.name], ", "), "nothing"),
 		})
 	}
 	return results.Table(rows)

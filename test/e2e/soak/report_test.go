@@ -14,7 +14,7 @@ import (
 func passingReport() *report {
 	r := newReport()
 	r.activities["etcd"] = "a defragmentation"
-	r.addProgram(programResult{program: program{name: "etcd"}, rounds: 1, passedLoads: 1})
+	r.addProgram(programResult{program: program{name: "etcd"}, rounds: 1, watched: loads{betweenRollouts: tally{passed: 8}}, twin: loads{betweenRollouts: tally{passed: 8}}})
 	r.note([]v1alpha1.Failover{{Spec: v1alpha1.FailoverSpec{Server: "etcd-1", Reason: v1alpha1.FailoverOverloaded}}}, []v1alpha1.Presence{{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "soak-etcd", Name: "etcd.derived"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
@@ -35,8 +35,11 @@ func TestTheSoakFailsAfterHarmAndWithoutEvidence(t *testing.T) {
 		},
 		"grown from 50 to 70 goroutines":    func(r *report) { r.usages[1]["sever"] = usage{goroutines: 70} },
 		"sever: it has restarted":           func(r *report) { r.usages[1]["sever"] = usage{startedAt: 1} },
-		"the load of etcd has never passed": func(r *report) { r.programs[0].passedLoads = 0 },
-		"etcd has never had a healthy":      func(r *report) { clear(r.wasHealthy) },
+		"the load of etcd has never passed": func(r *report) { r.programs[0].watched = loads{} },
+		"passed in 1 of 8 runs, and in the twin in 8 of 8": func(r *report) {
+			r.programs[0].watched.betweenRollouts = tally{passed: 1, failed: 7}
+		},
+		"etcd has never had a healthy": func(r *report) { clear(r.wasHealthy) },
 	} {
 		r := passingReport()
 		change(r)

@@ -8,9 +8,10 @@ serve() {
 
 load() {
 	local qos
+	# A client that has lost its broker can ignore SIGTERM.
 	for qos in 0 1 2; do
-		timeout $((round + 30)) mosquitto_sub -h mosquitto -t "soak/$qos" -q $qos -C $((round * 5)) -W $((round + 20)) >/dev/null &
-		timeout $((round + 30)) mosquitto_pub -h mosquitto -t "soak/$qos" -q $qos -m hello --repeat $((round * 5 + 10)) --repeat-delay 0.2 &
+		timeout -s KILL $((round + 30)) mosquitto_sub -h mosquitto -t "soak/$qos" -q $qos -C $((round * 5)) -W $((round + 20)) >/dev/null &
+		timeout -s KILL $((round + 30)) mosquitto_pub -h mosquitto -t "soak/$qos" -q $qos -m hello --repeat $((round * 5 + 10)) --repeat-delay 0.2 &
 	done
 	wait_for_all
 }
