@@ -59,6 +59,7 @@ func (o *commonOptions) newLogger() *slog.Logger {
 	if o.logFormat == "text" {
 		handler = slog.NewTextHandler(os.Stderr, options)
 	}
+	handler = quietCancellationHandler{handler}
 	log := slog.New(handler)
 	ctrl.SetLogger(logr.FromSlogHandler(handler))
 	klog.SetLogger(logr.FromSlogHandler(handler))
