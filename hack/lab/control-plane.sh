@@ -65,9 +65,11 @@ start_api_server() {
 
 start_control_plane() {
 	ip netns add "$lab"
+	# Without a MAC address of its own, a bridge takes the lowest one of its ports. A new node could change it, and cut
+	# the others off until their ARP entries expire.
 	in_network "$lab" ip -batch - <<-END
 		link set lo up
-		link add br0 type bridge
+		link add br0 address 02:00:0a:4d:00:01 type bridge
 		addr add 10.77.0.1/24 dev br0
 		link set br0 up
 	END
