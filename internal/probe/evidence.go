@@ -211,6 +211,10 @@ func (e *Evidence) completeRequest(conn *connState, i int, limit time.Duration, 
 		return took
 	}
 	if took <= limit {
+		if !e.HasAnsweredInTime() {
+			// The late answers so far were the server's start. They aren't a failure from which it must recover.
+			e.lastLateAnswerAt = time.Time{}
+		}
 		e.lastTimelyAnswerAt, e.consecutiveLateAnswers, e.lastServerError = now, 0, ""
 	} else {
 		e.lastLateAnswerAt = now

@@ -174,6 +174,8 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 			[]simPhase{ok, lasting(4*time.Second, simPhase{serverHangs: true, opensSecondSession: true})}, "ok@10 hung@6400"},
 		"a server that was stopped before the first session is hung": {
 			[]simPhase{lasting(4*time.Second, simPhase{serverHangs: true})}, "hung@1400"},
+		"a server that starts slowly is ok from its first answer in time": {
+			[]simPhase{lasting(3*time.Second, simPhase{answerDelay: 800 * ms}), ok}, "slow@1000 ok@3600"},
 		"a dead process is refused at once": {
 			[]simPhase{ok, lasting(time.Second, simPhase{serverDies: true}), ok}, "ok@10 refused@5000 ok@6010"},
 		"a path that is cut is unreachable, and never hung": {
@@ -216,6 +218,35 @@ func TestServerIsHungOnlyAfterItsAnswerTime(t *testing.T) {
 	}
 	if j = e.Judge(longLimits, j, sentAt.Add(longLimits.AnswerTime)); j.Result != wire.ProbeHung {
 		t.Fatalf("after %v: %+v, want %s", longLimits.AnswerTime, j, wire.ProbeHung)
+	}
+}
+
+// The controller excuses a pod only until it has answered in time. A result from before that answer would prove an
+// overload just when the pod becomes ready.
+func TestTheFirstAnswerInTimeEndsAColdStart(t *testing.T) {
+	for name, answerCold := range map[string]func(e *Evidence, now time.Time){
+		"late answers": func(e *Evidence, now time.Time) { e.RecordAnswer(1, KindServiceRequest, 0, testLimits.AnswerTime, now) },
+		"errors":       func(e *Evidence, now time.Time) { e.RecordServerError(1, KindServiceRequest, "503", now) },
+	} {
+		now := time.Unix(1000, 0)
+		e := NewEvidence(now)
+		e.RecordDial(1, now, now, DialConnected, TCPStats{})
+		var j Judgement
+		for range lateAnswersUntilSlow {
+			e.RecordRequest(1, KindServiceRequest, 0, now)
+			now = now.Add(2 * testLimits.AnswerTime)
+			answerCold(e, now)
+			j = e.Judge(testLimits, j, now)
+		}
+		if j.Result != wire.ProbeSlow || e.HasAnsweredInTime() {
+			t.Fatalf("after %s: got %+v, want slow without an answer in time", name, j)
+		}
+		e.RecordRequest(1, KindServiceRequest, 0, now)
+		now = now.Add(simStep)
+		e.RecordAnswer(1, KindServiceRequest, 0, testLimits.AnswerTime, now)
+		if j = e.Judge(testLimits, j, now); j.Result != wire.ProbeOK || !e.HasAnsweredInTime() {
+			t.Errorf("after %s and an answer in time: got %+v, want ok", name, j)
+		}
 	}
 }
 

@@ -77,12 +77,14 @@ var deadlineCases = []testCase{
 	},
 }
 
+// loadFor makes each new Node server open its ports, and then answer nothing for a while.
+func loadFor(d time.Duration) step {
+	return func(_ context.Context, s *side) error { return s.writeFile("loading", fmt.Sprint(d.Milliseconds())) }
+}
+
 // restartSlowly kills the victim's container. It makes sure that the next one still loads shortly before loadTime.
 func restartSlowly(ctx context.Context, s *side) error {
-	if err := s.writeFile("loading", fmt.Sprint(loadTime.Milliseconds())); err != nil {
-		return err
-	}
-	if err := inOrder(toVictim(sendSignal("KILL")), wait(loadTime-5*time.Second))(ctx, s); err != nil {
+	if err := inOrder(loadFor(loadTime), toVictim(sendSignal("KILL")), wait(loadTime-5*time.Second))(ctx, s); err != nil {
 		return err
 	}
 	var pod corev1.Pod

@@ -89,6 +89,12 @@ var endpointCases = []testCase{
 		want: []expectation{advises(v1alpha1.ReasonExitsTooEarly, "preStop"), noWorseThanChance, noIncident},
 	},
 	{
+		// The kubelet and the agents get their first answers together, after the agents have waited for too long.
+		name: "follow-slow-start", needs: withExtras, server: probedNode.ending(afterPreStop), presence: following, clients: []clients{keptAlive(30).withFlags("-backoff 1s")},
+		fault:     noFault("a rollout of pods that listen for 8 s before they answer", loadFor(8*time.Second), inOrder(rollout.steps...)),
+		extraTime: 45 * time.Second, watch: 6 * time.Second, want: []expectation{lossless, harmless, noIncident, drainsPods},
+	},
+	{
 		// The status waits for 45 s, and the count of new connections can be 30 s late.
 		name: "stay-websockets", needs: withExtras, server: probedNode, presence: following, clients: []clients{webSockets(15)},
 		fault: ofPod("a pod turns unready, without `closeAfter`", turnUnready), watch: 80 * time.Second,
