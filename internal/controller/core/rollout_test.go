@@ -297,6 +297,28 @@ func TestADrainOfATerminatingPodSaysWhatItHasMoved(t *testing.T) {
 	}
 }
 
+func TestATrialSaysThatItsPodHasExitedWithItsClients(t *testing.T) {
+	w := newFollowingCluster(t, 3)
+	w.editPresence(func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.OnSlowAnswers = true })
+	for i, wait := range []time.Duration{2 * time.Second, 20 * time.Millisecond, 20 * time.Millisecond} {
+		r := wire.RequestCounts{Ended: 200, Times: wire.AnswerTimes{Count: 200, Typical: wait, OthersTypical: wait}}
+		if i == 0 {
+			r.Times.Late[0] = 200
+		}
+		w.reportKernel(w.running[i], wire.Observation{Requests: r, Waits: wire.ClientWaits{IsMeasured: true}})
+	}
+	w.runFor(8 * time.Second)
+	w.wantFailover(v1alpha1.ReasonMoving, "")
+	w.terminate(30)
+	w.runFor(time.Second)
+	w.exit()
+	w.runFor(5 * time.Second)
+	w.wantFailover(v1alpha1.ReasonCancelled, "The pod exited")
+	if f := w.failover; f.Spec.Reason != v1alpha1.FailoverSlow || f.Status.Moved != 0 || f.Status.Pending != 10 {
+		t.Errorf("got the reason %s and %+v, want Slow and none of 10 moved", f.Spec.Reason, f.Status)
+	}
+}
+
 func TestADrainNeedsNoNewLabelOnATerminatingPod(t *testing.T) {
 	w := newFollowingCluster(t, 3)
 	for i := range w.running {

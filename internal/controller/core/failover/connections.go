@@ -85,8 +85,8 @@ func (s *Step) trackLastConnections(in StepInput, left int) {
 	}
 }
 
-// cancelAfterExit ends a drain after its pod has exited with clients. They may have reconnected, but the drain hasn't moved
-// them.
+// cancelAfterExit ends a drain or a trial after its pod has exited with clients. They may have reconnected, but the
+// Failover hasn't moved them.
 func (s Step) cancelAfterExit(fo *v1alpha1.Failover, in StepInput) Step {
 	severed := in.severedConnections()
 	unmoved := s.Progress.Connections.SeveredIfAllMove - severed
@@ -136,7 +136,7 @@ func (s Step) settleTime(in StepInput) time.Duration {
 // The number of moved clients is an estimate, and never decreases. It is the larger of two numbers. One is how many
 // connections the severer has closed. The other is how many connections the other servers have gained, but at most
 // as many as this server has lost. If the Failover ends because no connection is left, all clients count as moved.
-// The exception is a drain of a pod that exits: see cancelAfterExit.
+// The exception is a working pod that exits: see cancelAfterExit.
 func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	c, left := &s.Progress.Connections, s.remainingConnections(in)
 	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.NodeFailoverName == "" {
@@ -192,7 +192,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 
 	deadline := c.LastProgressAt.Add(MinMoveTimeout)
 	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= s.settleTime(in); {
-	case isSettled && c.EndedWithPod && c.SeveredIfAllMove > in.severedConnections() && !isCreatedByController(fo):
+	case isSettled && c.EndedWithPod && c.SeveredIfAllMove > in.severedConnections() && !isForFailedServer(fo):
 		return s.cancelAfterExit(fo, in)
 	case left == 0 && isSettled:
 		// The other servers' counts can miss these clients, because severers report small changes late.
