@@ -262,8 +262,8 @@ const (
 	ReasonRecovered = "Recovered"
 	// ReasonAdvised (Processing=False, Succeeded=False): the mode is Advise, so nothing was done.
 	ReasonAdvised = "Advised"
-	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the server is gone, or a user
-	// paused it.
+	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the server is gone, no
+	// connection could be drained, or a user paused it.
 	ReasonCancelled = "Cancelled"
 	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the server when the Failover's
 	// time ran out.

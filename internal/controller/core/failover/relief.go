@@ -46,7 +46,7 @@ func (s Step) endSurplusMove(fo *v1alpha1.Failover, in StepInput, drained, left 
 	case pauseReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Paused: "+pauseReason+".")
 	}
-	return s.finish(fo, in, v1alpha1.ReasonCancelled, "The severer has drained no connection. The condition Severing says why. If it is missing, check the severer.")
+	return s.finish(fo, in, v1alpha1.ReasonCancelled, "The severer has drained no connection. "+in.whyNoneMove())
 }
 
 // endTrialMove ends the Failover of a trial before all clients have moved. It leaves the directive to package plan.

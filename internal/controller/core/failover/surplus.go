@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"time"
@@ -132,10 +133,20 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 	case pauseReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf("Paused for %v: %s. The severer had closed %d connections.", MinMoveTimeout, pauseReason, closed))
 	default:
-		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("The severer closed %d connections, and the server has %d left. No severer has closed any in the last %v. The condition Severing says why.", closed, left, MinMoveTimeout))
+		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf(
+			"The severer closed %d connections, and the server has %d left. No severer has closed any in the last %v. %s", closed, left, MinMoveTimeout, in.whyNoneMove()))
 	}
 	s.RequeueAfter = min(failoverRecheckInterval, deadline.Sub(in.Now))
 	return s.adjustMoveRate(fo, in).orderClosingSurplusConns(fo, in)
+}
+
+// whyNoneMove returns the severer's explanation for the last message of a Failover. A reference to the condition
+// Severing wouldn't do, because the severer replaces that condition when the Failover ends.
+func (in StepInput) whyNoneMove() string {
+	if d := in.SevererReport; d != nil && d.HandoverProblem != "" {
+		return "Drains fail: " + d.HandoverProblem + "."
+	}
+	return cmp.Or(in.Sever.SevererMessage, "Check that the severer on the server's node runs.")
 }
 
 // orderClosingSurplusConns orders the severer to close the connections that a server has above its share. The

@@ -105,7 +105,7 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 		},
 		"the kernel refuses": {
 			{severingReason: v1alpha1.ReasonNotPermitted, left: 667, surplus: withSurplus, rate: 16, pending: 142, outcome: moving},
-			{after: MinMoveTimeout, severingReason: v1alpha1.ReasonNotPermitted, left: 667, surplus: withSurplus, rate: -1, pending: 142, outcome: v1alpha1.ReasonTimedOut, message: "The condition Severing says why"},
+			{after: MinMoveTimeout, severingReason: v1alpha1.ReasonNotPermitted, left: 667, surplus: withSurplus, rate: -1, pending: 142, outcome: v1alpha1.ReasonTimedOut, message: "in the last 1m0s. Check that the severer"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -133,5 +133,26 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestASurplusThatStaysSaysWhy(t *testing.T) {
+	const idle, blocked = "The server's connections are idle.", "the pod can't reach its peers"
+	for _, tt := range []struct{ severerMessage, handoverProblem, want string }{
+		{idle, "", "The severer has drained no connection. " + idle},
+		{idle, blocked, "The severer has drained no connection. Drains fail: " + blocked + "."},
+		{"", "", "The severer has drained no connection. Check that the severer on the server's node runs."},
+	} {
+		begun, progress, input := ignoredFailover()
+		fo := surplusFailover("", 0, 0)
+		fo.Namespace, fo.Name, fo.Spec.Reason, fo.Status = "im", "trim-1", v1alpha1.FailoverSurplus, begun.Status
+		input.Directive.Failover, input.ServerState, input.Connections = "im/trim-1", verdict.Alive, &ConnectionCounts{}
+		input.Sever.SevererMessage, input.SevererReport = tt.severerMessage, &v1alpha1.Severed{Port: 8080, Remaining: 667, HandoverProblem: tt.handoverProblem}
+		progress.LastDisconnectAt = input.Now.Add(-maxDrainGap)
+
+		got := meta.FindStatusCondition(NextStep(fo, progress, input).Status.Conditions, v1alpha1.ConditionProcessing)
+		if got.Reason != v1alpha1.ReasonCancelled || got.Message != tt.want {
+			t.Errorf("got %s with %q, want Cancelled with %q", got.Reason, got.Message, tt.want)
+		}
 	}
 }
