@@ -92,7 +92,7 @@ func (f evidenceChangeFormatter) formatChange(k evidenceChangeKind, observers []
 	}
 	switch k {
 	case observerReportsHung:
-		return fmt.Sprintf("%s got no answer for %v", names, verdict.HungAfter)
+		return fmt.Sprintf("%s got no answer for %v", names, max(verdict.HungAfter, f.explanation.Policy.MaxAnswerTime))
 	case observerReportsRefused:
 		if singular {
 			return names + " was refused a connection"

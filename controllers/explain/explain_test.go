@@ -147,6 +147,15 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 	}
 }
 
+// A derived Presence takes its answer time from the timeout of the readiness probe.
+func TestAServerHangsOnlyAfterItsAnswerTime(t *testing.T) {
+	x := explainAfterReports(nil, "ok", "ok", "ok")
+	x.Policy.MaxAnswerTime = 5 * time.Second
+	if want := "It would be Overloaded if, for instance, node-4 and node-5 got no answer for 5s."; !slices.Contains(Of(x).Changes, want) {
+		t.Errorf("%q lacks %q", Of(x).Changes, want)
+	}
+}
+
 func TestARecoveringServerShowsWhenItWillBeAlive(t *testing.T) {
 	x := explainAfterReports(nil, "hung", "hung", "ok")
 	for i := range x.Evidence.Observations {
