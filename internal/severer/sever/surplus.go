@@ -90,7 +90,7 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	case s.onlyDrains && j.awaitsAnswers(order, now):
 		j.statusReporter.setCondition(awaitingHandoverCondition(order))
 	case s.onlyDrains && rate > 0 && s.openConns > keep:
-		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The server's connections are idle or new, or can't be drained."})
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The server's remaining connections are idle or new, or can't be drained."})
 	case s.openConns <= keep:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("The server has at most %d connections.", keep)})
 	case len(s.closableConns) == 0 && s.unprovenConns > 0:
