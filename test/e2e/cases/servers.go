@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 )
 
 // server is a Deployment and its Service. Its pods run a program of this machine, or an image.
@@ -50,6 +51,12 @@ func (s server) with(fields ...string) server {
 // exporting sets variables, such as COST=40, for the program.
 func (s server) exporting(variables string) server {
 	s.script = "export " + variables + "\n" + s.script
+	return s
+}
+
+// startingAfter postpones the start of the program.
+func (s server) startingAfter(d time.Duration) server {
+	s.script = fmt.Sprintf("sleep %g\n%s", d.Seconds(), s.script)
 	return s
 }
 

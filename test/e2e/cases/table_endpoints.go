@@ -89,8 +89,10 @@ var endpointCases = []testCase{
 		want: []expectation{advises(v1alpha1.ReasonExitsTooEarly, "preStop"), noWorseThanChance, noIncident},
 	},
 	{
-		// The kubelet and the agents get their first answers together, after the agents have waited for too long.
-		name: "follow-slow-start", needs: withExtras, server: probedNode.ending(afterPreStop), presence: following, clients: []clients{keptAlive(30).withFlags("-backoff 1s")},
+		// As with a JVM, the port is closed at first, so the agents probe often. They then wait for too long, and get their
+		// first answers together with the kubelet.
+		name: "follow-slow-start", needs: withExtras, server: probedNode.startingAfter(3 * time.Second).ending(afterPreStop), presence: following,
+		clients:   []clients{keptAlive(30).withFlags("-backoff 1s")},
 		fault:     noFault("a rollout of pods that listen for 8 s before they answer", loadFor(8*time.Second), inOrder(rollout.steps...)),
 		extraTime: 45 * time.Second, watch: 6 * time.Second, want: []expectation{lossless, harmless, noIncident, drainsPods},
 	},
