@@ -48,7 +48,7 @@ func acceptOrGiveUp(listener int) (int, error) {
 		// Go keeps the standard input open, and ignores SIGURG. So neither call fails.
 		_, _ = unix.Dup3(unix.Stdin, listener, unix.O_CLOEXEC), unix.Tgkill(unix.Getpid(), thread, unix.SIGURG)
 	})
-	fd, _, err := unix.Accept4(listener, unix.SOCK_CLOEXEC)
+	fd, err := accept(listener)
 	isLate := !timer.Stop()
 	if isLate {
 		<-gaveUp
@@ -57,4 +57,14 @@ func acceptOrGiveUp(listener int) (int, error) {
 		return -1, ErrChanged
 	}
 	return fd, os.NewSyscallError("accept", err)
+}
+
+// accept makes only one system call. unix.Accept4 also asks the listener for its protocol, and closes the new connection
+// if acceptOrGiveUp has replaced the listener's descriptor by then.
+func accept(listener int) (int, error) {
+	fd, _, errno := unix.Syscall6(unix.SYS_ACCEPT4, uintptr(listener), 0, 0, unix.SOCK_CLOEXEC, 0, 0)
+	if errno != 0 {
+		return -1, errno
+	}
+	return int(fd), nil
 }

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -35,9 +36,9 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// copySocket returns another descriptor of a connection, as the severer has one.
-func copySocket(t testing.TB, c net.Conn) (fd int) {
-	raw, err := c.(*net.TCPConn).SyscallConn()
+// copySocket returns another descriptor of a socket, as the severer has one.
+func copySocket(t testing.TB, c syscall.Conn) (fd int) {
+	raw, err := c.SyscallConn()
 	must(t, err)
 	must(t, raw.Control(func(own uintptr) { fd, err = unix.Dup(int(own)) }))
 	must(t, err)
