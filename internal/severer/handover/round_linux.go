@@ -25,6 +25,9 @@ const (
 	clockSlack = time.Second
 	// uploadSlack is how much more data may arrive between listing a connection and taking it.
 	uploadSlack = 16 << 10
+	// harmlessBytes is how much of a request a waking server may read while the severer takes it. Go's servers read one
+	// byte ahead, and no server can run a request from that.
+	harmlessBytes = 1
 	// maxSurveyed limits the waiting connections that one round looks at.
 	maxSurveyed = 20000
 )
@@ -41,6 +44,7 @@ type request struct {
 func (r request) point(maxUnread int) takeover.Point {
 	return takeover.Point{
 		Local: r.Local, Remote: r.Remote, Read: r.Read, Written: r.Written, ReadSeq: r.ClientSeq, WriteSeq: r.ServerSeq, MaxUnread: maxUnread,
+		Harmless: harmlessBytes,
 	}
 }
 

@@ -6,24 +6,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// claim reads the unread bytes of the old socket into unread. This read decides whether the server or the severer gets
-// the request: the kernel gives each byte to only one reader, so the request can't run twice. If the server reads a
-// part between the check and this read, neither has the whole request, and claim returns ErrTorn.
+// claim copies the unread bytes of the old socket into unread, and then takes them from the server.
 func claim(old int, at Point, unread []byte) error {
 	if len(unread) == 0 {
 		_, _, err := inspect(old, at)
 		return err
 	}
-	if _, size, err := inspect(old, at); err != nil || size != len(unread) {
+	copied, _, _ := unix.Recvfrom(old, unread, unix.MSG_PEEK|unix.MSG_DONTWAIT) // it fails if the server has read all bytes
+	if _, size, err := inspect(old, at); err != nil || size != len(unread) || copied != size {
 		return ErrChanged
 	}
-	switch n, _, _ := unix.Recvfrom(old, unread, unix.MSG_DONTWAIT); { // it fails if the server has taken all bytes
-	case n == len(unread):
-		return nil
-	case n > 0:
+	return consume(old, unread, at.Harmless)
+}
+
+// consume removes bytes from the old socket, of which the caller has a copy. That decides whether the server or the
+// severer gets the request: the kernel gives each byte to only one reader, so the request can't run twice. If the server
+// has just read a part that it could act on, neither may serve the request, and consume returns ErrTorn.
+func consume(old int, unread []byte, harmless int) error {
+	// With MSG_TRUNC, TCP discards the bytes and doesn't write to the buffer: see tcp(7).
+	switch removed, _, _ := unix.Recvfrom(old, unread, unix.MSG_TRUNC|unix.MSG_DONTWAIT); {
+	case removed <= 0:
+		return ErrChanged
+	case len(unread)-removed > harmless:
 		return ErrTorn
 	}
-	return ErrChanged
+	return nil
 }
 
 // seal makes sure that the old socket has received nothing beyond the claimed bytes, and never will. Take has already

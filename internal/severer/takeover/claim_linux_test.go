@@ -98,3 +98,29 @@ func TestClaimTakesAllBytes(t *testing.T) {
 		}
 	}
 }
+
+func TestAServerThatReadsAtTheLastMomentGetsTheRequestOrOnlyHarmlessBytes(t *testing.T) {
+	const request = "GET / HTTP/1.0\r\n\r\n"
+	for _, test := range []struct {
+		read, harmless int
+		want           error
+	}{
+		{read: 0, harmless: 0, want: nil},
+		{read: 1, harmless: 1, want: nil},
+		{read: 1, harmless: 0, want: ErrTorn},
+		{read: 2, harmless: 1, want: ErrTorn},
+		{read: len(request), harmless: len(request), want: ErrChanged},
+	} {
+		c, unread := sendRequest(t, []byte(request)), []byte(request)
+		_, err := io.ReadFull(c.server, make([]byte, test.read))
+		must(t, err)
+
+		if err := consume(c.old, unread, test.harmless); !errors.Is(err, test.want) || string(unread) != request {
+			t.Errorf("%+v: got %v, and the copy is now %q", test, err, unread)
+		}
+		c.client.Close()
+		if rest, err := io.ReadAll(c.server); len(rest) > 0 || err != nil {
+			t.Errorf("%+v: the server has also read %q (%v)", test, rest, err)
+		}
+	}
+}

@@ -22,8 +22,9 @@ var (
 	ErrChanged = errors.New("the connection has moved on")
 	// ErrMultipath is an ErrChanged that lasts: this package can't take a connection with Multipath TCP, or write to it.
 	ErrMultipath = fmt.Errorf("%w: it has Multipath TCP", ErrChanged)
-	// ErrTorn means that the connection was damaged, and has been reset. In Take, the server has got bytes that the
-	// caller lacks, so neither can serve the connection. In Insert, only a part of the data was written.
+	// ErrTorn means that the connection was damaged, and has been reset. In Take, the server and the caller have each
+	// got a part of the client's bytes, so neither may serve the connection. In Insert, only a part of the data
+	// was written.
 	ErrTorn = errors.New("the connection was damaged, and has been reset")
 )
 
@@ -37,6 +38,9 @@ type Point struct {
 	// MaxUnread limits the bytes that Take returns. If it is zero, the connection must have no unread bytes. Otherwise
 	// it must have at least one.
 	MaxUnread int
+	// Harmless counts the first unread bytes, which the server can't act on without the rest. Take still succeeds if the
+	// server reads only these at the last moment.
+	Harmless int
 	// Discarded counts the client's next bytes, which a gate has kept from the socket, and which the caller has got in
 	// another way. The new socket acknowledges them, and continues after them.
 	Discarded int
