@@ -95,6 +95,14 @@ create_cgroup() {
 	fi
 }
 
+# unplug_old_pods NODE does what a reboot does to the pods of a node that has lost its power. Sockets that are still
+# closing keep a pod's network namespace for minutes, and it would answer for a new pod that gets the same address.
+unplug_old_pods() {
+	in_network "$lab-$1" ip -o link show type veth |
+		awk -F '[:@] *' '/ master cni0 / { print "link delete " $2 }' |
+		in_network "$lab-$1" ip -force -batch - 2>/dev/null || true # A namespace may end meanwhile.
+}
+
 start_node() {
 	local node=$1 dir=$state/nodes/$1 port=port${1#node} address
 	address=$(address_of "$node")
@@ -112,6 +120,7 @@ start_node() {
 		END
 		in_network "$lab-$node" sysctl -qw net.ipv4.ip_forward=1
 	fi
+	unplug_old_pods "$node"
 	set_link "$node" up
 	create_cgroup "$node"
 	# A command substitution in this line would be a child of $!, and pgrep could take it for node-init.
