@@ -204,9 +204,13 @@ var counted = expectation{"counted", func(o *outcome) error {
 }}
 
 // says demands that the Presence has shown a reason.
-func says(reason string) expectation {
-	return expectation{"says " + reason, func(o *outcome) error {
-		return unless(slices.Contains(o.reasons, reason), "the Presence has only said %v", o.reasons)
+func says(reason string) expectation { return saysOneOf(reason) }
+
+// saysOneOf demands that the Presence has shown at least one of the reasons.
+func saysOneOf(reasons ...string) expectation {
+	return expectation{"says " + strings.Join(reasons, " or "), func(o *outcome) error {
+		hasSaid := func(reason string) bool { return slices.Contains(o.reasons, reason) }
+		return unless(slices.ContainsFunc(reasons, hasSaid), "the Presence has only said %v", o.reasons)
 	}}
 }
 

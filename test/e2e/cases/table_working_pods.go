@@ -114,9 +114,10 @@ var workingPodCases = []testCase{
 		want: []expectation{harmless, bites(4 * time.Second)},
 	},
 	{
+		// The pod is slow if its severer sees the queue first. It counts as hung if a probe waits for 1.4 s before that.
 		name: "throttled", server: goHTTP, clients: []clients{keptAlive(45)},
 		fault: ofPod("a pod has 2 % of a CPU", toVictim(plant(service.FaultHeavy)), toVictim(limitCPU(2))), watch: pastDeadline + 5*time.Second,
-		want: []expectation{harmless, says(v1alpha1.ReasonSlowAnswers), bites(minStall)},
+		want: []expectation{harmless, saysOneOf(v1alpha1.ReasonSlowAnswers, v1alpha1.ReasonOverloaded), bites(minStall)},
 	},
 	{
 		name: "flood", extraTime: 25 * time.Second, server: node, clients: []clients{keptAlive(60), fresh(10)}, rivals: []rival{fastLivenessRival},
