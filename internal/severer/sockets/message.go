@@ -36,6 +36,8 @@ const (
 	// minTCPInfoSize is how many bytes of tcp_info are needed, up to bytes_received. Linux sends them
 	// since version 4.1.
 	minTCPInfoSize = 136
+	// unsentBytesOffset is where tcp_info has notsent_bytes, since Linux 4.6.
+	unsentBytesOffset = 144
 )
 
 var errMalformed = errors.New("malformed message of the kernel")
@@ -147,9 +149,20 @@ func parseSocket(b []byte) (Socket, error) {
 		}
 		if kind == attrInetDiagInfo && len(value) >= minTCPInfoSize {
 			s.TCPInfo = parseTCPInfo(value)
+			s.WriteQueue = correctedWriteQueue(s, value)
 		}
 	}
 	return s, nil
+}
+
+// correctedWriteQueue returns the length of the write queue at the moment of tcpInfo. The kernel reads the queue first,
+// and then locks the socket to fill tcp_info. An acknowledgement between the two would count both in WriteQueue and in
+// BytesAcked, and so look like a write of the process. With no segment in flight, only unsent bytes can be in the queue.
+func correctedWriteQueue(s Socket, tcpInfo []byte) uint32 {
+	if s.State == Listen || s.TCPInfo.UnackedSegments > 0 || len(tcpInfo) < unsentBytesOffset+4 {
+		return s.WriteQueue
+	}
+	return min(s.WriteQueue, binary.NativeEndian.Uint32(tcpInfo[unsentBytesOffset:]))
 }
 
 // addresses returns the two addresses of a socket.

@@ -74,6 +74,31 @@ func TestParseSocketReadsAddressesAndCounters(t *testing.T) {
 	}
 }
 
+func TestAcknowledgedBytesAreNotInTheWriteQueue(t *testing.T) {
+	const listed = 3 // the write queue of encodeSocket
+	for name, c := range map[string]struct {
+		state                          State
+		segmentsInFlight, unsent, want uint32
+	}{
+		"the acknowledgement has just arrived": {Established, 0, 0, 0},
+		"it has also closed the window":        {Established, 0, 2, 2},
+		"the process has just written more":    {Established, 0, 100, listed},
+		"a segment is in flight":               {Established, 1, 0, listed},
+		"a listener has its limit there":       {Listen, 0, 0, listed},
+	} {
+		info := make([]byte, 4+unsentBytesOffset+4)
+		binary.NativeEndian.PutUint16(info, uint16(len(info)))
+		binary.NativeEndian.PutUint16(info[2:], attrInetDiagInfo)
+		binary.NativeEndian.PutUint32(info[4+24:], c.segmentsInFlight)
+		binary.NativeEndian.PutUint32(info[4+unsentBytesOffset:], c.unsent)
+		raw := encodeSocket(familyIPv4, netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:40000"), 7, info...)
+		raw[1] = byte(c.state)
+		if s, err := parseSocket(raw); err != nil || s.WriteQueue != c.want {
+			t.Errorf("%s: the queue has %d bytes (%v), want %d", name, s.WriteQueue, err, c.want)
+		}
+	}
+}
+
 func TestMalformedKernelMessagesAreRefused(t *testing.T) {
 	good := encodeSocket(familyIPv4, netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2"), 1)
 	unix := bytes.Clone(good)
