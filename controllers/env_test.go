@@ -141,6 +141,7 @@ func (env *testEnv) openStoreWithLeaderTTL(ttl time.Duration) *store.Store {
 	env.t.Helper()
 	s, err := store.Open(env.t.Context(), store.Config{
 		Endpoints: env.etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(), LeaderTTL: ttl,
+		ServerTTL: storetest.LongServerTTL,
 	})
 	if err != nil {
 		env.t.Fatal(err)

@@ -40,7 +40,7 @@ func (s *Store) RegisterServer(ctx context.Context, server string, rec record.Se
 	// Each attempt uses a new lease, because the previous lease may have expired in the meantime.
 	if err := s.retryUntilSuccess(ctx, opWriteServer, func(ctx context.Context) (err error) {
 		requestedAt = s.clock()
-		if id, ttl, err = s.grantLease(ctx, ServerTTL); err != nil {
+		if id, ttl, err = s.grantLease(ctx, s.serverTTL); err != nil {
 			return err
 		}
 		_, err = s.client.Put(ctx, path, string(value), clientv3.WithLease(id))

@@ -66,6 +66,9 @@ type Config struct {
 	// LeaderTTL replaces the constant LeaderTTL, unless it is zero. A test that writes as the leader sets a longer
 	// one, so that it keeps its term on a busy machine.
 	LeaderTTL time.Duration
+	// ServerTTL replaces the constant ServerTTL, unless it is zero. A test that imitates a server sets a longer one,
+	// because the imitation doesn't register again.
+	ServerTTL time.Duration
 }
 
 func (c Config) validate() error {
@@ -82,7 +85,7 @@ type Store struct {
 	client  *clientv3.Client
 	clock   func() time.Time
 
-	leaderTTL time.Duration
+	leaderTTL, serverTTL time.Duration
 
 	// endpoints has all of Config.Endpoints. The etcd client uses only the endpoints of voting members.
 	endpoints []string
@@ -121,7 +124,7 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 	s := &Store{
 		log: cfg.Logger, clock: clock, endpoints: cfg.Endpoints, memberCheckSignal: make(chan struct{}, 1),
 		etcdContact: etcdContactTracker{baseTime: clock()}, revisionHistory: revisionHistory{dataLost: make(chan struct{})},
-		leaderTTL: cmp.Or(cfg.LeaderTTL, LeaderTTL),
+		leaderTTL: cmp.Or(cfg.LeaderTTL, LeaderTTL), serverTTL: cmp.Or(cfg.ServerTTL, ServerTTL),
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)

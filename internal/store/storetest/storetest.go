@@ -38,6 +38,9 @@ type Server struct {
 // longer than the default.
 const LongLeaderTTL = 30 * time.Second
 
+// LongServerTTL is a store.Config.ServerTTL with which the record of an imitated server stays until the test ends it.
+const LongServerTTL = time.Hour
+
 // StartEtcd starts an etcd server and returns its endpoints. It stops with the test.
 func StartEtcd(t testing.TB) []string {
 	t.Helper()
