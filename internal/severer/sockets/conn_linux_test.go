@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net/netip"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,6 +27,12 @@ func TestKernelErrorsAreClassified(t *testing.T) {
 		if got := translateKernelError(fmt.Errorf("doing it: %w", c.err)); !errors.Is(got, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
+	}
+}
+
+func TestUnsentBytesAreWhereTheKernelHasThem(t *testing.T) {
+	if want := unsafe.Offsetof(unix.TCPInfo{}.Notsent_bytes); unsentBytesOffset != want {
+		t.Errorf("the offset is %d, want %d", unsentBytesOffset, want)
 	}
 }
 

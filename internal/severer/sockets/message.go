@@ -155,9 +155,11 @@ func parseSocket(b []byte) (Socket, error) {
 	return s, nil
 }
 
-// correctedWriteQueue returns the length of the write queue at the moment of tcpInfo. The kernel reads the queue first,
-// and then locks the socket to fill tcp_info. An acknowledgement between the two would count both in WriteQueue and in
-// BytesAcked, and so look like a write of the process. With no segment in flight, only unsent bytes can be in the queue.
+// correctedWriteQueue returns the write queue without the bytes that were acknowledged while the kernel listed the
+// socket. The kernel reads the queue first, and then locks the socket to fill tcp_info. An acknowledgement between the
+// two would count both in WriteQueue and in BytesAcked, and so look like a write of the process.
+//
+// The correction works only if no segment is in flight, because the queue then has only unsent bytes.
 func correctedWriteQueue(s Socket, tcpInfo []byte) uint32 {
 	if s.State == Listen || s.TCPInfo.UnackedSegments > 0 || len(tcpInfo) < unsentBytesOffset+4 {
 		return s.WriteQueue

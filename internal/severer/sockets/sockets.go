@@ -118,7 +118,8 @@ type Socket struct {
 	Inode uint32
 	// RetransmitTimeouts is how often in a row the retransmission timer has expired.
 	RetransmitTimeouts uint8
-	// TCPInfo is nil if the query didn't request it, or the kernel doesn't provide it.
+	// TCPInfo is nil if the query didn't request it, or the kernel doesn't provide it. The kernel reads it just after
+	// the queues, so BytesReceived can include a segment that ReadQueue lacks.
 	TCPInfo *TCPInfo
 
 	id socketID
