@@ -100,7 +100,7 @@ create_cgroup() {
 unplug_old_pods() {
 	in_network "$lab-$1" ip -o link show type veth |
 		awk -F '[:@] *' '/ master cni0 / { print "link delete " $2 }' |
-		in_network "$lab-$1" ip -force -batch - 2>/dev/null || true # A namespace may end meanwhile.
+		in_network "$lab-$1" ip -force -batch - || true # A link is gone if its namespace has just ended.
 }
 
 start_node() {
