@@ -310,6 +310,10 @@ type HandoverOrder struct {
 	// True if the receiver may be the last ready pod of a Service.
 	// +optional
 	ToLastPod bool `json:"toLastPod,omitempty"`
+	// True while the pod stays in its Services, because a request may have blocked it. The severer then closes no
+	// connection, and only hands the other requests over.
+	// +optional
+	InService bool `json:"inService,omitempty"`
 }
 
 // DrainOrder asks the severer to send the HTTP clients of a pod elsewhere, without failing a request.

@@ -52,6 +52,7 @@ var families = map[string]func(seed uint64) services.World{
 	"impatient":   services.ImpatientWorld,
 	"slow":        services.SlowWorld,
 	"no-fault":    services.FaultlessWorld,
+	"retry":       services.RetryWorld,
 	"hot":         services.HotWorld,
 }
 

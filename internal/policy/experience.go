@@ -68,7 +68,7 @@ func (e Experience) IsWorseThan(before Experience, room Room, sparesFailures boo
 	if min(e.Requests.Ended, before.Requests.Ended) < minComparableAnswers {
 		e.Wait, before.Wait = 0, 0
 	}
-	if e.Waiting <= before.Waiting+before.Waiting/2+chanceWaiting { // long polls come and go
+	if !DoMoreClientsWait(e, before) {
 		e.Waiting = 0
 	}
 	delay := e.delay()
@@ -77,6 +77,11 @@ func (e Experience) IsWorseThan(before Experience, room Room, sparesFailures boo
 	}
 	isWorthWaiting := (sparesFailures || before.Requests.hasFewerGoodAnswersThan(e.Requests)) && delay < MinWait
 	return e.Requests.hasFewerGoodAnswersThan(before.Requests) || isClearlyLonger(delay, before.delay()) && !isWorthWaiting
+}
+
+// DoMoreClientsWait reports whether the number of waiting clients has clearly grown. Long polls come and go.
+func DoMoreClientsWait(now, before Experience) bool {
+	return now.Waiting > before.Waiting+before.Waiting/2+chanceWaiting
 }
 
 // IsSuspiciouslyQuick reports whether the pods answer so much sooner than they did that they may refuse their work.

@@ -30,8 +30,11 @@ func (r Room) IsEmpty() bool { return r.pods == 0 }
 // IsUsedUp reports whether there is no pod, or most can't keep up with the clients that they have.
 func (r Room) IsUsedUp() bool { return r.IsEmpty() || 2*r.withQueue > r.pods }
 
+// HasQueue reports whether a pod can't keep up with the clients that it has.
+func (r Room) HasQueue() bool { return r.withQueue > 0 }
+
 // IsDoubtful reports whether the clients of one more pod might be too many. The counts don't show how many requests a
 // pod can work on at once. So room is only certain while pods with a single worker each would be idle half of the time.
 func (r Room) IsDoubtful() bool {
-	return r.withQueue > 0 || 2*r.waited >= time.Duration(r.pods)*wire.RequestWindow
+	return r.HasQueue() || 2*r.waited >= time.Duration(r.pods)*wire.RequestWindow
 }

@@ -106,6 +106,9 @@ type ClientWaits struct {
 	IsRemembered bool `json:"remembered,omitempty"`
 	// IsBehindProxy is true if the server that doesn't read is behind a proxy in its pod, which may still answer probes.
 	IsBehindProxy bool `json:"behindProxy,omitempty"`
+	// HoldsSuspect is true if the server has stopped reading after a request that may be the cause, and all its clients
+	// use HTTP/1.x connections that allow a handover.
+	HoldsSuspect bool `json:"holdsSuspect,omitempty"`
 	// HasTraffic is true if the server has worked on a request within the last minutes.
 	HasTraffic bool `json:"traffic,omitempty"`
 	// LongRequests is zero unless the server has had such requests within the last minutes.

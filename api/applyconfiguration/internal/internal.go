@@ -437,6 +437,9 @@ var schemaYAML = typed.YAMLObject(`types:
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.HandoverOrder
   map:
     fields:
+    - name: inService
+      type:
+        scalar: boolean
     - name: receiverUID
       type:
         namedType: io.k8s.apimachinery.pkg.types.UID

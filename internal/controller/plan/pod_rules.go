@@ -16,6 +16,7 @@ const (
 	RuleRecovered         Rule = "Recovered"
 	RuleLeftInVain        Rule = "LeftInVain"
 	RuleFailsTooOften     Rule = "FailsTooOften"
+	RuleBlockedByRequest  Rule = "BlockedByRequest"
 	RuleOutOfService      Rule = "OutOfService"
 	RuleSlow              Rule = "Slow"
 	RuleWorks             Rule = "Works"
@@ -44,6 +45,7 @@ var podRules = [...]struct {
 	{RuleRecovered, (*podPlanner).returnAfterRecovery},
 	{RuleLeftInVain, (*podPlanner).returnForSharedDependency},
 	{RuleFailsTooOften, (*podPlanner).returnOnlyIfNeeded},
+	{RuleBlockedByRequest, (*podPlanner).stayForRepeats},
 	{RuleOutOfService, (*podPlanner).stayOut},
 	// Pods that haven't failed.
 	{RuleSlow, (*podPlanner).tryWithoutSlowPod},

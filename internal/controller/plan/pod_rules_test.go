@@ -53,6 +53,16 @@ func answersAgain(_ *slowFleet, pod *ServerState) {
 	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonRecovering}
 }
 
+// isBlockedByRequest gives a hung pod a Failover that has run for 5 s.
+func isBlockedByRequest(f *slowFleet, pod *ServerState) {
+	isHung(f, pod)
+	isOut(f, pod)
+	pod.Move.BeganAt, pod.BlockingRequest.Deadline = f.now.Add(-5*time.Second), f.now.Add(time.Second)
+	f.active = append(f.active, ActiveFailover{Server: pod.Name, Reason: pod.Move.Reason})
+}
+
+func stopsHandover(_ *slowFleet, pod *ServerState) { pod.BlockingRequest.IsHandoverStopped = true }
+
 func forPeers(change podChange) podChange {
 	return func(f *slowFleet, _ *ServerState) {
 		for i := range f.servers[1:] {
@@ -81,6 +91,12 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"it fails too often, but its peers hang", changes{isHealthy, isOut, failsTooOften, forPeers(isHung)}, RuleFailsTooOften, returns},
 		{"its peers have become worse", changes{answersLate, isOut, forPeers(hasQueue)}, RuleUndone, getsClients},
 		{"worse peers don't bring a hung pod back", changes{isHung, isOut, wereWorse, forPeers(hasQueue)}, RuleOutOfService, staysOut},
+		{"a request has blocked it", changes{isBlockedByRequest}, RuleBlockedByRequest, getsClients},
+		{"the same at its deadline", changes{isBlockedByRequest, func(f *slowFleet, s *ServerState) { s.BlockingRequest.Deadline = f.now }}, RuleOutOfService, staysOut},
+		{"the same while its clients pile up", changes{isBlockedByRequest, func(_ *slowFleet, s *ServerState) { s.Clients.Waiting = 10 }}, RuleOutOfService, staysOut},
+		{"the same while the receiver has a queue", changes{isBlockedByRequest, forPeers(hasQueue)}, RuleOutOfService, staysOut},
+		{"the same without a handover", changes{isBlockedByRequest, stopsHandover}, RuleOutOfService, staysOut},
+		{"a repeat has blocked the receiver", changes{isBlockedByRequest, stopsHandover, func(f *slowFleet, _ *ServerState) { isHung(f, &f.servers[1]) }}, RuleBlockedByRequest, getsClients},
 		{"it is slow", nil, RuleSlow, leaves},
 		{"it is slow, and its peers are busy", changes{forPeers(func(_ *slowFleet, s *ServerState) { s.Load = 80 })}, RuleSlow, getsClients},
 		{"it works", changes{isHealthy}, RuleWorks, getsClients},

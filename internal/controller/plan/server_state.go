@@ -31,7 +31,8 @@ type ServerState struct {
 	// IsIndispensable is true if one of the pod's Services has no other ready pod in service.
 	IsIndispensable bool
 	// HungProcess is set if one process of a pod hangs, while the others work.
-	HungProcess HungProcess `json:",omitzero"`
+	HungProcess     HungProcess     `json:",omitzero"`
+	BlockingRequest BlockingRequest `json:",omitzero"`
 	// IsDependencyShared is true if the pod or its hung process waits for a dependency that other pods use too.
 	// IsDependencyUndecided is true while the severers find that out.
 	IsDependencyShared, IsDependencyUndecided bool

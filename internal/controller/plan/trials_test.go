@@ -16,6 +16,7 @@ type slowFleet struct {
 	policy  Policy
 	brake   verdict.Brake
 	servers []ServerState
+	active  []ActiveFailover
 }
 
 func newSlowFleet(size int) *slowFleet {
@@ -60,7 +61,7 @@ func (f *slowFleet) carryOut(reason string) {
 
 func (f *slowFleet) decideAfter(d time.Duration) Decision {
 	f.now = f.now.Add(d)
-	decision := DecideForPods(f.now, f.policy, f.brake, f.servers, nil)
+	decision := DecideForPods(f.now, f.policy, f.brake, f.servers, f.active)
 	f.policy.History = decision.History
 	return decision
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
@@ -69,6 +70,12 @@ func (c readCounts) add(s sockets.Socket) {
 }
 
 func (c readCounts) of(k httpflow.Key) uint64 { return c[k] }
+
+// HasSuspects reports whether a pod has read a request that may have blocked it: see httpflow.Suspects.
+func (n *Node) HasSuspects(uid types.UID) bool {
+	p, _ := n.findPod(uid) // Problem returns the error
+	return p != nil && len(p.recentSuspects()) > 0
+}
 
 // recentSuspects returns suspects that are at most RepeatCheckInterval old, or the last ones if it can't list the
 // sockets.

@@ -130,7 +130,7 @@ func TestAServerThatDoesNotReadStaysSoWithoutItsConnections(t *testing.T) {
 	if s.run(policy.StallMemory-time.Second, nil); !s.waits.IsNotReading || !s.waits.IsRemembered {
 		t.Errorf("without connections, got %+v", s.waits)
 	}
-	if s.run(time.Second, nil); s.waits != (Waits{}) {
+	if s.run(time.Second, nil); s.waits != (Waits{IsBlocked: true}) {
 		t.Errorf("in the end, got %+v", s.waits)
 	}
 }

@@ -15,6 +15,8 @@ type Waits struct {
 	// Unread is the number of clients whose request has been unread for policy.MinWait. Longest is their longest wait.
 	Unread  int
 	Longest time.Duration
+	// IsBlocked is true if the server runs, but has done nothing since it left input unread.
+	IsBlocked bool
 	// IsNotReading is true if the server has ignored its clients' requests for Reading.Timeout.
 	IsNotReading bool
 	// IsRemembered is true if IsNotReading comes from earlier scans only, because nothing waits any more.
@@ -36,6 +38,7 @@ func (m *Meter) Waits(r Reading) Waits {
 		m.reader.state = provenNotReading
 	}
 	w := Waits{IsNotReading: m.reader.state == provenNotReading, HasFreedWorker: m.hasFreedWorker, QueueStuckFor: m.queueStuckFor()}
+	w.IsBlocked = m.reader.isBlocked() && !m.port.IsStopped
 	w.IsRemembered = w.IsNotReading && m.reader.waitSeenAt.Before(m.now)
 	hasClients, hasNewInput := false, false
 	for _, c := range m.conns {

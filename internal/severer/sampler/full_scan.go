@@ -127,7 +127,7 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 			w.callers.add(now, c.Remote.Addr().WithZone(""), c.Local.Addr())
 		}
 		if w.target.handsOver && c.Caller == podconns.Client && c.State == sockets.Established {
-			w.countMovable(c.Socket)
+			w.countMovable(c.Socket, pod.Measure(c).IsFromNode)
 		}
 		if c.Port == w.target.Port {
 			w.meter.Add(pod.Measure(c))

@@ -14,6 +14,7 @@ import (
 type handoverReader interface {
 	Problem(types.UID) error
 	Protocol(types.UID, sockets.Socket) handover.Protocol
+	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time
 	PausedAt(types.UID) time.Time
 }
@@ -30,12 +31,16 @@ type movableCounts struct {
 	http1, http2, none int
 	// tooOld is the part of none that could be moved if the severer had seen the connections begin.
 	tooOld int
+	// fromNode is the part of none that has the address of the pod's node, as a probe of the kubelet does.
+	fromNode int
 }
 
 func (c movableCounts) areAllMovable() bool { return c.http1+c.http2 > 0 && c.none == 0 }
 
+func (c movableCounts) areAllHTTP1() bool { return c.http2 == 0 && c.none == c.fromNode }
+
 // countMovable adds a client connection to the counts of the current full scan.
-func (w *serverWatcher) countMovable(s sockets.Socket) {
+func (w *serverWatcher) countMovable(s sockets.Socket, isFromNode bool) {
 	c := &w.movableCounts
 	switch w.handover.Protocol(w.target.UID, s) {
 	case handover.HTTP1:
@@ -46,11 +51,20 @@ func (w *serverWatcher) countMovable(s sockets.Socket) {
 		c.none++
 	case handover.Other, handover.UnprovenHTTP2:
 		c.none++
+		if isFromNode {
+			c.fromNode++
+		}
 		if w.hasMissedStart != nil && w.hasMissedStart(s.Local, s.Remote) {
 			c.tooOld++
 		}
 	case handover.Undecided:
 	}
+}
+
+// holdsSuspect returns wire.ClientWaits.HoldsSuspect for the last full scan. A short block isn't worth a report.
+func (w *serverWatcher) holdsSuspect() bool {
+	hangs := w.waits.IsBlocked && (w.waits.IsNotReading || w.isServerSuspect())
+	return hangs && w.target.handsOver && w.movableCounts.areAllHTTP1() && w.handover.HasSuspects(w.target.UID)
 }
 
 // unmovableToReport returns the reported number of unmovable connections, until count differs from it by a quarter.

@@ -329,6 +329,7 @@ func (w *serverWatcher) reportScanResult(now time.Time) {
 	counts := w.clientCountsToReport(now)
 	o.Connections, o.OtherPortConnections = &counts.onMainPort, counts.onOtherPorts
 	w.updateWaitReport(now)
+	w.waitReport.HoldsSuspect = w.holdsSuspect()
 	o.CannotHandOver = w.handoverProblem()
 	if o.CannotHandOver == "" {
 		o.UnmovableConnections = unmovableToReport(w.lastReportedObservation.UnmovableConnections, w.movableCounts.tooOld)

@@ -132,7 +132,7 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 		return t, err
 	}
 	var services []corev1.Service
-	mustBeDiverted := !fo.Trims() && !fo.ClosesStuckConnections()
+	mustBeDiverted := !fo.Trims() && !fo.ClosesStuckConnections() && !order.Handover.InService
 	needsReceivers := order.Handover.RequestsPerSecond > 0 || order.Drain.ToAnyPod && !fo.Trims()
 	if mustBeDiverted || needsReceivers {
 		if services, err = k.findServices(ctx, &pod); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -84,6 +85,12 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 		j.reportHandoverProblem(err)
 	}
 	return begun > 0
+}
+
+// handOverInService runs a round for a failed pod that still gets new connections.
+func (j *severJob) handOverInService(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) {
+	j.handOver(ctx, order, meter.PromptTime, now)
+	j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The pod is still in service, so the severer only hands requests over."})
 }
 
 func (j *severJob) reportHandoverProblem(err error) {

@@ -67,6 +67,20 @@ func TestOnlyAWorkingHandoverDelaysAReset(t *testing.T) {
 	}
 }
 
+func TestAPodInServiceLosesNoConnectionBeforeACheckShowsThatItHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 10)
+		s.severer.taker = fakeTaker{prospect: handover.None}
+		s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: 100, FirstWave: 10, Handover: v1alpha1.HandoverOrder{RequestsPerSecond: 100, InService: true}})
+		synctest.Wait()
+		s.targetErr = cannotSever(v1alpha1.ReasonNotDiverted, "The Service still routes to the pod.")
+		s.renewOrderFor(100, 10, 2*time.Second)
+		if s.closedCount() != 0 || s.lastCondition().reason != v1alpha1.ReasonNotDiverted {
+			t.Errorf("the severer has closed %d connections, and says %+v", s.closedCount(), s.lastCondition())
+		}
+	})
+}
+
 func TestAReceiverIsReadyInAllServicesOfThePort(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "1", UID: "1", Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "false"}}}
 	var services []corev1.Service

@@ -108,6 +108,7 @@ type severJob struct {
 	handover                handoverState
 	drain                   *drainer
 	unroutedSince           time.Time // when the severer first saw that no Service routes to the pod
+	isInService             bool      // HandoverOrder.InService of the last order
 	retryAt                 time.Time // after an error, the job does nothing before this time
 	statusReporter          statusReporter
 }
@@ -213,6 +214,10 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 			"clientsPerSecond", order.ClientsPerSecond, "firstWave", order.FirstWave)
 	}
 	j.hasReceivedOrder = true
+	if j.isInService && !order.Handover.InService { // the last check didn't ask whether the pod has left its Services
+		j.closeNamespace()
+	}
+	j.isInService = order.Handover.InService
 	if wait := j.retryAt.Sub(now); wait > 0 {
 		return wait
 	}
@@ -229,6 +234,8 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 		err = j.closeSurplusConns(ctx, fo, order, now)
 	case fo.ClosesStuckConnections():
 		err = j.closeStuckConns(ctx, order, now)
+	case order.Handover.InService:
+		j.handOverInService(ctx, order, now)
 	default:
 		pause, err = j.closeConnsOfFailedPod(ctx, order, now)
 	}

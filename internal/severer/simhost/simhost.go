@@ -65,6 +65,7 @@ type Handover interface {
 	Prospect(types.UID, sockets.Socket) handover.Prospect
 	Protocol(types.UID, sockets.Socket) handover.Protocol
 	Problem(types.UID) error
+	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time
 	PausedAt(types.UID) time.Time
 }

@@ -33,7 +33,7 @@ func (s *simulation) scheduleFault() {
 func (p *pod) stallLength(c *conn) time.Duration {
 	f, now := p.sim.world.Fault, p.sim.now
 	beganAt := f.At
-	if f.Repeats > 0 && f.isStall() && f.Kind != LongRequests {
+	if f.Repeats > 0 && f.Every >= f.Length && f.isStall() && f.Kind != LongRequests {
 		beganAt += min((now-f.At)/f.Every, time.Duration(f.Repeats)) * f.Every
 	}
 	beganAt = max(beganAt, p.startedAt)
@@ -67,6 +67,11 @@ func (p *pod) setFault(f Fault, isOn bool) {
 		for i := 0; isOn && i < f.Size; i++ {
 			c := p.sim.addClient(Clients{Kind: Fresh, StartsOnVictim: true})
 			c.send(&request{client: c, kind: longRequest, compute: f.Length, closesConn: true})
+		}
+	case RetriedRequest:
+		if isOn {
+			c := p.sim.addClient(Clients{Kind: Fresh, Timeout: f.Every, StartsOnVictim: p.sim.now == f.At})
+			c.send(&request{client: c, kind: longRequest, route: c.requestRandom.Uint64(), compute: f.Length, closesConn: true})
 		}
 	case Deadlock, BrokenRoute:
 		p.isLocked = isOn

@@ -103,6 +103,18 @@ func ImpatientWorld(seed uint64) World {
 	return w
 }
 
+// RetryWorld returns a Service with two or three pods and little load. One request blocks each pod that gets it, and its
+// client makes three attempts.
+func RetryWorld(seed uint64) World {
+	d := dice{newRandom(seed, forWorld, 5)}
+	return World{
+		Seed: seed, Nodes: 3, Pods: 2 + int(seed%2), Server: uvicorn, Readiness: httpProbe, Liveness: httpProbe,
+		ProxyDelay: d.duration(50*time.Millisecond, time.Second), Duration: 100 * time.Second,
+		Clients: []Clients{{Kind: oneOf(d, KeptAlive, Pool, Fresh), Count: 12, Every: time.Second, Compute: quickRequest, Timeout: 10 * time.Second}},
+		Fault:   Fault{Kind: RetriedRequest, At: d.duration(15*time.Second, 25*time.Second), Length: Forever, Repeats: 2, Every: oneOf(d, 3*time.Second, 5*time.Second, 10*time.Second)},
+	}
+}
+
 // HotWorld returns a world without a fault, in which 70 to 100 % of the clients start on one pod and keep their
 // connections, as after a scale-up. They ask for 105 to 200 % of that pod's time, and at most 70 % of the Service's.
 func HotWorld(seed uint64) World {

@@ -65,6 +65,11 @@ func (n *nodeHandover) Problem(types.UID) error            { return nil }
 func (n *nodeHandover) DequeuedAt(uid types.UID) time.Time { return n.forPod(uid).dequeuedAt }
 func (n *nodeHandover) PausedAt(uid types.UID) time.Time   { return n.forPod(uid).pausedAt }
 
+func (n *nodeHandover) HasSuspects(uid types.UID) bool {
+	repeat := &request{kind: longRequest, sentAt: n.sim.now}
+	return slices.ContainsFunc(n.sim.pods, func(p *pod) bool { return podUID(p) == uid && p.suspects(repeat) })
+}
+
 func (n *nodeHandover) Prospect(_ types.UID, s sockets.Socket) handover.Prospect {
 	if s.TCPInfo == nil {
 		return handover.None

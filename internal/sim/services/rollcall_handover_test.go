@@ -38,6 +38,22 @@ func TestTheLastPodGetsRequestsOnlyIfThePresenceAllowsIt(t *testing.T) {
 	}
 }
 
+// Both worlds route a new connection alike while they have the same endpoints.
+func TestRepeatsOnNewConnectionsBlockNoMorePodsThanInTheTwin(t *testing.T) {
+	t.Parallel()
+	var failed, failedInTwin int
+	for seed := range testsize.Choose[uint64](12, 40) {
+		r := compare(t, RetryWorld(seed))
+		failed, failedInTwin = failed+r.With.Errors(), failedInTwin+r.Twin.Errors()
+		if r.With.Restarts > r.Twin.Restarts || r.Failovers == 0 {
+			t.Errorf("seed %d:\n%s", seed, r)
+		}
+	}
+	if failed > failedInTwin {
+		t.Errorf("%d requests failed, in the twins %d", failed, failedInTwin)
+	}
+}
+
 func TestADrainLeavesOnlyTheStreams(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []ClientKind{KeptAlive, Pool, Channel} {

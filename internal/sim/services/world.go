@@ -149,6 +149,9 @@ const (
 	Block FaultKind = "blocked"
 	// LongRequests are requests that each occupy a worker for the fault's length.
 	LongRequests FaultKind = "long requests"
+	// RetriedRequest occupies a worker as LongRequests do. Its client gives up after Fault.Every, and repeats it on a new
+	// connection, Fault.Repeats times.
+	RetriedRequest FaultKind = "retried request"
 	// Deadlock makes all requests wait for a lock. The health check doesn't need the lock.
 	Deadlock FaultKind = "deadlock"
 	// BrokenRoute is a Deadlock for one in Fault.Size requests, as if these requests needed an exhausted pool.
@@ -179,14 +182,14 @@ type Fault struct {
 	// long. For BrokenRoute, one in Size requests hangs.
 	Size int
 	// Repeats is how often the fault begins again, and Every is the time from one beginning to the next. Every may be
-	// shorter than Length only for LongRequests.
+	// shorter than Length only for LongRequests and RetriedRequest.
 	Repeats int
 	Every   time.Duration
 }
 
 // isStall reports whether the fault keeps a server from answering at all.
 func (f Fault) isStall() bool {
-	return f.Kind == Stop || f.Kind == Block || f.Kind == LongRequests || f.Kind == Deadlock
+	return f.Kind == Stop || f.Kind == Block || f.Kind == LongRequests || f.Kind == RetriedRequest || f.Kind == Deadlock
 }
 
 // outlastsRestart reports whether the fault has its cause outside the container. A slow pod has a noisy neighbour.

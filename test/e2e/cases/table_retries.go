@@ -16,7 +16,9 @@ const (
 	// retryWatch lasts until the liveness probe has restarted the pod of the last attempt.
 	retryWatch = 55 * time.Second
 	// retryRuns is how often a case runs in which kube-proxy chooses the pods of the retries at random.
-	retryRuns = 4
+	retryRuns = 8
+	// lastRetryAfter is when the client makes its last attempt.
+	lastRetryAfter = 10 * time.Second
 )
 
 // likeTheLabel has the settings of the recommended values, but decides on the last pod itself.
@@ -55,6 +57,7 @@ func retryComparisonCases() []testCase {
 		for _, pods := range []int{2, 3} {
 			c := retryCase("new", pods, blockingRequest(1), "new connections")
 			c.name, c.spareFailovers = fmt.Sprintf("%s-run-%d", c.name, run+1), pods-1
+			c.want = append(c.want, staysForRepeats)
 			all = append(all, c)
 		}
 	}
@@ -63,6 +66,12 @@ func retryComparisonCases() []testCase {
 	}
 	return all
 }
+
+// staysForRepeats demands that the Service can choose the blocked pod for each attempt, as it can in the twin.
+var staysForRepeats = expectation{"stays for the repeats", func(o *outcome) error {
+	after := o.firstLeftAt.Sub(o.faultAt)
+	return unless(o.firstLeftAt.IsZero() || after > lastRetryAfter, "a pod left the Service after %s", seconds(after))
+}}
 
 // retryCells returns the failed requests with handoverToLastPod, without it, and in the twin. The restarts follow.
 func retryCells(o *outcome) (cells []string) {
@@ -106,5 +115,5 @@ func formatRetries(selected []testCase, reports []report) string {
 		"Twelve other clients send a POST a second on kept-alive connections, with a timeout of 10 s. " +
 		fmt.Sprintf("All pods have Kubernetes' default readiness and liveness probes, and a grace period of 1 s. A run lasts %.0f s. ", retryWatch.Seconds()) +
 		"Rollcall has the settings of the label, and the twin has only the probes.\n\n" + results.Table(totals) +
-		"\nEach restart is a pod that the request has blocked. A run with new connections passes if it has measured a real fault, whatever its figures are.\n\n" + results.Table(runs)
+		"\nEach restart is a pod that the request has blocked. A run with new connections passes if no pod has left the Service before the last attempt. Chance decides its figures.\n\n" + results.Table(runs)
 }

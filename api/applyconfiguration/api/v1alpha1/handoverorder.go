@@ -17,6 +17,9 @@ type HandoverOrderApplyConfiguration struct {
 	RequestsPerSecond *int32 `json:"requestsPerSecond,omitempty"`
 	// True if the receiver may be the last ready pod of a Service.
 	ToLastPod *bool `json:"toLastPod,omitempty"`
+	// True while the pod stays in its Services, because a request may have blocked it. The severer then closes no
+	// connection, and only hands the other requests over.
+	InService *bool `json:"inService,omitempty"`
 }
 
 // HandoverOrderApplyConfiguration constructs a declarative configuration of the HandoverOrder type for use with
@@ -46,5 +49,13 @@ func (b *HandoverOrderApplyConfiguration) WithRequestsPerSecond(value int32) *Ha
 // If called multiple times, the ToLastPod field is set to the value of the last call.
 func (b *HandoverOrderApplyConfiguration) WithToLastPod(value bool) *HandoverOrderApplyConfiguration {
 	b.ToLastPod = &value
+	return b
+}
+
+// WithInService sets the InService field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the InService field is set to the value of the last call.
+func (b *HandoverOrderApplyConfiguration) WithInService(value bool) *HandoverOrderApplyConfiguration {
+	b.InService = &value
 	return b
 }

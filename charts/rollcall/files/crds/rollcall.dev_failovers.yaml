@@ -709,6 +709,11 @@ spec:
                     description: 'Which pod gets the unread HTTP requests, and how
                       fast. Absent: none does.'
                     properties:
+                      inService:
+                        description: |-
+                          True while the pod stays in its Services, because a request may have blocked it. The severer then closes no
+                          connection, and only hands the other requests over.
+                        type: boolean
                       receiverUID:
                         description: The UID of the only pod that may get them.
                         type: string

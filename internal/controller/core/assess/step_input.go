@@ -102,6 +102,7 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		}
 		in.Sever.Handover, in.Sever.DrainsConnections = group.handoverStatus(fo), group.mayDrain(fo)
 		in.Sever.HandsOverToLastPod = group.HandsOverToLastPod()
+		in.Sever.StaysForRepeats = group.PlanDecision.Rulings[server].Rule == plan.RuleBlockedByRequest
 		in.Sever.AnswersWithErrors = v.Reason == verdict.ReasonRequestsFail && policy.AreMostFailuresErrors(v.Outlier.Proof.Own)
 		in.Sever.FailsNearlyAll = verdict.FailsNearlyAll(&v)
 		in.Sever.IsPodWithdrawing = (pod.Terminating || !pod.Ready) && !v.State.IsFailed() && !readsNothing(group.Evidence[server].Kernel)

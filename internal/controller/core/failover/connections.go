@@ -158,7 +158,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	// The order to close connections expires while the API server is down, because it can't be renewed. That
 	// time must not count toward the Failover's timeout.
 	orderExpired := s.Status.Sever != nil && in.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if orderExpired || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
+	if orderExpired || in.Sever.StaysForRepeats || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
 		c.LastProgressAt = in.Now
 	}
 	s.trackLastConnections(in, left)
@@ -194,7 +194,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= s.settleTime(in); {
 	case isSettled && c.EndedWithPod && c.SeveredIfAllMove > in.severedConnections() && !isForFailedServer(fo):
 		return s.cancelAfterExit(fo, in)
-	case left == 0 && isSettled:
+	case left == 0 && isSettled && !in.Sever.StaysForRepeats:
 		// The other servers' counts can miss these clients, because severers report small changes late.
 		s.Status.Moved = int32(max(moved, clients))
 		s.Status.MovedBy.OwnTimeout = s.Status.Moved - s.Status.MovedBy.Severed

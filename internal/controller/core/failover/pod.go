@@ -14,6 +14,9 @@ import (
 // connections.
 const proxyPropagationDelay = 250 * time.Millisecond
 
+const repeatsMessage = "A request may have blocked the pod, and its repeats would block the others. " +
+	"So the pod stays in service until its deadline, and the severer hands its other requests over."
+
 // Pod is a pod behind a Service. It never reads its directive, which only records that the pod is out of service. The
 // severer moves its clients, and counts its connections.
 type Pod struct {
@@ -50,6 +53,9 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 	if IsTrial(fo) && rate > 0 {
 		s.setState(fo, in, v1alpha1.ReasonMoving, trialMessage)
 	}
+	if in.Sever.StaysForRepeats {
+		return s.orderHandoverInService(fo, in, rate)
+	}
 	hasFailed := in.hasProvenFailure() && !IsTrial(fo)
 	onlyDrains := in.Sever.DrainsConnections && (IsTrial(fo) || !isCreatedByController(fo) && (in.ServerState == verdict.Alive || in.Sever.IsPodWithdrawing))
 	if rate <= 0 || !in.allowsSevering(fo) || !hasFailed && !onlyDrains || !s.isSameInstance(in) {
@@ -64,6 +70,20 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.setSeverOrder(in, v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Drain: drain})
 	}
 	return s.limitSeverOrder(fo, in, order)
+}
+
+// orderHandoverInService has the severer hand over the requests of a hung pod that still gets new connections.
+func (s Step) orderHandoverInService(fo *v1alpha1.Failover, in StepInput, rate float64) Step {
+	s.setState(fo, in, v1alpha1.ReasonMoving, repeatsMessage)
+	if rate <= 0 || !in.allowsOrder(fo) || !in.hasProvenFailure() || !s.isSameInstance(in) {
+		return s.withdrawSeverOrder()
+	}
+	order := v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Handover: in.Sever.handoverOrder(in.newSeverOrder(rate).ClientsPerSecond)}
+	if order.Handover.ReceiverUID == "" {
+		return s.withdrawSeverOrder()
+	}
+	order.Handover.InService = true
+	return s.setSeverOrder(in, order)
 }
 
 // limitSeverOrder restricts the order to close the connections of a pod behind a Service, because closing a

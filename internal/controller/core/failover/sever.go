@@ -58,6 +58,8 @@ type SeverInput struct {
 	Handover v1alpha1.HandoverStatus
 	// HandsOverToLastPod is true if the receiver may be the last ready pod of a Service.
 	HandsOverToLastPod bool
+	// StaysForRepeats is true while the pod stays in its Services, because a request may have blocked it.
+	StaysForRepeats bool
 	// DrainsConnections is true if the severer may tell HTTP clients to send their next requests elsewhere. Like a
 	// handover, this fails no request.
 	DrainsConnections bool
@@ -117,11 +119,15 @@ func changesHandover(old, updated v1alpha1.FailoverStatus) bool {
 	return old.Handover != updated.Handover
 }
 
-// allowsSevering reports whether the conditions hold that every order to close all connections needs. The Presence must
-// allow it, and the Failover's directive must be in etcd. No Service may route to the server, and its node must work.
+// allowsOrder reports whether the conditions hold that every order for all connections of a server needs. The Presence
+// must allow it, the Failover's directive must be in etcd, and the server's node must work.
+func (in StepInput) allowsOrder(fo *v1alpha1.Failover) bool {
+	return in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && !in.Sever.NodeFailed && DrainsServer(fo) && in.hasDirectiveOf(fo)
+}
+
+// allowsSevering reports whether connections may close. Their clients would reconnect to a server that is still in service.
 func (in StepInput) allowsSevering(fo *v1alpha1.Failover) bool {
-	return in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.PodOutOfService && !in.Sever.NodeFailed &&
-		DrainsServer(fo) && in.hasDirectiveOf(fo)
+	return in.allowsOrder(fo) && in.Sever.PodOutOfService
 }
 
 func (in StepInput) hasProvenFailure() bool { return in.ServerStateProven && in.ServerState.IsFailed() }
