@@ -20,6 +20,7 @@ controller:
   derivedSettings:
     failover:
       handover: HTTP
+      handoverToLastPod: true
       onErrors: true
       onSlowAnswers: true
     followEndpoints: {}

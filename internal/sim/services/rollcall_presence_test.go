@@ -27,7 +27,8 @@ func (s *simulation) countProbes(p *pod, since time.Duration) (probes int) {
 
 func TestTheLabelGivesTheRecommendedSettings(t *testing.T) {
 	// If the values change, check that the simulator models the new settings. Then measure sim-services again.
-	want, err := readServersSpec([]byte("{service: web, followEndpoints: {}, failover: {mode: Automatic, handover: HTTP, onErrors: true, onSlowAnswers: true}}"))
+	want, err := readServersSpec([]byte("{service: web, followEndpoints: {}, " +
+		"failover: {mode: Automatic, handover: HTTP, handoverToLastPod: true, onErrors: true, onSlowAnswers: true}}"))
 	if err != nil {
 		t.Fatal(err)
 	}
