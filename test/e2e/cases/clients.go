@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -118,9 +119,9 @@ func longRequests(count int, duration time.Duration) clients {
 }
 
 // blockingRequest blocks a Python worker for good. Its client makes three attempts of 5 s. They use its pool of
-// connections to the victim, and then new connections to the Service.
-func blockingRequest(pool int) clients {
-	flags := fmt.Sprintf(`retry -path /block/3600 -every 0s -timeout 5s -attempts 3 -pool %d -retry-address "$WEB_SERVICE_HOST:8080"`, pool)
+// connections to the victim, and then new connections to retryAddresses in turn.
+func blockingRequest(pool int, retryAddresses ...string) clients {
+	flags := fmt.Sprintf(`retry -path /block/3600 -every 0s -timeout 5s -attempts 3 -pool %d -retry-addresses "%s"`, pool, strings.Join(retryAddresses, ","))
 	c := goClients("one POST, sent three times", flags, 1).onlyTo(straightToVictim)
 	c.isSlow = true
 	return c

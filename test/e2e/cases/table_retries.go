@@ -15,8 +15,6 @@ const retriesTable = "retries"
 const (
 	// retryWatch lasts until the liveness probe has restarted the pod of the last attempt.
 	retryWatch = 55 * time.Second
-	// retryRuns is how often a case runs in which kube-proxy chooses the pods of the retries at random.
-	retryRuns = 8
 	// lastRetryAfter is when the client makes its last attempt.
 	lastRetryAfter = 10 * time.Second
 )
@@ -42,23 +40,28 @@ func retryCase(name string, pods int, request clients, where string) testCase {
 // pooledRetryCases have the repeats that reach the hung pod.
 func pooledRetryCases() (all []testCase) {
 	for _, pods := range []int{2, 3} {
-		c := retryCase("pooled", pods, blockingRequest(3), "pooled connections to that pod")
+		c := retryCase("pooled", pods, blockingRequest(3, "$WEB_SERVICE_HOST:8080"), "pooled connections to that pod")
 		c.want = append(c.want, failsNoMore, handsOver)
 		all = append(all, c)
 	}
 	return all
 }
 
-// retryComparisonCases are the cases of `make measure NAME=retries`. With new connections, one run says little, so the
-// table compares the sums.
+// retryComparisonCases are the cases of `make measure NAME=retries`.
+//
+// kube-proxy chooses the pod of a new connection at random, and that chance would hide any effect of Rollcall. So there is
+// one case for each choice. The sums are comparable if each choice is as likely as in the twin: see staysForRepeats.
 func retryComparisonCases() []testCase {
 	all := pooledRetryCases()
-	for run := range retryRuns {
-		for _, pods := range []int{2, 3} {
-			c := retryCase("new", pods, blockingRequest(1), "new connections")
-			c.name, c.spareFailovers = fmt.Sprintf("%s-run-%d", c.name, run+1), pods-1
-			c.want = append(c.want, staysForRepeats)
-			all = append(all, c)
+	addresses := []string{podAddresses[straightToVictim], podAddresses[straightToFirstPeer], podAddresses[straightToSecondPeer]}
+	for _, pods := range []int{2, 3} {
+		for second := range pods {
+			for third := range pods {
+				c := retryCase("new", pods, blockingRequest(1, addresses[second], addresses[third]), "new connections")
+				c.name, c.spareFailovers = fmt.Sprintf("%s-to-1-%d-%d", c.name, second+1, third+1), pods-1
+				c.want = append(c.want, staysForRepeats)
+				all = append(all, c)
+			}
 		}
 	}
 	for i := range all {
@@ -115,5 +118,7 @@ func formatRetries(selected []testCase, reports []report) string {
 		"Twelve other clients send a POST a second on kept-alive connections, with a timeout of 10 s. " +
 		fmt.Sprintf("All pods have Kubernetes' default readiness and liveness probes, and a grace period of 1 s. A run lasts %.0f s. ", retryWatch.Seconds()) +
 		"Rollcall has the settings of the label, and the twin has only the probes.\n\n" + results.Table(totals) +
-		"\nEach restart is a pod that the request has blocked. A run with new connections passes if no pod has left the Service before the last attempt. Chance decides its figures.\n\n" + results.Table(runs)
+		"\nThe runs with new connections cover each way in which kube-proxy could route the attempts: `to-1-3-2` means the first, the third and the second pod. " +
+		"Such a run passes if no pod has left the Service before the last attempt, so that all ways are as likely as in the twin. " +
+		"Each restart is a pod that the request has blocked.\n\n" + results.Table(runs)
 }

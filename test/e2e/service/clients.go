@@ -36,10 +36,10 @@ type ClientsConfig struct {
 	Pod string
 	// UsesTLS applies to the kinds post and fresh. They accept any certificate.
 	UsesTLS bool
-	// The kind retry opens Pool connections, and makes up to Attempts attempts. RetryAddress is the ip:port of its further
-	// connections.
+	// The kind retry opens Pool connections, and makes up to Attempts attempts. RetryAddresses has an ip:port for each
+	// further connection, separated by commas.
 	Pool, Attempts int
-	RetryAddress   string
+	RetryAddresses string
 }
 
 // clientKinds are the ways to use a server. Each function serves one client until an error, or until ctx ends.

@@ -3,11 +3,12 @@ package service
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 )
 
 // retryPost sends one POST to Address, and repeats it after each failure, with another request ID. Each attempt takes an
-// open connection from a pool that leads to Address. Without one, it connects to RetryAddress.
+// open connection from a pool that leads to Address. Without one, it connects to the next of RetryAddresses.
 func (c *client) retryPost(ctx context.Context) error {
 	var pool []*connection
 	for range c.Pool {
@@ -21,8 +22,7 @@ func (c *client) retryPost(ctx context.Context) error {
 		}
 		pool = append(pool, conn)
 	}
-	service := *c
-	service.Address = c.RetryAddress
+	service, addresses, dials := *c, strings.Split(c.RetryAddresses, ","), 0
 	next := func() (*connection, error) {
 		for len(pool) > 0 {
 			conn := pool[0]
@@ -30,6 +30,8 @@ func (c *client) retryPost(ctx context.Context) error {
 				return conn, nil
 			}
 		}
+		service.Address = addresses[dials%len(addresses)]
+		dials++
 		return service.connect(ctx)
 	}
 	for attempt := range c.Attempts {

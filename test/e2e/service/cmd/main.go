@@ -78,7 +78,7 @@ func runClients(ctx context.Context, flags *flag.FlagSet, args []string) error {
 	flags.StringVar(&c.Upgrade, "upgrade", "", "a protocol that each POST offers")
 	flags.IntVar(&c.Pool, "pool", 1, "how many connections the kind retry opens first")
 	flags.IntVar(&c.Attempts, "attempts", 3, "how often the kind retry sends its POST")
-	flags.StringVar(&c.RetryAddress, "retry-address", "", "`ip:port` to which the kind retry connects when its pool is empty")
+	flags.StringVar(&c.RetryAddresses, "retry-addresses", "", "the `ip:port,...` to which the kind retry connects in turn when its pool is empty")
 	flags.BoolVar(&c.UsesTLS, "tls", false, "send the POSTs over TLS")
 	if err := flags.Parse(args); err != nil {
 		return err
