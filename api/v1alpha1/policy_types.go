@@ -44,7 +44,8 @@ type FailoverPolicy struct {
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
 	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
 	// clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that hangs, or
-	// fails nearly all requests. Not for heartbeat servers, which report their capacity.
+	// fails nearly all requests. Then a pod also stays if requests often queue on the others. Not for heartbeat
+	// servers, which report their capacity.
 	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
 	// +optional
 	MaxLoad int32 `json:"maxLoad,omitempty"`

@@ -137,8 +137,8 @@ const (
 	ReasonTooFewHealthy = "TooFewHealthy"
 	// ReasonPaused (Frozen=True): a user ran rollcall pause, or the Presence has the annotation rollcall.dev/paused.
 	ReasonPaused = "Paused"
-	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no server has capacity left, or the
-	// load would be above servers.failover.maxLoad, so clients stay.
+	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no server has capacity left, requests
+	// often queue on the other pods, or the load would be above servers.failover.maxLoad. So clients stay.
 	ReasonNoHeadroom = "NoHeadroom"
 	// ReasonSharedPeer (Frozen=True): a hung pod waits for a dependency, such as a database, that the other pods use too.
 	ReasonSharedPeer = "SharedPeer"

@@ -43,7 +43,7 @@ func TestWhenClientsAreWorseOff(t *testing.T) {
 		{name: "the same, and the peers have a backlog", after: usual, hasQueue: true, isWorse: true},
 	} {
 		var room Room
-		room.Add(c.after, c.hasQueue)
+		room.Add(c.after, c.hasQueue, 0)
 		if got := c.after.IsWorseThan(c.before, room, c.sparesFailures); got != c.isWorse {
 			t.Errorf("%s: clients are worse off: %t, want %t", c.name, got, c.isWorse)
 		}
@@ -73,10 +73,24 @@ func TestHowMuchRoomPodsHave(t *testing.T) {
 	} {
 		var room Room
 		for i := range 3 {
-			room.Add(c.clients, i < c.withQueue)
+			room.Add(c.clients, i < c.withQueue, 0)
 		}
 		if room.IsDoubtful() != c.isDoubtful || room.IsUsedUp() != c.isUsedUp {
 			t.Errorf("%s: the room is doubtful: %t, and used up: %t", c.name, room.IsDoubtful(), room.IsUsedUp())
+		}
+	}
+}
+
+func TestMorePeersMayHaveAQueueMoreOften(t *testing.T) {
+	for peers, fullFrom := range map[int]int{1: 19, 2: 33, 5: 51} {
+		for _, percent := range []int{fullFrom - 2, fullFrom} {
+			var room Room
+			for range peers {
+				room.Add(Experience{}, false, percent)
+			}
+			if room.WouldOverflow() != (percent == fullFrom) {
+				t.Errorf("%d peers with a queue for %d %% of the time would overflow: %t", peers, percent, room.WouldOverflow())
+			}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"math"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -9,16 +10,19 @@ import (
 // MinBacklogWait is how long a probe or a new connection must wait for its turn, for a server to have a backlog.
 const MinBacklogWait = 400 * time.Millisecond
 
+// fullLoad is what Room.WouldOverflow estimates for a pod that is just full, if its requests are equally long.
+const fullLoad = 0.85
+
 // Room estimates from their requests whether some pods could serve more clients. Many pods have no CPU limit that would
 // show that.
 type Room struct {
-	pods, withQueue int
-	waited          time.Duration
+	pods, withQueue, queuePercent int
+	waited                        time.Duration
 }
 
-// Add adds a pod. It has a queue if it has a backlog, or IsFull.
-func (r *Room) Add(clients Experience, hasQueue bool) {
-	r.pods, r.waited = r.pods+1, r.waited+clients.waited()
+// Add adds a pod. It has a queue if it has a backlog, or IsFull. queuePercent is that of wire.ClientWaits.
+func (r *Room) Add(clients Experience, hasQueue bool, queuePercent int) {
+	r.pods, r.waited, r.queuePercent = r.pods+1, r.waited+clients.waited(), r.queuePercent+queuePercent
 	if hasQueue {
 		r.withQueue++
 	}
@@ -37,4 +41,12 @@ func (r Room) HasQueue() bool { return r.withQueue > 0 }
 // pod can work on at once. So room is only certain while pods with a single worker each would be idle half of the time.
 func (r Room) IsDoubtful() bool {
 	return r.HasQueue() || 2*r.waited >= time.Duration(r.pods)*wire.RequestWindow
+}
+
+// WouldOverflow reports whether the clients of one more pod would be too many. A single worker with the load L has a
+// queue for L² of the time, if its requests vary much in length. Equal requests and more workers cause fewer queues, so
+// the true load is usually higher than this estimate.
+func (r Room) WouldOverflow() bool {
+	load := math.Sqrt(float64(r.queuePercent) / 100 / float64(max(1, r.pods)))
+	return !r.IsEmpty() && load*float64(r.pods+1) >= fullLoad*float64(r.pods)
 }

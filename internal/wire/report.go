@@ -109,6 +109,9 @@ type ClientWaits struct {
 	// HoldsSuspect is true if the server has stopped reading after a request that may be the cause, and all its clients
 	// use HTTP/1.x connections that allow a handover.
 	HoldsSuspect bool `json:"holdsSuspect,omitempty"`
+	// QueuePercent is the share of the time in which requests wait for the server to accept or read them. It is zero if
+	// that is rare.
+	QueuePercent int `json:"queuePercent,omitempty"`
 	// HasTraffic is true if the server has worked on a request within the last minutes.
 	HasTraffic bool `json:"traffic,omitempty"`
 	// LongRequests is zero unless the server has had such requests within the last minutes.

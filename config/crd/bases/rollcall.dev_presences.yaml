@@ -437,7 +437,8 @@ spec:
                         description: |-
                           How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
                           clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that hangs, or
-                          fails nearly all requests. Not for heartbeat servers, which report their capacity.
+                          fails nearly all requests. Then a pod also stays if requests often queue on the others. Not for heartbeat
+                          servers, which report their capacity.
                         format: int32
                         type: integer
                         x-kubernetes-validations:

@@ -6,12 +6,16 @@ import (
 	"slices"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // DefaultMaxLoadPercent is the default of Policy.MaxLoadPercent, in percent.
 const DefaultMaxLoadPercent = 90
 
-const peersAreNoBetter = "the other pods can't keep up with their own clients, or serve them worse"
+const (
+	peersAreNoBetter   = "the other pods can't keep up with their own clients, or serve them worse"
+	peersWouldOverflow = "requests often queue on the other pods already, so more clients would overload them"
+)
 
 // loadForecast predicts how busy the working servers will be if a failed server goes out of service. A failed
 // server's load can't be measured, so the forecast assumes that it equals the mean load of the working servers.
@@ -65,11 +69,32 @@ func (f *fleetState) forecastLoad(m FailoverMode, area routingArea, planned []Cl
 	return l
 }
 
-// whyPeersAreTooBusy explains why the peers can't take the clients of a pod, or returns "". A pod without capacity
-// stays only for a Policy.MaxLoadPercent that a user has set.
+// wouldOverloadPeers reports whether the peers' queues show that they lack room. They would then fail their own clients
+// too, and their liveness probes. A pod that hangs for longer than a request may run leaves anyway, because it is unlikely
+// to recover. A Policy.MaxLoadPercent that a user has set replaces this rule.
+func (p *podPlanner) wouldOverloadPeers(s *ServerState) bool {
+	if p.policy.MaxLoadPercent != 0 || !p.roomFor(s).WouldOverflow() {
+		return false
+	}
+	if !s.Verdict.HasStoppedAnswering() {
+		return true
+	}
+	leavesAt := s.Verdict.FailedAt.Add(policy.DefaultRunningLimit)
+	if !p.now.Before(leavesAt) {
+		return false
+	}
+	p.recheckAt(leavesAt)
+	return true
+}
+
+// whyPeersAreTooBusy explains why the peers can't take the clients of a pod, or returns "". For a pod without capacity,
+// their use of CPU time counts only if a user has set Policy.MaxLoadPercent.
 func (p *podPlanner) whyPeersAreTooBusy(s *ServerState) string {
 	if (!s.Verdict.State.IsFailed() || stillAnswers(&s.Verdict)) && p.wouldBeUndone(s) {
 		return peersAreNoBetter
+	}
+	if p.wouldOverloadPeers(s) {
+		return peersWouldOverflow
 	}
 	if verdict.AddsNoCapacity(&s.Verdict) && p.policy.MaxLoadPercent == 0 {
 		return ""

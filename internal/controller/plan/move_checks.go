@@ -133,7 +133,7 @@ func (f *fleetState) roomFor(from *ServerState) (room policy.Room) {
 	area := f.receivingArea(from)
 	for _, s := range f.servers {
 		if s != from && area.contains(s) && takesLoad(s) && !s.IsUnready && s.Move.Reason == "" {
-			room.Add(s.Clients, s.HasQueue)
+			room.Add(s.Clients, s.HasQueue, s.QueuePercent)
 		}
 	}
 	return room

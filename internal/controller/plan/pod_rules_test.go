@@ -30,6 +30,7 @@ func isOut(f *slowFleet, pod *ServerState) {
 func isHung(f *slowFleet, pod *ServerState) {
 	pod.Verdict = verdict.Verdict{
 		State: verdict.Overloaded, Reason: verdict.ReasonNotAnswering, FailureProven: true, IsUnresponsive: true, Since: f.now, StalledSince: f.now,
+		FailedAt: f.now,
 	}
 }
 
@@ -48,6 +49,8 @@ func wereWorse(f *slowFleet, _ *ServerState) {
 }
 
 func hasQueue(_ *slowFleet, pod *ServerState) { pod.HasQueue = true }
+
+func oftenQueues(_ *slowFleet, pod *ServerState) { pod.QueuePercent = 40 }
 
 func answersAgain(_ *slowFleet, pod *ServerState) {
 	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonRecovering}
@@ -110,6 +113,11 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"no Service routes to its peers", changes{isHung, forPeers(func(_ *slowFleet, s *ServerState) { s.CannotReceive = true })}, RuleNoReceiver, getsClients},
 		{"its peers are busy", changes{answersLate, forPeers(func(_ *slowFleet, s *ServerState) { s.Load = 80 })}, RulePeersAreTooBusy, getsClients},
 		{"its peers have queues", changes{answersLate, forPeers(hasQueue)}, RulePeersAreTooBusy, getsClients},
+		{"its peers would overflow", changes{answersLate, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
+		{"it hangs, and they would overflow", changes{isHung, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
+		{"the same for a minute", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, s *ServerState) { s.Verdict.FailedAt = f.now.Add(-time.Minute) }}, RuleFailed, leaves},
+		{"the same with maxLoad", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, _ *ServerState) { f.policy.MaxLoadPercent = 1000 }}, RuleFailed, leaves},
+		{"they rarely have a queue", changes{isHung, forPeers(func(_ *slowFleet, s *ServerState) { s.QueuePercent = 20 })}, RuleFailed, leaves},
 		{"the last move was undone", changes{answersLate, wereWorse}, RuleLastMoveWasUndone, getsClients},
 		{"a hang doesn't wait for that", changes{isHung, wereWorse, forPeers(hasQueue)}, RuleFailed, leaves},
 		{"it hangs", changes{isHung}, RuleFailed, leaves},

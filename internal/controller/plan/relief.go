@@ -61,6 +61,8 @@ func (p *podPlanner) planRound(slow []*ServerState) (obstacle string) {
 		return "they could reach a pod that fails its requests, or has recently done so"
 	case p.wouldBeUndone(slow[0]):
 		return peersAreNoBetter
+	case p.wouldOverloadPeers(slow[0]):
+		return peersWouldOverflow
 	}
 	clients := p.sumClients(p.isInService)
 	if p.now.Sub(h.LastRound.BeganAt) < roundMemory && !clients.IsQuickerThan(h.LastRound.Before) && !h.Pauses.Surplus.Lasts(p.now) {

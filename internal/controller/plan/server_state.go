@@ -28,6 +28,8 @@ type ServerState struct {
 	HasQueue  bool
 	Move      Move `json:",omitzero"`
 	IsUnready bool
+	// QueuePercent is that of wire.ClientWaits.
+	QueuePercent int `json:",omitempty"`
 	// IsIndispensable is true if one of the pod's Services has no other ready pod in service.
 	IsIndispensable bool
 	// HungProcess is set if one process of a pod hangs, while the others work.

@@ -10,6 +10,14 @@ import (
 // arrived. The Meter remembers the backlog for backlogMemory.
 const backlogMemory = 10 * time.Second
 
+// minQueuedTime is more than an idle server needs to wake up, and than a tick of the kernel's clock.
+const minQueuedTime = 10 * time.Millisecond
+
+// IsQueuedInput reports whether a request waits for its turn. Older input, and an upload, may be unread on purpose.
+func (c Conn) IsQueuedInput() bool {
+	return c.Unread > 0 && c.Unread < minUploadSize && c.SinceReceive >= minQueuedTime && c.SinceReceive < deliberateUnreadTime
+}
+
 // Waits describes the input that waits for a server to accept or read it.
 type Waits struct {
 	// Unread is the number of clients whose request has been unread for policy.MinWait. Longest is their longest wait.
@@ -23,6 +31,8 @@ type Waits struct {
 	IsRemembered bool
 	// IsBacklogged is true if the server answers clients, while probes or new connections wait for their turn.
 	IsBacklogged bool
+	// HasQueue is true if a connection waits in the accept queue, or one IsQueuedInput.
+	HasQueue bool
 	// HasFreedWorker is true if the server has taken input that had to wait, since the scan before.
 	HasFreedWorker bool
 	// QueueStuckFor is how long the server has left its accept queue alone.
@@ -40,9 +50,11 @@ func (m *Meter) Waits(r Reading) Waits {
 	w := Waits{IsNotReading: m.reader.state == provenNotReading, HasFreedWorker: m.hasFreedWorker, QueueStuckFor: m.queueStuckFor()}
 	w.IsBlocked = m.reader.isBlocked() && !m.port.IsStopped
 	w.IsRemembered = w.IsNotReading && m.reader.waitSeenAt.Before(m.now)
+	w.HasQueue = m.port.QueueLength > 0
 	hasClients, hasNewInput := false, false
 	for _, c := range m.conns {
 		hasClients = hasClients || c.isClient()
+		w.HasQueue = w.HasQueue || c.IsQueuedInput()
 		hasNewInput = hasNewInput || c.HasInput() && c.arrivedAt.After(m.reader.lastIOAt)
 		if wait := m.now.Sub(c.arrivedAt); c.isClient() && c.state == Unread && !c.HasCallerLeft && wait >= policy.MinWait {
 			w.Unread, w.Longest = w.Unread+1, max(w.Longest, wait)

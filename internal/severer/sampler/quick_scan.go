@@ -74,7 +74,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsF
 		return true, err
 	}
 	s, sinceFullScan := &w.sample, now.Sub(w.lastFullScanAt)
-	hasInput, hasOldInput := listeners.Queued > 0, false
+	hasInput, hasQueue, hasOldInput := listeners.Queued > 0, listeners.Queued > 0, false
 	look := func(conns []sockets.Socket) error {
 		found := 0
 		err := w.podSockets.Refresh(ctx, conns, func(socket sockets.Socket) {
@@ -88,6 +88,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsF
 			// Skip older input, because the last full scan has judged it already.
 			if c.SinceReceive < sinceFullScan+policy.MinWait {
 				hasInput = hasInput || c.HasInput()
+				hasQueue = hasQueue || c.IsQueuedInput()
 				hasOldInput = hasOldInput || c.HasInput() && c.SinceReceive >= meter.PromptTime
 			}
 		})
@@ -105,6 +106,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsF
 	}
 	inputWaits := hasOldInput || hasInput && s.hadInput
 	s.hadInput = hasInput
+	w.queueShare.add(now, hasQueue)
 	mayMissClients := isDoubtful() && (!w.requests.coversCurrentClients(now) || w.stuckFinder.hasSeveralProcesses())
 	return inputWaits || mayMissClients && w.isSampleOutdated(sinceFullScan), err
 }

@@ -94,6 +94,7 @@ func (w *serverWatcher) updateWaitReport(now time.Time) {
 	r.setWaiting(now, max(count, w.waits.Unread), max(longest, w.waits.Longest), w.waits.IsUrgent || isProven || r.IsBehindProxy)
 
 	r.IsMeasured, r.HasTraffic = true, now.Sub(silence.WorkedAt()) < trafficMemory
+	r.QueuePercent = w.queueShare.reported
 	r.IsRemembered = w.waits.IsRemembered || silence.State() == outcomes.Remembered && !w.waits.IsNotReading
 	if r.IsBehindProxy {
 		r.IsRemembered = w.backendStall.IsRemembered

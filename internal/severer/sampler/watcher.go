@@ -131,6 +131,7 @@ type serverWatcher struct {
 	connCountChangedAt      time.Time
 	busyConns               podconns.BusyCounter
 	waitReport              waitReport
+	queueShare              queueShare
 	callers                 callerList
 	requests                requestState
 	podTap                  podTap
@@ -252,6 +253,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	if err := w.runFullScan(ctx, now); err != nil {
 		return w.handleScanError(ctx, err, now)
 	}
+	w.queueShare.add(now, w.waits.HasQueue)
 	w.reportScanResult(now)
 	if !w.needsContinuousScans() {
 		w.meter.Rest()
@@ -321,6 +323,7 @@ func (w *serverWatcher) closeNamespace() {
 	w.podSockets, w.connLister, w.stuckFinder = nil, podconns.Lister{}, stuckConnFinder{}
 	w.listeners, w.waits = podconns.Listeners{}, meter.Waits{} // the next namespace may hold another process
 	w.waitReport, w.callers, w.backendStall = waitReport{}, callerList{}, backend.Stall{}
+	w.queueShare = queueShare{}
 	w.history.set(w.target.UID, podHistory{})
 }
 

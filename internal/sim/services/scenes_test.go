@@ -126,9 +126,35 @@ func TestALongRequestInOneOfSeveralProcessesFailsNoOther(t *testing.T) {
 	}
 }
 
-func TestDiversionIsUndoneIfThePeerCannotCarryTheLoad(t *testing.T) {
+// busyPair has two pods with 68 % load. With maxLoad, Rollcall doesn't foresee that one pod can't carry that.
+func busyPair(t *testing.T, hasMaxLoad bool) World {
+	t.Helper()
 	w := scene(t, "sixty-percent", 1)
-	w.Clients = []Clients{{Kind: Fresh, Count: 170, Every: 5 * time.Second, Compute: 40 * time.Millisecond}}
+	w.Clients = []Clients{{Kind: Fresh, Count: 170, Every: 5 * time.Second, Compute: 40 * time.Millisecond, Varies: !hasMaxLoad, Timeout: 10 * time.Second}}
+	if hasMaxLoad {
+		w.Presence = "{probe: {http: {path: /}}, failover: {mode: Automatic, maxLoad: 1000}}"
+	}
+	return w
+}
+
+func TestAPauseOfABusyPodDoesNotOverloadItsPeer(t *testing.T) {
+	w := busyPair(t, false)
+	w.Fault, w.Duration = Fault{Kind: Block, At: 40 * time.Second, Length: 8 * time.Second}, 80*time.Second
+	if r := compare(t, w); r.Failovers > 0 || r.Verdict() == Worse {
+		t.Error(r)
+	}
+}
+
+func TestAHungPodLeavesABusyPeerAfterAMinute(t *testing.T) {
+	w := busyPair(t, false)
+	w.Fault, w.Duration = Fault{Kind: Block, At: 40 * time.Second, Length: Forever}, 105*time.Second
+	if r := compare(t, w); r.Failovers != 1 {
+		t.Error(r)
+	}
+}
+
+func TestDiversionIsUndoneIfThePeerCannotCarryTheLoad(t *testing.T) {
+	w := busyPair(t, true)
 	w.Fault, w.Duration = Fault{Kind: Draining, At: 15 * time.Second, Length: Forever}, time.Minute
 	var timeline strings.Builder
 	if r, err := Compare(t.Context(), w, &timeline); err != nil || r.With.Errors() > 0 || !strings.Contains(timeline.String(), "routes to [web-0 web-1]") {
@@ -137,8 +163,7 @@ func TestDiversionIsUndoneIfThePeerCannotCarryTheLoad(t *testing.T) {
 }
 
 func TestAPodThatIsBackInServiceStaysThereWhileItRecovers(t *testing.T) {
-	w := scene(t, "sixty-percent", 1)
-	w.Clients = []Clients{{Kind: Fresh, Count: 170, Every: 5 * time.Second, Compute: 40 * time.Millisecond}}
+	w := busyPair(t, true)
 	w.Fault, w.Duration = Fault{Kind: Draining, At: 15 * time.Second, Length: 20 * time.Second}, time.Minute
 	var timeline strings.Builder
 	if r, err := Compare(t.Context(), w, &timeline); err != nil || strings.Count(timeline.String(), "kube-proxy routes") != 2 {

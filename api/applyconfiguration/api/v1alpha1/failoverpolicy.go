@@ -34,7 +34,8 @@ type FailoverPolicyApplyConfiguration struct {
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
 	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
 	// clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that hangs, or
-	// fails nearly all requests. Not for heartbeat servers, which report their capacity.
+	// fails nearly all requests. Then a pod also stays if requests often queue on the others. Not for heartbeat
+	// servers, which report their capacity.
 	MaxLoad *int32 `json:"maxLoad,omitempty"`
 	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
 	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not

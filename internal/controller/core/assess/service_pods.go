@@ -108,7 +108,7 @@ func (a *podAssessor) describeAllForPlan(all []verdict.ServerEvidence) (servers 
 		server.BusyConnections = e.Kernel.BusyConnections
 		if k := &e.Kernel; k.ObserverOnline {
 			server.Load, server.HasQueue = k.CPULoadPercent, k.ShowsBacklog() || policy.IsFull(k.Requests)
-			server.HasAnswers = k.Requests.Times.Count > 0
+			server.HasAnswers, server.QueuePercent = k.Requests.Times.Count > 0, k.Waits.QueuePercent
 			server.Clients, server.AreWaitsMeasured = policy.ExperienceOf(k.Requests, k.WaitingConnections), k.MeasuresWaits()
 		}
 		// End a pending failback at once, because a Service can't send clients back to one particular pod.
