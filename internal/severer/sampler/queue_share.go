@@ -35,7 +35,8 @@ func (q *queueShare) add(now time.Time, hasQueue bool) {
 	if q.samples < queueSamples/2 || math.Abs(math.Round(q.mean)-float64(q.reported)) < minQueueChange {
 		return
 	}
-	if q.reported = int(math.Round(q.mean)); q.reported < minQueueChange {
+	q.reported = int(math.Round(q.mean))
+	if q.reported < minQueueChange {
 		q.reported = 0
 	}
 }
