@@ -1,4 +1,4 @@
-# Three web servers with clients, to try Rollcall with: the README says how to let one of them hang.
+# Two web servers with clients, to try Rollcall with: the README says how to let one of them hang.
 apiVersion: v1
 kind: Namespace
 metadata: {name: rollcall-try}
@@ -14,7 +14,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web, namespace: rollcall-try}
 spec:
-  replicas: 3
+  replicas: 2
   selector: {matchLabels: {app: web}}
   template:
     metadata: {labels: {app: web}}
@@ -27,7 +27,6 @@ spec:
           command: [sh, -c, "mkdir /tmp/www && echo works > /tmp/www/index.html && httpd -f -p 8080 -h /tmp/www & wait"]
           ports: [{containerPort: 8080}]
           readinessProbe: {httpGet: {path: /, port: 8080}}
-          lifecycle: {preStop: {sleep: {seconds: 5}}}
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -16,15 +16,16 @@ const automaticLabel = "rollcall.dev/mode=Automatic"
 // labelService is all that the owner of a Service has to do with the recommended values.
 var labelService = kubectl("label service web " + automaticLabel)
 
-// recommendedCases have only the README's helm install and one label. The twin differs only by that label, so they
-// also show that Rollcall leaves other Services alone. They run alone, because the README quotes their figures.
+// recommendedCases have a typical workload, the README's helm install, and one label. The twin differs only by that label,
+// so they also show that Rollcall leaves other Services alone. They run alone, because the README quotes their figures.
 func recommendedCases() []testCase {
 	all := []testCase{
 		{
-			// A probe of the kubelet can hold up the accept queue for a second. The case lasts beyond the deadline.
+			// A probe of the kubelet can hold up the accept queue for a second.
+			// The case lasts until the liveness probe has restarted the pod.
 			name: "recommended-hang", server: node, clients: []clients{keptAlive(90), fresh(10)},
-			fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: pastDeadline,
-			want: []expectation{rescued(hangLimit), lossless, handsOver, leavesService, twinKeepsConnections},
+			fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: retryWatch,
+			want: []expectation{rescued(hangLimit), lossless, handsOver, leavesWithin(hangLimit)},
 		},
 		{
 			name: "recommended-slow-pod", server: queryingNode, clients: []clients{keptAlive(30), fresh(6)}, fault: slowQueries, watch: slowWatch,
@@ -32,7 +33,7 @@ func recommendedCases() []testCase {
 		},
 		{
 			// The newest pod may stay idle beside busy ones. The case lasts until these would count as slow.
-			name: "recommended-rollout", server: node.ending(afterPreStop), fault: rollout, watch: 25 * time.Second,
+			name: "recommended-rollout", server: node.ending(abrupt), fault: rollout, watch: 25 * time.Second,
 			clients: []clients{keptAlive(60).withFlags(fmt.Sprintf("-backoff 1s -timeout %v", shortWork+patience))},
 			want:    []expectation{lossless, harmless, noIncident, reportsNoSlowPod, asksForNoPreStop, terminatesAsSoon, disturbsTwin},
 		},
@@ -43,7 +44,9 @@ func recommendedCases() []testCase {
 	}
 	for i := range all {
 		c := &all[i]
-		c.needs, c.presence, c.weight, c.server = recommended, byLabel, heavy, c.server.with(httpReadiness)
+		c.needs, c.presence, c.weight = recommended, protection{isByLabel: true, isLabelledFirst: true}, heavy
+		c.server = c.server.times(2).with(httpReadiness, httpLiveness)
+		c.server.graceSeconds = 30
 	}
 	return all
 }
@@ -76,7 +79,7 @@ func formatRecommended(selected []testCase, reports []report) string {
 		return ""
 	}
 	return "Rollcall has `charts/rollcall/recommended.yaml`, and the default deadlines. Each pair of figures is **with the label** / without it. " +
-		"Each Service has three Node pods with a default readiness probe. In the rollout, they have a `preStop` of 5 s, and a request takes 0.3 s. " + scoreLegend +
+		"Each Service has two Node pods that exit at SIGTERM, no `preStop` of its own, and readiness and liveness probes with the defaults. In the rollout, a request takes 0.3 s. " + scoreLegend +
 		fmt.Sprintf(" The percentiles cover the requests that began at least %.0f s after the fault, so they leave out clients that still wait. ", reliefTime.Seconds()) +
 		describeCommits(measured) + "\n\n" + results.Table(rows)
 }
