@@ -4,6 +4,9 @@
 // It only describes. Packages plan, policy and severer decide, so a change of their rules may need one here. The line
 // promises nothing that the Facts don't show. For example, Rollcall can't be sure of a port's protocol, so each
 // promise to move clients names plain HTTP and gRPC.
+//
+// Of the steps that would help, the line names the one with the best rank. It assumes that the other pods can carry the
+// load, and that they don't hang too.
 package protection
 
 import (
