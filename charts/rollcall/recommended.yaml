@@ -3,7 +3,7 @@
 #   helm install rollcall charts/rollcall -n rollcall-system --create-namespace -f charts/rollcall/recommended.yaml --wait
 #   kubectl label service web rollcall.dev/mode=Automatic
 #
-# Rollcall only watches the other Services. docs/all-services.md has the details.
+# Rollcall only watches the other Services. docs/services.md has the details.
 
 # Three pods without volumes. They also fit on one node.
 profile: small

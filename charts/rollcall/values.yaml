@@ -133,7 +133,7 @@ server:
   # -- Origins of web pages that may use WebSocket and HTTP, such as https://app.example.com. "*" allows all. Pages from the server's own host and port are always allowed, for example behind the same Ingress.
   allowedOrigins: []
   balanced:
-    # -- Create a second Service of type LoadBalancer, for a load balancer that sends a PROXY protocol v2 header. Servers then know their clients' addresses. See docs/reference/installation.md for AWS, Google Cloud and Azure.
+    # -- Create a second Service of type LoadBalancer, for a load balancer that sends a PROXY protocol v2 header. Servers then know their clients' addresses. See docs/install.md for AWS, Google Cloud and Azure.
     enabled: false
     # -- Networks of the load balancer, as CIDRs. Don't add the networks of nodes or pods: anyone who connects from a trusted network can claim any address.
     trusted: []

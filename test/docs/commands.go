@@ -56,6 +56,8 @@ type CommandPage struct {
 	Path string
 	// Placeholders maps placeholders, such as NAME, to the values that a reader would fill in.
 	Placeholders map[string]string
+	// Only matches the commands that run. If it is nil, all of them run.
+	Only *regexp.Regexp
 }
 
 // CommandPages lists the pages whose commands are tested, in the order in which the commands must run.
@@ -63,31 +65,31 @@ var CommandPages = []CommandPage{
 	{Path: "docs/reference/access.md"},
 	{Path: "docs/reference/presence.md"},
 	{Path: "docs/reference/failover.md"},
-	{"docs/react-to-failovers.md", map[string]string{"NAME": "drained"}},
-	{"docs/reference/cli.md", map[string]string{"NAME": "web -n shop"}},
-	{"docs/troubleshooting.md", map[string]string{"NAME": "servers -n rollcall-system"}},
+	{Path: "docs/react-to-failovers.md", Placeholders: map[string]string{"NAME": "drained"}},
+	{Path: "docs/reference/cli.md", Placeholders: map[string]string{"NAME": "web -n shop"}},
+	{Path: "docs/troubleshooting.md", Placeholders: map[string]string{"NAME": "servers -n rollcall-system"}},
 	{Path: "docs/runbooks/README.md"},
 	// No container has restarted, so there is no previous log.
-	{"docs/runbooks/RollcallNobodyLeads.md", map[string]string{"POD -c controller --previous": "deploy/rollcall-controller -c controller"}},
+	{Path: "docs/runbooks/RollcallNobodyLeads.md", Placeholders: map[string]string{"POD -c controller --previous": "deploy/rollcall-controller -c controller"}},
 	{Path: "docs/runbooks/RollcallActed.md"},
 	{Path: "docs/runbooks/RollcallMoveUndone.md"},
 	{Path: "docs/runbooks/RollcallPaused.md"},
-	{"docs/runbooks/RollcallFailoverAdvised.md", map[string]string{"NAME": "servers", "SERVER": "rollcall-server-0"}},
-	{"docs/runbooks/RollcallFailoversFail.md", map[string]string{"NAME": "drained"}},
-	{"docs/runbooks/RollcallFrozen.md", map[string]string{"NAME": "servers", "SERVER": "rollcall-server-2"}},
+	{Path: "docs/runbooks/RollcallFailoverAdvised.md", Placeholders: map[string]string{"NAME": "servers", "SERVER": "rollcall-server-0"}},
+	{Path: "docs/runbooks/RollcallFailoversFail.md", Placeholders: map[string]string{"NAME": "drained"}},
+	{Path: "docs/runbooks/RollcallFrozen.md", Placeholders: map[string]string{"NAME": "servers", "SERVER": "rollcall-server-2"}},
 	{Path: "docs/runbooks/RollcallGossipApart.md"},
-	{"docs/runbooks/RollcallAgentWithoutServer.md", map[string]string{"POD": "daemonset/rollcall-agent"}},
+	{Path: "docs/runbooks/RollcallAgentWithoutServer.md", Placeholders: map[string]string{"POD": "daemonset/rollcall-agent"}},
 	{Path: "docs/runbooks/RollcallClientsRefused.md"},
 	{Path: "docs/runbooks/RollcallTransitionsWait.md"},
 	{Path: "docs/runbooks/RollcallEtcdAway.md"},
-	{"docs/runbooks/RollcallEtcdNoLeader.md", map[string]string{"POD": "rollcall-etcd-0"}},
+	{Path: "docs/runbooks/RollcallEtcdNoLeader.md", Placeholders: map[string]string{"POD": "rollcall-etcd-0"}},
 	{Path: "docs/runbooks/RollcallEtcdFragmented.md"},
 	{Path: "docs/runbooks/RollcallEtcdFull.md"},
-	{"docs/runbooks/RollcallEtcdSlowDisk.md", map[string]string{"POD": "rollcall-etcd-0"}},
+	{Path: "docs/runbooks/RollcallEtcdSlowDisk.md", Placeholders: map[string]string{"POD": "rollcall-etcd-0"}},
 	{Path: "docs/handover.md"},
-	{Path: "docs/all-services.md"},
-	{"docs/operations.md", map[string]string{"FAST": "lab-local"}},
-	{Path: "docs/reference/installation.md"},
+	{Path: "docs/operations.md", Placeholders: map[string]string{"FAST": "lab-local"}},
+	// TestGuides in test/e2e runs the other commands of this page.
+	{Path: "docs/install.md", Only: regexp.MustCompile(`^(kubectl annotate|helm install) `)},
 }
 
 // commonPlaceholders has the values of the placeholders that all pages use.
@@ -99,7 +101,7 @@ var clusterCommandPattern = regexp.MustCompile(`(?m)^(kubectl|helm|ctl|etcdctl) 
 
 // skippedCommandPattern matches texts that only name a command or show its syntax. It also matches the command that
 // serves a web page, because that command doesn't end by itself.
-var skippedCommandPattern = regexp.MustCompile(`^(helm \w+( --\S+)*|kubectl presence( adopt( SERVICE)?| who( CLIENT)?| why| network-policy| ui.*)?|.* \\\| .*)\n$`)
+var skippedCommandPattern = regexp.MustCompile(`^(helm \w+( --\S+)*|kubectl drain|kubectl presence( adopt( SERVICE)?| drain| who( CLIENT)?| why| network-policy| ui.*)?|.* \\\| .*)\n$`)
 
 // etcdctlDefinition begins the shell function that a runbook defines for its own commands.
 const etcdctlDefinition = "etcdctl() {"
@@ -115,6 +117,9 @@ func (p CommandPage) Commands(blocks []CodeBlock) (all []string) {
 			definition = b.Code
 		}
 		if b.Page != p.Path || b.Language != "sh" || !clusterCommandPattern.MatchString(b.Code) || strings.HasPrefix(b.Code, "ctl() {") || skippedCommandPattern.MatchString(b.Code) {
+			continue
+		}
+		if p.Only != nil && !p.Only.MatchString(b.Code) {
 			continue
 		}
 		code := optionalArgumentPattern.ReplaceAllString(b.Code, "")

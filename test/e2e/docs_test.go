@@ -35,7 +35,7 @@ func TestDocs(t *testing.T) {
 			}
 		})
 	}
-	t.Cleanup(func() { // the second installation, from docs/reference/installation.md
+	t.Cleanup(func() { // the second installation, from docs/install.md
 		ctx, cancel := cleanupContext(t)
 		defer cancel()
 		if _, err := env.runCommand(ctx, "", env.helm, "uninstall", releaseName, "--namespace", "rollcall-b", "--ignore-not-found"); err != nil {

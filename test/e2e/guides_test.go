@@ -29,6 +29,14 @@ const createShop = `sed 's/rollcall-try/shop/; /readinessProbe/{p;s/readiness/li
 kubectl delete -n shop deployment/clients
 kubectl rollout status -n shop deployment/web`
 
+// restrictShop gives the workload a NetworkPolicy that keeps Rollcall's agents out.
+const restrictShop = `kubectl apply -f - <<END
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: own, namespace: shop}
+spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}
+END`
+
 // awaitRollcall waits for what `helm upgrade` and `kubectl apply` have started.
 var awaitRollcall = guideStep{
 	code: `kubectl rollout status -n rollcall-system statefulsets,daemonsets
@@ -37,29 +45,38 @@ kubectl get presence -n rollcall-system -o 'jsonpath={..conditions[?(@.type=="He
 }
 
 var guideSteps = []guideStep{
-	{"install.md", "helm install rollcall", ""},
+	{"services.md", "helm install rollcall", ""},
 	{code: "helm upgrade rollcall charts/rollcall -n rollcall-system --reset-then-reuse-values --set observeOnly=true"},
 	{code: createShop},
 	awaitRollcall,
-	{"install.md", "kubectl presence check", `ok +detected(?s:.*)observe only`},
+	{"services.md", "kubectl presence check\n", `ok +detected(?s:.*)observe only`},
 	{"install.md", "kubectl get events", ""},
 	{"install.md", "kubectl label namespace", ""},
-	{"all-services.md", "helm upgrade", ""},
 	{code: "kubectl get presence -n shop", want: `web\.derived`},
 	{"install.md", "helm upgrade", ""},
 	awaitRollcall,
 	{"install.md", "helm test", `ok +served again`},
-	{"all-services.md", "kubectl label", ""},
-	{"services.md", "kubectl label", `web\.derived +Automatic .*True`},
+	{"services.md", "kubectl presence hangs", ""},
+	{"services.md", "kubectl presence check -n", `What would hold(?s:.*)\nweb +(HTTP|reset at)`},
+	{"services.md", "kubectl label service web -n shop rollcall.dev/mode=Automatic", `web\.derived +Automatic .*True`},
 	{"services.md", "kubectl presence check -n", `What holds now:(?s:.*)\nweb +(HTTP|reset at)`},
-	{"services.md", "kubectl apply -f web.yaml", `web .*True`},
+	{code: restrictShop},
+	{"services.md", "kubectl presence network-policy", "created"},
+	{code: "kubectl delete networkpolicies -n shop --all"},
+	{"services.md", "kubectl label namespace", ""},
+	{"services.md", "kubectl exec", "Rollcall is paused"},
+	{code: "kubectl exec -n rollcall-system sts/rollcall-server -- /rollcall resume"},
+	{"services.md", "kubectl label service web -n shop rollcall.dev/mode=Off", ""},
+	{code: "kubectl get presence -n shop", want: docs.NothingFound},
+	{code: "kubectl label service web -n shop rollcall.dev/mode=Automatic --overwrite"},
+	{"settings.md", "kubectl apply -f web.yaml", `web .*True`},
 	{"liveness-probes.md", "helm upgrade", ""},
 	{code: "kubectl get -n shop deployment/web presence/web -o 'jsonpath=probe={..livenessProbe} after={..restart.after}'", want: `probe= after=\d`},
 	{"nodes.md", "helm upgrade", ""},
 	{"nodes.md", "kubectl label", ""},
 	awaitRollcall,
 	{"operations.md", "job=new-authorities", ""},
-	{"install.md", "kubectl presence check", `ok +served again`},
+	{"services.md", "kubectl presence check\n", `ok +served again`},
 	{code: "! kubectl presence leftovers", want: `FIX +deployment/web in namespace shop`},
 	{"liveness-probes.md", "kubectl presence adopt", ""},
 	{"install.md", "kubectl presence leftovers", "Found no workload"},
@@ -76,19 +93,25 @@ func (s guideStep) runs(b docs.CodeBlock) bool {
 }
 
 // onlyNamedPattern matches the commands that a sentence only names.
-var onlyNamedPattern = regexp.MustCompile(`^(helm \w+|kubectl presence)\n$`)
+var onlyNamedPattern = regexp.MustCompile(`^(helm \w+|kubectl drain|kubectl presence( why| drain)?)\n$`)
 
 func TestEachCommandOfTheGuidesHasAStep(t *testing.T) {
 	// hack/e2e builds the image and the plugin itself. The taint is Kubernetes' own, for a machine that is off.
-	leftOut := regexp.MustCompile(`^(REPOSITORY=|make image |go install |kubectl taint )`)
-	guides := regexp.MustCompile(`^docs/(install|gitops|all-services|services|liveness-probes|nodes)\.md$`)
+	leftOut := regexp.MustCompile(`^(REPOSITORY=|kubectl taint )`)
+	guides := regexp.MustCompile(`^docs/(install|gitops|services|settings|liveness-probes|nodes)\.md$`)
 	blocks, err := docs.ReadCodeBlocks("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
+	var inTestDocs []string
+	for _, p := range docs.CommandPages {
+		if guides.MatchString(p.Path) {
+			inTestDocs = append(inTestDocs, p.Commands(blocks)...)
+		}
+	}
 	for _, b := range blocks {
 		needsStep := guides.MatchString(b.Page) && b.Language == "sh" && !leftOut.MatchString(b.Code) && !onlyNamedPattern.MatchString(b.Code)
-		if needsStep && !slices.ContainsFunc(guideSteps, func(s guideStep) bool { return s.runs(b) }) {
+		if needsStep && !slices.Contains(inTestDocs, b.Code) && !slices.ContainsFunc(guideSteps, func(s guideStep) bool { return s.runs(b) }) {
 			t.Errorf("%s: add this to guideSteps:\n%s", b.Page, b.Code)
 		}
 	}
@@ -109,7 +132,7 @@ func TestGuides(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("Kubernetes %s", version)
-	presence := blocks[slices.IndexFunc(blocks, guideStep{page: "services.md", code: "apiVersion:"}.runs)]
+	presence := blocks[slices.IndexFunc(blocks, guideStep{page: "settings.md", code: "apiVersion:"}.runs)]
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "web.yaml"), []byte(presence.Code), 0o644),
 		os.Symlink(filepath.Join(env.repoRoot, "charts"), filepath.Join(dir, "charts")),
 		os.Symlink(filepath.Join(env.repoRoot, "docs"), filepath.Join(dir, "docs"))); err != nil {
