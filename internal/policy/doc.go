@@ -1,6 +1,6 @@
 // Package policy decides when a pod of an ordinary Service has failed, when it leaves the Service, and which of its
-// connections may be closed. docs/detection.md and docs/deadlines.md state that for users. The package has no
-// clock and no I/O.
+// connections may be closed. docs/policy.md states that for users, and README.md lists the known blind spots.
+// The package has no clock and no I/O.
 //
 //   - judge.go finds the failures that probes miss, and excuses failed probes if the pod's clients don't suffer.
 //   - service.go sums up all pods, and compares the waiting clients of one with those of its peers.

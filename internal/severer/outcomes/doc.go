@@ -12,5 +12,6 @@
 // The program also knows where the frames of HTTP/2 end, and which calls are open. Package handover relies on that.
 //
 // A Counter loads the program, and a Tap reads the Counts of one pod. A Window sums up the requests that have ended,
-// and a Silence follows those that wait. Package policy decides whether the pod has failed.
+// and a Silence follows those that wait. Package policy decides whether the pod has failed. README.md lists the
+// requests that the program misses or miscounts.
 package outcomes
