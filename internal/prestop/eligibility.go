@@ -1,6 +1,9 @@
 // Package prestop decides which new pods get a preStop hook from Rollcall, and adds it. The hook keeps a deleted pod
 // serving while its clients move.
 //
+// The decision is made once, when the pod is created. The pod keeps its hook if the Service loses its label, or the
+// workload is scaled down to one pod or switches to Recreate.
+//
 // The webhook and the status of a Presence use this package. The chart's admission policies have the same rules in
 // CEL, and test/chart runs one table against both.
 package prestop

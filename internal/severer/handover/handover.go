@@ -30,7 +30,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 )
 
-// The limits are for the whole node. docs/reference/handover.md lists them.
+// The limits are for the whole node. docs/handover.md and README.md list them.
 const (
 	MaxRelays = 512
 	// maxUnreadBytes limits what the severer has taken from sockets, and not passed on yet.

@@ -158,6 +158,7 @@ func (f *podFollower) readChanges(now time.Time) {
 }
 
 // mayAct also reads the spec, so that a user can stop the severer while no controller runs.
+// `rollcall pause` arrives only through the Presence's status, so that needs a controller.
 func (f *podFollower) mayAct() bool {
 	p, policy := f.Presence, &f.Presence.Spec.Servers.Failover
 	isPaused := metav1.HasAnnotation(f.Pod.ObjectMeta, v1alpha1.PausedAnnotation) || metav1.HasAnnotation(p.ObjectMeta, v1alpha1.PausedAnnotation)
