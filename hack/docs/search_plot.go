@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/client/nat"
 )
 
-// The simulated network of the plot. docs/heartbeats.md describes it.
+// The simulated network of the plot. client/adaptive/README.md describes it.
 const (
 	plotNATTimeout = 7 * time.Minute
 	plotDuration   = 4 * time.Hour

@@ -16,6 +16,6 @@ func TestPlotShowsTheSearchThatThePageDescribes(t *testing.T) {
 	}
 	const marksInLegend = 1
 	if lost := strings.Count(svg, `class="lost"`) - marksInLegend; lost != 2 || !strings.Contains(svg, "stays at 370 s") {
-		t.Errorf("docs/heartbeats.md says that the search loses two connections and ends at 370 s:\n%s", svg)
+		t.Errorf("client/adaptive/README.md says that the search loses two connections and ends at 370 s:\n%s", svg)
 	}
 }
