@@ -1,4 +1,12 @@
 // Package ui is the back end of kubectl presence ui. Package page has the front end, and controls access.
+//
+// The map of calls and its figures come from the severers, which find callers in samples of a pod's sockets. Nothing is
+// written to etcd for them. Each node costs two requests to the API server, so the front end pauses between two rounds
+// for 3 s, or for 0.1 s per node if that is longer.
+//
+// The map follows the worst fault until the user chooses a namespace. With more than 20 boxes, each shows one figure:
+// the rate, or the failures if at least 1 % fail. During a fault, and while the user filters, such a map begins with
+// only the part that matters.
 package ui
 
 import (
