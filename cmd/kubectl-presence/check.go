@@ -29,6 +29,10 @@ func (p *plugin) checkCommand() *cobra.Command {
 		Long: `With -n or a SERVICE, print for each Service what holds in a hang and in a rollout, and
 the step that would improve that most. For a Service without the label, print what the
 label would give. This changes nothing, and needs only the role view in the namespace.
+The namespace of your kubeconfig doesn't replace -n, unless you name a Service. -o wide or
+a SERVICE also prints the causes. Services that share pods have one Presence, and one line.
+With -o json or yaml, each entry of "services" has "service", "presence" and the fields of
+the Presence's status.protection. Without that status, it has "whyUnknown".
 
 Without them, or with Rollcall's own namespace, prove that the installation works:
 start a Service with two pods and a client in a new namespace, and let one pod hang.
@@ -38,8 +42,12 @@ cause and the fix, and goes on with the steps that don't depend on it. The Servi
 deadline of 4 s. If handover is on, it has a third pod, and the command also tries a POST
 and a gRPC call. It also warns if NetworkPolicies block the handover of your own Presences.
 
-The pods use Rollcall's image, and pass the Pod Security level restricted. The command
-takes up to two minutes, and deletes the namespace, also after Ctrl-C.`,
+A line begins with ok, FAIL, warn, off (a Helm value turns the step off) or - (not tried).
+Closing the connection needs the severer, and so does the detection on a single node.
+
+The pods use Rollcall's image and a copy of its pull Secrets, and pass the Pod Security
+level restricted. The command takes up to two minutes, and deletes the namespace, also
+after Ctrl-C.`,
 		Example: `  kubectl presence check -n shop
   kubectl presence check web -n shop
   kubectl presence check`,

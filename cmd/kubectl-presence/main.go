@@ -97,7 +97,18 @@ func (p *plugin) rootCommand() *cobra.Command {
 		Short: "Explain the state of servers, find clients, and move clients off a server",
 		Long: `Ask Rollcall why a server has its state and which server a client is connected to.
 Move clients off a server, prepare a Service for failover, and pause Rollcall for
-single servers. The command ui shows all of this on a web page.`,
+single servers. The command ui shows all of this on a web page.
+
+You need these permissions:
+
+  why SERVER, who, top, record, replay --now
+           list pods and get pods/proxy in Rollcall's namespace. With --controller,
+           only top needs them. It also needs list presences.
+  drain    create failovers
+  pause    patch presences or pods
+  ui       list presences and failovers. It shows less without the other permissions.
+
+--controller needs a port forward, or an entry in the Helm value controller.readers.`,
 		Annotations:   map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl presence"},
 		Version:       version.Current().String(),
 		SilenceErrors: true,

@@ -20,7 +20,26 @@ func (p *plugin) whyCommand() *cobra.Command {
 		Short: "Name the faulty pod in a namespace, or explain the state of one server",
 		Long: `Without SERVER, say what is wrong in the namespace. The first line names the root cause.
 Then follow the evidence, what Rollcall does, the pods that only suffer from the fault,
-and the next step. Of several faults, the worst comes first.
+and the next step. Tables have at most 12 rows.
+
+Of several faults, the worst comes first. A fault that makes other pods wait is worse than
+one that doesn't. Then the symptom decides: down, hangs, fails requests, slow. A fault
+comes later if it is over a minute old and its pod is out of service, and last if its
+status is out of date.
+
+-o json and -o yaml have everything:
+
+  summary            The first line of the text.
+  faults             The root causes, the worst first. Empty if Rollcall sees none.
+  faults[].culprit   Its namespace, presence, service, pod, symptom, since and outOfService,
+                     if known. A server that isn't a troubled pod has dependency instead.
+  faults[].callers   The pods that only suffer from it, each with its tier and waitsFor.
+                     Tier 1 calls the culprit.
+  faults[].stale     True if the controller can't tell whether the fault lasts.
+  faults[].evidence, actions, nextStep, command
+                     The sections of the text. Their wording can change.
+  warnings           Why the report may be incomplete or out of date, and which Presences
+                     of nodes or clients aren't healthy.
 
 With SERVER, print its state, the reports of its observers, what would change the
 state, and whether Rollcall moves the server's clients. Also print its last hangs,
