@@ -61,8 +61,9 @@ type Config struct {
 	// wake it up together. Give each machine another time. It is ignored if it is zero, or if Heartbeat is set.
 	AlignTo time.Time
 	// Heartbeat is a strategy that finds the longest interval that the network allows, for clients on
-	// batteries and behind NATs: adaptive.NewBisect or adaptive.NewMars. Nil: the client uses Interval and
-	// BackgroundInterval.
+	// batteries and behind NATs: adaptive.NewBisect or adaptive.NewMars. Report changes on the device with
+	// Client.NetworkChanged, Foreground, Background and Wake, and see HeartbeatState. Nil: the client uses
+	// Interval and BackgroundInterval.
 	Heartbeat adaptive.Strategy
 	// HeartbeatState restores what the adaptive heartbeat strategy learned in an earlier process. Set it to
 	// the value that Client.Heartbeat returned there. With the zero value, the strategy starts from the
@@ -146,6 +147,9 @@ type Config struct {
 	// TLS. If the server or the network doesn't support UDP, the client stays on TCP. The client reopens the
 	// TCP connection when it needs to publish or to watch. With this option, Dialer is also called with the
 	// network "udp".
+	//
+	// A datagram has 48 bytes, and doesn't name the client's Place, so the Presence's clients.interval.overrides
+	// don't apply. A Presence with clients.signedBeats.maxSkew under 30 s doesn't allow UDP.
 	UDP bool
 	// Logger gets the client's log messages. Nil: none.
 	Logger *slog.Logger

@@ -5,7 +5,7 @@
 // every change of the connection. Close takes the client offline at once.
 //
 // SetAttributes describes the client to others, and Watch reports which other clients are online. Phones call
-// NetworkChanged, Foreground, Background and Wake. docs/go-sdk.md explains the settings.
+// NetworkChanged, Foreground, Background and Wake. docs/go-sdk.md has a first program.
 //
 // The decisions are pure functions of a state, an event and the time: which server to try next, when to send
 // a heartbeat, when to leave a server. They are in the types stateMachine, heartbeatTracker, intervalPolicy,

@@ -15,7 +15,8 @@ type userState struct {
 	wire.UserState
 }
 
-// readUserStates returns the states of users, in the order of their names.
+// readUserStates returns the states of users, in the order of their names. It reads etcd, and for alice only the IDs
+// that she could use, which include those of alice.smith.
 func (s *Server) readUserStates(ctx context.Context, namespace, presence string, names []string) ([]any, error) {
 	found, err := s.cfg.Store.ReadUsers(ctx, namespace, presence, names)
 	if err != nil {

@@ -19,7 +19,8 @@ import (
 // clientCodePattern matches code blocks that connect to a heartbeat server.
 var clientCodePattern = regexp.MustCompile(`client\.Dial\(|\bc\.Watch\(|paho\.mqtt|mqtt\.connect\(|(?m)^\s*mosquitto_|(?m)^\s*curl .*`)
 
-// readCodeBlocks returns the code blocks of all pages.
+// readCodeBlocks returns the code blocks of all pages. The programs that the guide for MQTT clients links to count
+// as its blocks.
 func readCodeBlocks(t *testing.T) []docs.CodeBlock {
 	t.Helper()
 	root, err := assets.RepoRoot()
@@ -29,6 +30,13 @@ func readCodeBlocks(t *testing.T) []docs.CodeBlock {
 	all, err := docs.ReadCodeBlocks(root)
 	if err != nil {
 		t.Fatal(err)
+	}
+	for _, program := range []struct{ language, file string }{{"python", "watcher.py"}, {"js", "watcher.mjs"}} {
+		code, err := os.ReadFile(filepath.Join(root, "docs/examples/watcher", program.file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, docs.CodeBlock{Page: "docs/mqtt-clients.md", Language: program.language, Code: string(code)})
 	}
 	return all
 }
