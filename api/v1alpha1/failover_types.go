@@ -37,7 +37,8 @@ type Failover struct {
 // IsAdvice reports whether the Failover only records what Rollcall would do. Check it before you act on a Failover.
 //
 // Only the status can tell for a Failover without spec.mode, which a user or an older controller has created. Unless it
-// is a drain, it counts as advice until the status shows that Rollcall carries it out.
+// is a drain, it counts as advice until the status shows that Rollcall carries it out. A program with Go types that
+// lack spec.mode drops it in an update, and should use a patch.
 func (f *Failover) IsAdvice() bool {
 	if f.Spec.Mode != "" || f.Spec.Reason == FailoverDrain {
 		return f.Spec.Mode == ModeAdvise

@@ -1,7 +1,6 @@
 package docs_test
 
 import (
-	"go/format"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
-	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
@@ -45,14 +43,10 @@ func buildGuideOperator(t *testing.T) string {
 	t.Helper()
 	root, err := filepath.Abs(repoRoot)
 	must(t, err)
-	source := operatorGuideBlock(t, "package main")
-	if formatted, err := format.Source([]byte(source)); err != nil || string(formatted) != source {
-		t.Errorf("the program isn't formatted: %v", err)
-	}
 	sums, err := os.ReadFile(filepath.Join(root, "go.sum")) // with them, Go needs no checksum database
 	must(t, err)
 	dir := t.TempDir()
-	for name, text := range map[string]string{"main.go": source, "go.mod": operatorGuideBlock(t, "module "), "go.sum": string(sums)} {
+	for name, text := range map[string]string{"go.mod": operatorGuideBlock(t, "module "), "go.sum": string(sums)} {
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	// With the settings of hack/go-env, Go finds the dependencies in its build cache.
@@ -87,8 +81,7 @@ func TestTheOperatorOfTheGuideActsOnlyOnFailedPodsThatRollcallMoves(t *testing.T
 
 	// fail creates a pod, and the guide's Failover for it. Like each new Failover, that has no status.
 	fail := func(name string, change func(*v1alpha1.FailoverSpec)) {
-		var fo v1alpha1.Failover
-		must(t, yaml.UnmarshalStrict([]byte(operatorGuideBlock(t, "apiVersion: rollcall.dev")), &fo))
+		fo := shownFailover(t)
 		fo.Name, fo.Spec.Server = name, name
 		change(&fo.Spec)
 		must(t, api.Create(t.Context(), &corev1.Pod{

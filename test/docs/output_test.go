@@ -1,6 +1,7 @@
 package docs_test
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -62,19 +63,17 @@ func TestShownColumnsAreTheRealOnes(t *testing.T) {
 	}
 }
 
+// shownFailover returns the complete Failover that the reference links to. It fails if a field doesn't exist.
+func shownFailover(t *testing.T) (failover v1alpha1.Failover) {
+	t.Helper()
+	text, err := os.ReadFile(repoRoot + "/docs/examples/failover/ended.yaml")
+	must(t, err)
+	must(t, yaml.UnmarshalStrict(text, &failover))
+	return failover
+}
+
 func TestShownFailoverHasOnlyRealFields(t *testing.T) {
-	blocks := readCodeBlocks(t)
-	i := slices.IndexFunc(blocks, func(b docs.CodeBlock) bool {
-		return b.Page == "docs/react-to-failovers.md" && b.Language == "yaml"
-	})
-	if i < 0 {
-		t.Fatal("the page shows no Failover")
-	}
-	var failover v1alpha1.Failover
-	if err := yaml.UnmarshalStrict([]byte(blocks[i].Code), &failover); err != nil {
-		t.Fatal(err)
-	}
-	if failover.Status.CompletedAt == nil {
+	if shownFailover(t).Status.CompletedAt == nil {
 		t.Error("the shown Failover hasn't ended")
 	}
 }

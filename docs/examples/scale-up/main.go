@@ -1,5 +1,11 @@
 // Command scale-up is an operator that adds a server when Rollcall can't move clients because no
-// server has capacity left. It does nothing if Rollcall only advises.
+// server has capacity left. It watches Failovers and Presences for the reason NoHeadroom, and then
+// adds a replica to the servers' StatefulSet. It does nothing if Rollcall only advises.
+//
+// This runs it with your kubeconfig, for all namespaces. It allows one new replica every two
+// minutes, up to ten in total:
+//
+//	go run ./docs/examples/scale-up -most 10 -wait 2m
 //
 // It needs the permissions get, list and watch on presences, failovers and pods, and get, list,
 // watch and update on statefulsets.
