@@ -94,7 +94,7 @@ func OverviewOf(r *assess.Result) Overview {
 		}
 		for _, s := range group.PlanServerStates {
 			server := summarizeServer(key.String(), s, group.Evidence[s.Name])
-			server.IP = ipByPod[s.Name]
+			server.IP, server.Out = ipByPod[s.Name], group.IsOutOfService(&s)
 			o.Servers = append(o.Servers, server)
 		}
 	}
@@ -145,7 +145,7 @@ func summarizeServer(presence string, s plan.ServerState, e verdict.ServerEviden
 	return Server{
 		Member: summarizeMember(s.Name, s.Verdict), Presence: presence, Node: e.Node, Zone: e.Zone,
 		Clients: s.Sessions, Capacity: s.Capacity, Answer: metav1.Duration{Duration: s.AnswerTime},
-		Out: s.OutOfService, Exempt: exemptionReason(&e, s.Verdict.State), Slow: s.Verdict.Reason == verdict.ReasonSlowAnswers,
+		Exempt: exemptionReason(&e, s.Verdict.State), Slow: s.Verdict.Reason == verdict.ReasonSlowAnswers,
 	}
 }
 

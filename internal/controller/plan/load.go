@@ -70,13 +70,13 @@ func (f *fleetState) forecastLoad(m FailoverMode, area routingArea, planned []Cl
 }
 
 // wouldOverloadPeers reports whether the peers' queues show that they lack room. They would then fail their own clients
-// too, and their liveness probes. A pod that hangs for longer than a request may run leaves anyway, because it is unlikely
-// to recover. A Policy.MaxLoadPercent that a user has set replaces this rule.
+// too, and their liveness probes. A pod that serves no client leaves anyway after the time that a request may run, because
+// it is then unlikely to recover. A Policy.MaxLoadPercent that a user has set replaces this rule.
 func (p *podPlanner) wouldOverloadPeers(s *ServerState) bool {
-	if p.policy.MaxLoadPercent != 0 || !p.roomFor(s).WouldOverflow() {
+	if p.policy.MaxLoadPercent != 0 || !p.isInService(s) || !p.roomFor(s).WouldOverflow() {
 		return false
 	}
-	if !s.Verdict.HasStoppedAnswering() {
+	if !s.Verdict.HasStoppedAnswering() && !verdict.FailsNearlyAll(&s.Verdict) {
 		return true
 	}
 	leavesAt := s.Verdict.FailedAt.Add(policy.DefaultRunningLimit)

@@ -104,7 +104,8 @@ func (p *podPlanner) returnAfterRecovery(s *ServerState) (Ruling, bool) {
 		return Ruling{}, false
 	}
 	p.dependsOnBrake = true
-	return Ruling{Returns: true}, !p.brake.FailoverStopped || p.brake.IsStoppedByLimit()
+	hasNotLeft := s.BlockingRequest.HasRecovered || !s.BlockingRequest.LeavesAt.IsZero()
+	return Ruling{Returns: true, GetsClients: hasNotLeft, HasNotLeft: hasNotLeft}, !p.brake.FailoverStopped || p.brake.IsStoppedByLimit()
 }
 
 // mayReturn doesn't wait for the whole proof of a recovery if the peers need the pod.

@@ -60,11 +60,15 @@ func answersAgain(_ *slowFleet, pod *ServerState) {
 func isBlockedByRequest(f *slowFleet, pod *ServerState) {
 	isHung(f, pod)
 	isOut(f, pod)
-	pod.Move.BeganAt, pod.BlockingRequest.Deadline = f.now.Add(-5*time.Second), f.now.Add(time.Second)
+	pod.Move.BeganAt, pod.BlockingRequest.LeavesAt = f.now.Add(-5*time.Second), f.now.Add(time.Second)
 	f.active = append(f.active, ActiveFailover{Server: pod.Name, Reason: pod.Move.Reason})
 }
 
-func stopsHandover(_ *slowFleet, pod *ServerState) { pod.BlockingRequest.IsHandoverStopped = true }
+func starts(f *slowFleet, pod *ServerState) {
+	pod.Verdict, pod.ExemptFromFailover = verdict.Verdict{State: verdict.Suspect, Since: f.now}, true
+}
+
+func stopsHandover(_ *slowFleet, pod *ServerState) { pod.BlockingRequest.LacksReceiver = true }
 
 func forPeers(change podChange) podChange {
 	return func(f *slowFleet, _ *ServerState) {
@@ -95,11 +99,13 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"its peers have become worse", changes{answersLate, isOut, forPeers(hasQueue)}, RuleUndone, getsClients},
 		{"worse peers don't bring a hung pod back", changes{isHung, isOut, wereWorse, forPeers(hasQueue)}, RuleOutOfService, staysOut},
 		{"a request has blocked it", changes{isBlockedByRequest}, RuleBlockedByRequest, getsClients},
-		{"the same at its deadline", changes{isBlockedByRequest, func(f *slowFleet, s *ServerState) { s.BlockingRequest.Deadline = f.now }}, RuleOutOfService, staysOut},
+		{"the same at its deadline", changes{isBlockedByRequest, func(f *slowFleet, s *ServerState) { s.BlockingRequest.LeavesAt = f.now }}, RuleOutOfService, staysOut},
 		{"the same while its clients pile up", changes{isBlockedByRequest, func(_ *slowFleet, s *ServerState) { s.Clients.Waiting = 10 }}, RuleOutOfService, staysOut},
 		{"the same while the receiver has a queue", changes{isBlockedByRequest, forPeers(hasQueue)}, RuleOutOfService, staysOut},
 		{"the same without a handover", changes{isBlockedByRequest, stopsHandover}, RuleOutOfService, staysOut},
-		{"a repeat has blocked the receiver", changes{isBlockedByRequest, stopsHandover, func(f *slowFleet, _ *ServerState) { isHung(f, &f.servers[1]) }}, RuleBlockedByRequest, getsClients},
+		{"a repeat has blocked the receiver", changes{isBlockedByRequest, stopsHandover, func(f *slowFleet, _ *ServerState) { f.servers[1].BlockingRequest.HoldsSuspect = true }}, RuleBlockedByRequest, getsClients},
+		{"a peer only starts", changes{isBlockedByRequest, stopsHandover, forPeers(starts)}, RuleOutOfService, staysOut},
+		{"its severer hands nothing over", changes{isBlockedByRequest, func(_ *slowFleet, s *ServerState) { s.BlockingRequest.IsSevererIdle = true }}, RuleOutOfService, staysOut},
 		{"it is slow", nil, RuleSlow, leaves},
 		{"it is slow, and its peers are busy", changes{forPeers(func(_ *slowFleet, s *ServerState) { s.Load = 80 })}, RuleSlow, getsClients},
 		{"it works", changes{isHealthy}, RuleWorks, getsClients},

@@ -31,7 +31,7 @@ type Waits struct {
 	IsRemembered bool
 	// IsBacklogged is true if the server answers clients, while probes or new connections wait for their turn.
 	IsBacklogged bool
-	// HasQueue is true if a connection waits in the accept queue, or one IsQueuedInput.
+	// HasQueue is true if a client waits in the accept queue, or its connection IsQueuedInput.
 	HasQueue bool
 	// HasFreedWorker is true if the server has taken input that had to wait, since the scan before.
 	HasFreedWorker bool
@@ -50,11 +50,10 @@ func (m *Meter) Waits(r Reading) Waits {
 	w := Waits{IsNotReading: m.reader.state == provenNotReading, HasFreedWorker: m.hasFreedWorker, QueueStuckFor: m.queueStuckFor()}
 	w.IsBlocked = m.reader.isBlocked() && !m.port.IsStopped
 	w.IsRemembered = w.IsNotReading && m.reader.waitSeenAt.Before(m.now)
-	w.HasQueue = m.port.QueueLength > 0
 	hasClients, hasNewInput := false, false
 	for _, c := range m.conns {
 		hasClients = hasClients || c.isClient()
-		w.HasQueue = w.HasQueue || c.IsQueuedInput()
+		w.HasQueue = w.HasQueue || c.isClient() && (c.IsQueued || c.IsQueuedInput())
 		hasNewInput = hasNewInput || c.HasInput() && c.arrivedAt.After(m.reader.lastIOAt)
 		if wait := m.now.Sub(c.arrivedAt); c.isClient() && c.state == Unread && !c.HasCallerLeft && wait >= policy.MinWait {
 			w.Unread, w.Longest = w.Unread+1, max(w.Longest, wait)

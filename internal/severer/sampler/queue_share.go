@@ -3,6 +3,8 @@ package sampler
 import (
 	"math"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 const (
@@ -38,5 +40,12 @@ func (q *queueShare) add(now time.Time, hasQueue bool) {
 	q.reported = int(math.Round(q.mean))
 	if q.reported < minQueueChange {
 		q.reported = 0
+	}
+}
+
+// noteQueue skips a queue while the server answers no client. That is a pause, and says nothing about its load.
+func (w *serverWatcher) noteQueue(now time.Time, hasQueue bool) {
+	if !hasQueue || now.Sub(w.requests.silence.WorkedAt()) < policy.MinWait {
+		w.queueShare.add(now, hasQueue)
 	}
 }

@@ -106,7 +106,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsF
 	}
 	inputWaits := hasOldInput || hasInput && s.hadInput
 	s.hadInput = hasInput
-	w.queueShare.add(now, hasQueue)
+	w.noteQueue(now, hasQueue)
 	mayMissClients := isDoubtful() && (!w.requests.coversCurrentClients(now) || w.stuckFinder.hasSeveralProcesses())
 	return inputWaits || mayMissClients && w.isSampleOutdated(sinceFullScan), err
 }

@@ -253,7 +253,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	if err := w.runFullScan(ctx, now); err != nil {
 		return w.handleScanError(ctx, err, now)
 	}
-	w.queueShare.add(now, w.waits.HasQueue)
+	w.noteQueue(now, w.waits.HasQueue)
 	w.reportScanResult(now)
 	if !w.needsContinuousScans() {
 		w.meter.Rest()

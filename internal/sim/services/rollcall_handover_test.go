@@ -54,6 +54,19 @@ func TestRepeatsOnNewConnectionsBlockNoMorePodsThanInTheTwin(t *testing.T) {
 	}
 }
 
+func TestAPodThatARequestBlocksLeavesOnlyForItsDeadline(t *testing.T) {
+	t.Parallel()
+	for length, wantChanges := range map[time.Duration]int{20 * time.Second: 0, 45 * time.Second: 2} {
+		w := scene(t, "long-request", 1)
+		w.Readiness, w.HandsOver, w.Fault.Length, w.Duration = Probe{}, true, length, 70*time.Second
+		var timeline strings.Builder
+		r, err := Compare(t.Context(), w, &timeline)
+		if err != nil || r.Failovers != 1 || r.With.Errors() > 0 || strings.Count(timeline.String(), "kube-proxy routes") != wantChanges {
+			t.Errorf("a request of %v: want %d changes of the endpoints: %v\n%s%s", length, wantChanges, err, &timeline, r)
+		}
+	}
+}
+
 func TestADrainLeavesOnlyTheStreams(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []ClientKind{KeptAlive, Pool, Channel} {

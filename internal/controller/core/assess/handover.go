@@ -1,7 +1,6 @@
 package assess
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -10,7 +9,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -38,22 +36,6 @@ func (a *podAssessor) lastHandovers() policy.Handovers {
 		return before.Handovers
 	}
 	return policy.Handovers{}
-}
-
-// mayBeBlockedByRequest stays true while such a pod reads again, so that it needn't leave just before its recovery is proven.
-func (a *podAssessor) mayBeBlockedByRequest(e *verdict.ServerEvidence) bool {
-	before := a.lastResult.Groups[a.group.Key()]
-	hasStayed := before != nil && before.PlanDecision.Rulings[e.Name].Rule == plan.RuleBlockedByRequest
-	return e.Kernel.Waits.HoldsSuspect || hasStayed && e.Kernel.ObserverOnline && !readsNothing(e.Kernel)
-}
-
-// describeBlockingRequest is for a pod that is still in its Services.
-func (a *podAssessor) describeBlockingRequest(v *verdict.Verdict) plan.BlockingRequest {
-	if v.State != verdict.Overloaded || !a.group.HandsOver() || a.group.serviceWithAffinity() != "" {
-		return plan.BlockingRequest{}
-	}
-	since := cmp.Or(v.StalledSince, v.FailedAt) // the kernel can show the stall before most agents do
-	return plan.BlockingRequest{Deadline: since.Add(a.group.SeverAfter()), IsHandoverStopped: a.lastHandovers().Obstacle != ""}
 }
 
 // HandsOver reports whether the Presence asks for handovers.

@@ -102,9 +102,7 @@ func (a *podAssessor) describeAllForPlan(all []verdict.ServerEvidence) (servers 
 			server.IsLastEndpoint = !isOutOfService(*p)
 		}
 
-		if a.mayBeBlockedByRequest(e) && p.Ready && !p.Terminating && !isOutOfService(*p) {
-			server.BlockingRequest = a.describeBlockingRequest(&server.Verdict)
-		}
+		server.BlockingRequest = a.describeBlockingRequest(p, e, isOutOfService)
 		server.BusyConnections = e.Kernel.BusyConnections
 		if k := &e.Kernel; k.ObserverOnline {
 			server.Load, server.HasQueue = k.CPULoadPercent, k.ShowsBacklog() || policy.IsFull(k.Requests)

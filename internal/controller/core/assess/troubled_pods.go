@@ -36,7 +36,7 @@ func (a *podAssessor) describeTroubledPod(s *plan.ServerState, e *verdict.Server
 		return v1alpha1.TroubledPod{}, false
 	}
 	_, name, _ := strings.Cut(s.Name, "/")
-	p := v1alpha1.TroubledPod{Name: name, Symptom: v1alpha1.Symptom(t.Symptom), Message: v.Message, OutOfService: s.OutOfService}
+	p := v1alpha1.TroubledPod{Name: name, Symptom: v1alpha1.Symptom(t.Symptom), Message: v.Message, OutOfService: a.group.IsOutOfService(s)}
 	p.Since = cluster.APIMicroTime(cmp.Or(timing.Earliest(v.DetectedAt, v.Slowness.StandsOutSince, finding.Since), now))
 	if !t.HasOwnCause {
 		p.WaitsFor = a.lastResult.calleeOf(s.Name)

@@ -79,6 +79,9 @@ func (s *podStep) trackLastConnections(in StepInput, left int) {
 		c.NoConnectionsSince, c.EndedWithPod = time.Time{}, false
 		return
 	}
+	if in.Sever.StaysForRepeats { // new connections still arrive
+		c.NoConnectionsSince = in.Now
+	}
 	c.NoConnectionsSince = timing.Earliest(c.NoConnectionsSince, in.Now)
 	if (s.isPodGone() || s.pod.Connections.HasShutDown) && in.Now.Sub(c.NoConnectionsSince) <= maxExitNoticeDelay {
 		c.EndedWithPod = true
@@ -194,7 +197,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= s.settleTime(in); {
 	case isSettled && c.EndedWithPod && c.SeveredIfAllMove > in.severedConnections() && !isForFailedServer(fo):
 		return s.cancelAfterExit(fo, in)
-	case left == 0 && isSettled && !in.Sever.StaysForRepeats:
+	case left == 0 && isSettled:
 		// The other servers' counts can miss these clients, because severers report small changes late.
 		s.Status.Moved = int32(max(moved, clients))
 		s.Status.MovedBy.OwnTimeout = s.Status.Moved - s.Status.MovedBy.Severed

@@ -15,7 +15,7 @@ import (
 const proxyPropagationDelay = 250 * time.Millisecond
 
 const repeatsMessage = "A request may have blocked the pod, and its repeats would block the others. " +
-	"So the pod stays in service until its deadline, and the severer hands its other requests over."
+	"So the pod stays in service until its deadline. Its other requests are handed over while a receiver works."
 
 // Pod is a pod behind a Service. It never reads its directive, which only records that the pod is out of service. The
 // severer moves its clients, and counts its connections.
