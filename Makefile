@@ -13,8 +13,9 @@ export GOFLAGS := $(shell . hack/go-env && echo "$$GOFLAGS")
 BIN   := bin
 TOOLS := $(BIN)/tools
 # Prints the directory with etcd, kube-apiserver and kubectl. hack/assets installs them first
-# if they are missing.
-ASSETS = echo "Looking for etcd and kube-apiserver" >&2 && go run ./hack/assets
+# if they are missing. ASSETS accepts conda-forge's older Kubernetes, unless CI=true.
+NEWEST_ASSETS = echo "Looking for etcd and kube-apiserver" >&2 && go run ./hack/assets
+ASSETS = $(NEWEST_ASSETS) -conda-forge
 # Runs `go test`, and lists the skipped tests. With CI=true, they fail the run. Property tests
 # draw the same inputs in every run: `make explore` draws others. nft is in /usr/sbin.
 TEST   = dir=$$($(ASSETS)) && KUBEBUILDER_ASSETS="$$dir" RAPID_SEED=1 PATH="$$PATH:/usr/sbin" go run ./hack/testrun
@@ -50,6 +51,10 @@ demo: ## Run Rollcall on this machine: a server hangs, and its clients move. ARG
 .PHONY: assets
 assets: ## Install etcd, kube-apiserver and kubectl for the demo and the tests, and print their directory.
 	@$(ASSETS)
+
+.PHONY: assets-newest
+assets-newest: ## The same, but never with conda-forge's older Kubernetes. It may take minutes to build.
+	@$(NEWEST_ASSETS)
 
 .PHONY: tidy
 tidy: ## Tidy the Go modules, and give them the same versions of their dependencies.
@@ -139,7 +144,7 @@ test: build clients browser-example databases $(TOOLS)/helm ## Run all tests, wi
 
 .PHONY: test-versions
 test-versions: $(TOOLS)/helm ## Install the chart on an API server of each Kubernetes version that it supports.
-	@dir=$$($(ASSETS) -older) && set -x && KUBEBUILDER_ASSETS="$$dir" go test ./test/versions -count 1 -v -timeout 20m -args -older
+	@dir=$$($(NEWEST_ASSETS) -older) && set -x && KUBEBUILDER_ASSETS="$$dir" go test ./test/versions -count 1 -v -timeout 20m -args -older
 
 .PHONY: test-kernel
 test-kernel: ## Run the tests of cgroups, sockets and processes on Debian's kernel, with cgroups v2 and IPVS. Needs root.
@@ -159,7 +164,7 @@ failstatic: ## Stop each part of an installation for 5 minutes (FOR=20s is quick
 
 .PHONY: bench
 bench: build ## Run all Go benchmarks. Takes 11 minutes.
-	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" go test -run '^$$' -bench . -benchmem ./...
+	@dir=$$($(NEWEST_ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" go test -run '^$$' -bench . -benchmem ./...
 
 .PHONY: measure
 measure: ## Run the benchmark NAME, and replace its table in test/results. Without NAME, list them.
@@ -185,7 +190,7 @@ release: $(TOOLS)/helm $(TOOLS)/goreleaser $(TOOLS)/cyclonedx-gomod ## Build all
 
 .PHONY: verify-release
 verify-release: $(TOOLS)/helm $(TOOLS)/crane $(TOOLS)/krew ## Install and run the files in dist/ as users do, and check that a second build gives the same.
-	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" HELM=$(CURDIR)/$(TOOLS)/helm \
+	@dir=$$($(NEWEST_ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" HELM=$(CURDIR)/$(TOOLS)/helm \
 		go test ./test/release -count 1 -v -timeout 1h -args -try
 
 .PHONY: publish

@@ -29,10 +29,10 @@ var pinnedArchives string
 // An archive holds etcd, kube-apiserver and kubectl.
 type archive struct{ version, url, sha512 string }
 
-// findArchive returns the newest pinned archive of a series of versions, such as 1 or 1.30.
-func findArchive(series, platform string) (archive, error) {
+// findArchive returns the newest archive of a series of versions, such as 1 or 1.30. list has the format of archives.txt.
+func findArchive(list, series, platform string) (archive, error) {
 	var newest archive
-	for line := range strings.Lines(pinnedArchives) {
+	for line := range strings.Lines(list) {
 		if f := strings.Fields(line); len(f) == 3 && strings.HasPrefix(f[0], series+".") && f[1] == platform {
 			newest = archive{version: f[0], url: fmt.Sprintf(archiveURL, f[0], platform), sha512: f[2]}
 		}

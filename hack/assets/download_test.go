@@ -24,12 +24,12 @@ func TestEachOlderVersionHasAPinnedArchive(t *testing.T) {
 	}
 	for _, version := range versions {
 		for _, platform := range []string{"linux-amd64", "linux-arm64"} {
-			if a, err := findArchive(version, platform); err != nil || len(a.sha512) != 2*sha512.Size {
+			if a, err := findArchive(pinnedArchives, version, platform); err != nil || len(a.sha512) != 2*sha512.Size {
 				t.Errorf("%s for %s: got %+v and the error %v", version, platform, a, err)
 			}
 		}
 	}
-	if a, err := findArchive("1.3", "linux-amd64"); err == nil {
+	if a, err := findArchive(pinnedArchives, "1.3", "linux-amd64"); err == nil {
 		t.Errorf("got %s for the series 1.3", a.version)
 	}
 }

@@ -2,6 +2,9 @@
 // their directory. It uses the first that is possible: the directory in KUBEBUILDER_ASSETS, the result
 // of an earlier run in bin/k8s, a pinned archive, or a build from Go modules.
 //
+// With -conda-forge, it tries conda-forge before a build. That saves minutes, but conda-forge's Kubernetes is older.
+// Without the flag, or with CI=true, it also ignores what an earlier run has taken from there.
+//
 // With -older, it also provides kube-apiserver in each older version that the chart supports.
 package main
 
@@ -13,6 +16,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strconv"
 	"syscall"
 
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
@@ -20,6 +24,7 @@ import (
 
 func main() {
 	withOlder := flag.Bool("older", false, "also install kube-apiserver in each older version that the chart supports")
+	allowsCondaForge := flag.Bool("conda-forge", false, "prefer conda-forge's older Kubernetes to a build, unless CI=true. Needs micromamba")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "assets: takes no arguments, got %q\n", flag.Arg(0))
@@ -27,7 +32,8 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	dir, err := run(ctx, *withOlder)
+	isCI, _ := strconv.ParseBool(os.Getenv("CI")) // any other value means no
+	dir, err := run(ctx, *withOlder, *allowsCondaForge && !isCI)
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "assets: %v\n", err)
 		stop()
@@ -36,7 +42,7 @@ func main() {
 	fmt.Println(dir)
 }
 
-func run(ctx context.Context, withOlder bool) (string, error) {
+func run(ctx context.Context, withOlder, allowsCondaForge bool) (string, error) {
 	root, err := assets.RepoRoot()
 	if err != nil {
 		return "", err
@@ -52,21 +58,39 @@ func run(ctx context.Context, withOlder bool) (string, error) {
 			return "", err
 		}
 	}
-	dir, err := assets.Find(root)
-	switch {
-	case err == nil && os.Getenv(assets.DirEnvVar) != "":
-		logf("using %s, from %s", dir, assets.DirEnvVar)
-		return dir, nil
-	case err == nil:
-		logf("using %s", dir)
-		return dir, nil
-	case !errors.Is(err, assets.ErrNotInstalled):
-		return "", err
-	}
+	return provider{root: root, archives: pinnedArchives, allowsCondaForge: allowsCondaForge}.provide(ctx)
+}
 
-	newest, err := findArchive("1", assets.Platform())
+// A provider finds or installs the programs of one repository.
+type provider struct {
+	root             string
+	archives         string // in the format of archives.txt
+	allowsCondaForge bool
+}
+
+// provide returns the directory with the programs.
+func (p provider) provide(ctx context.Context) (string, error) {
+	dir, err := assets.Find(p.root)
+	switch {
+	case errors.Is(err, assets.ErrNotInstalled):
+		return p.install(ctx)
+	case err != nil:
+		return "", err
+	case os.Getenv(assets.DirEnvVar) != "":
+		logf("using %s, from %s", dir, assets.DirEnvVar)
+	case dir == assets.CondaForgeDir(p.root) && !p.allowsCondaForge:
+		logf("this run needs a newer Kubernetes than the one from conda-forge")
+		return p.install(ctx)
+	default:
+		logf("using %s", dir)
+	}
+	return dir, nil
+}
+
+func (p provider) install(ctx context.Context) (string, error) {
+	newest, err := findArchive(p.archives, "1", assets.Platform())
+	dir := assets.Dir(p.root, newest.version)
 	if err == nil {
-		dir = assets.Dir(root, newest.version)
 		err = newest.install(ctx, dir)
 	}
 	if err == nil {
@@ -77,15 +101,29 @@ func run(ctx context.Context, withOlder bool) (string, error) {
 		return "", ctx.Err()
 	}
 	logf("the download has failed: %v", err)
+
+	if p.allowsCondaForge {
+		err := installNewestOfCondaForge(ctx, p.root)
+		if err == nil {
+			logf("using conda-forge's Kubernetes, which may be too old for a few tests. `make assets-newest` gets a newer one")
+			dir = assets.CondaForgeDir(p.root)
+			return dir, buildEtcd(ctx, p.root, dir)
+		}
+		if ctx.Err() != nil {
+			return "", ctx.Err()
+		}
+		logf("%v", err)
+	}
+
 	logf("building Kubernetes %s instead. That takes several minutes, but only once", assets.KubeVersion)
 	if err := checkDiskSpace(ctx); err != nil {
 		return "", err
 	}
-	dir = assets.Dir(root, assets.KubeVersion)
-	if err := buildAPIServerAndKubectl(ctx, root, dir); err != nil {
+	dir = assets.Dir(p.root, assets.KubeVersion)
+	if err := buildAPIServerAndKubectl(ctx, p.root, dir); err != nil {
 		return "", err
 	}
-	return dir, buildEtcd(ctx, root, dir)
+	return dir, buildEtcd(ctx, p.root, dir)
 }
 
 // lockAssetsDir locks the assets directory, so that concurrent runs of this command wait for each other. The

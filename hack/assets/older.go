@@ -1,12 +1,9 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
@@ -46,8 +43,8 @@ func installOlderAPIServer(ctx context.Context, root, version string) error {
 	defer func() { _ = os.RemoveAll(workDir) }()
 
 	dir := filepath.Join(workDir, "bin")
-	if condaErr := installFromCondaForge(ctx, version, workDir); condaErr != nil {
-		pinned, err := findArchive(version, assets.Platform())
+	if condaErr := installFromCondaForge(ctx, workDir, "kubernetes-server="+version); condaErr != nil {
+		pinned, err := findArchive(pinnedArchives, version, assets.Platform())
 		if err == nil {
 			err = pinned.install(ctx, dir)
 		}
@@ -56,17 +53,4 @@ func installOlderAPIServer(ctx context.Context, root, version string) error {
 		}
 	}
 	return os.Rename(filepath.Join(dir, "kube-apiserver"), path)
-}
-
-func installFromCondaForge(ctx context.Context, version, prefix string) error {
-	logf("looking for Kubernetes %s in conda-forge", version)
-	ctx, cancel := context.WithTimeout(ctx, downloadTimeout)
-	defer cancel()
-	// kube-apiserver is linked statically, and needs no other package.
-	out, err := exec.CommandContext(ctx, "micromamba", "create", "--yes", "--quiet", "--no-deps", "--prefix", prefix,
-		"--override-channels", "--channel", "conda-forge", "kubernetes-server="+version).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("installing kubernetes-server from conda-forge: %w\n%s", err, bytes.TrimSpace(out))
-	}
-	return nil
 }

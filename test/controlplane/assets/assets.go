@@ -26,7 +26,7 @@ var ErrNotInstalled = errors.New("kube-apiserver, kubectl and etcd aren't instal
 func ProgramNames() []string { return []string{"etcd", "kube-apiserver", "kubectl"} }
 
 // Find returns the directory that DirEnvVar names. If DirEnvVar isn't set, it returns the one with the
-// highest version in root/bin/k8s, or ErrNotInstalled.
+// highest version in root/bin/k8s, or else CondaForgeDir, or ErrNotInstalled.
 func Find(root string) (string, error) {
 	if dir := os.Getenv(DirEnvVar); dir != "" {
 		if missing := MissingPrograms(dir); len(missing) > 0 {
@@ -38,7 +38,7 @@ func Find(root string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for _, dir := range dirs {
+	for _, dir := range append(dirs, CondaForgeDir(root)) {
 		if len(MissingPrograms(dir)) == 0 {
 			return dir, nil
 		}
@@ -79,6 +79,11 @@ func RepoRoot() (string, error) {
 // Dir is the directory for the programs of one version of Kubernetes.
 func Dir(root, version string) string {
 	return filepath.Join(root, "bin", "k8s", version+"-"+Platform())
+}
+
+// CondaForgeDir is the directory for conda-forge's Kubernetes, which is usually older than the others.
+func CondaForgeDir(root string) string {
+	return filepath.Join(root, "bin", "k8s", "conda-forge", Platform())
 }
 
 // MissingPrograms returns the programs that are missing in dir, or aren't executable.
