@@ -74,9 +74,13 @@ func (c *testCluster) createRestrictedNamespace(t *testing.T, name string) {
 	}
 }
 
-// apply sends an object as `kubectl apply --server-side --validate=strict` does.
+// apply sends an object as `kubectl apply --server-side --validate=strict` does. It skips the test if the API server is
+// too old for the object.
 func (c *testCluster) apply(t *testing.T, o *unstructured.Unstructured, dryRun ...string) error {
 	t.Helper()
+	if strings.HasPrefix(o.GetKind(), "MutatingAdmissionPolicy") {
+		controlplane.ForTest(t).RequireKubernetes(t, "1.36")
+	}
 	gvk := o.GroupVersionKind()
 	mapping, err := c.mapper.RESTMapping(gvk.GroupKind(), gvk.Version)
 	if err != nil {

@@ -9,6 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
@@ -72,6 +74,23 @@ func require(t *testing.T, get func() (*ControlPlane, error)) *ControlPlane {
 		t.Fatalf("no control plane: %v", err)
 	}
 	return cp
+}
+
+// RequireKubernetes skips the test if the API server is older than a version, such as 1.36. `make test` lists the
+// test as left out, and fails with CI=true.
+func (cp *ControlPlane) RequireKubernetes(t *testing.T, oldest string) {
+	t.Helper()
+	client, err := discovery.NewDiscoveryClientForConfig(cp.adminConfig)
+	if err != nil {
+		t.Fatal(err)
+	}
+	info, err := client.ServerVersion()
+	if err != nil {
+		t.Fatalf("asking the API server for its version: %v", err)
+	}
+	if version.MustParseGeneric(info.GitVersion).LessThan(version.MustParseGeneric(oldest)) {
+		t.Skipf("needs Kubernetes %s, but the API server has %s: run make assets-newest", oldest, info.GitVersion)
+	}
 }
 
 // CreateNamespace creates a namespace for one test, and returns its name, which begins with prefix.
