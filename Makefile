@@ -139,7 +139,7 @@ test-clients: clients ## Test a heartbeat server with common MQTT and HTTP clien
 verify: lint verify-generated verify-chart verify-api verify-page browser-example ## Run the linters, and check the generated files and the released API.
 
 .PHONY: test
-test: build clients browser-example databases $(TOOLS)/helm ## Run all tests, with a real etcd and kube-apiserver. CI adds ARGS='-race -full'.
+test: build clients browser-example databases $(TOOLS)/helm ## Run the tests, with a real etcd and kube-apiserver. CI adds ARGS='-race -full'.
 	@$(TEST) $(ARGS)
 
 .PHONY: test-versions

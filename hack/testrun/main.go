@@ -3,7 +3,7 @@
 //	go run ./hack/testrun [-race] [-full] [-fresh] [PACKAGE...]
 //
 // It prints the result of each package as `go test` does, and writes the output of all tests to bin/test.log.
-// With CI=true, a skipped test fails the run, unless another make target runs that test.
+// With CI=true, all tests have their full size. A skipped test then fails the run, unless another make target runs it.
 package main
 
 import (
@@ -29,7 +29,7 @@ type options struct {
 func main() {
 	var o options
 	flag.BoolVar(&o.detectsRaces, "race", false, "use the race detector for the packages that start goroutines. Needs a C compiler")
-	flag.BoolVar(&o.isFullSize, "full", false, "simulate all random worlds and scenarios, and not only the first ones")
+	flag.BoolVar(&o.isFullSize, "full", false, "also run the longest tests, and simulate all random worlds and scenarios. CI=true implies it")
 	flag.BoolVar(&o.ignoresCache, "fresh", false, "also run the tests whose results Go has cached")
 	flag.Parse()
 	if err := run(o, flag.Args()); err != nil {
@@ -39,7 +39,8 @@ func main() {
 }
 
 func run(o options, patterns []string) error {
-	if o.isFullSize {
+	isCI, _ := strconv.ParseBool(os.Getenv("CI")) // any other value means no
+	if o.isFullSize || isCI {
 		if err := os.Setenv(testsize.FullEnvVar, "1"); err != nil {
 			return err
 		}
@@ -67,7 +68,6 @@ func run(o options, patterns []string) error {
 	}
 	defer log.Close()
 
-	isCI, _ := strconv.ParseBool(os.Getenv("CI")) // any other value means no
 	r := &report{console: os.Stdout, log: log, isCI: isCI}
 	began := time.Now()
 	err = testAll(groups, r)

@@ -1,8 +1,11 @@
-// Package testsize decides how many random inputs the slow simulations try. `make test` tries the first few, and CI
-// tries all of them. Only tests and their runner import it.
+// Package testsize decides how much the slow tests try. `make test` tries the first few random inputs and leaves out
+// the longest tests. CI runs everything. Only tests and their runner import it.
 package testsize
 
-import "os"
+import (
+	"os"
+	"testing"
+)
 
 // FullEnvVar selects the full size if it isn't empty. `make test ARGS=-full` sets it.
 const FullEnvVar = "ROLLCALL_TEST_FULL"
@@ -14,4 +17,12 @@ func Choose[T any](quick, full T) T {
 		return full
 	}
 	return quick
+}
+
+// RequireFull skips the test unless this run has the full size. `make test` lists the test as left out.
+func RequireFull(t testing.TB) {
+	t.Helper()
+	if isFull := Choose(false, true); !isFull {
+		t.Skip("takes long: run make test ARGS=-full")
+	}
 }

@@ -2,6 +2,7 @@
 // refuses values, its message must name the value to change.
 //
 // Tests that only render run in parallel. Those with the API server don't, because admission policies affect them all.
+// Most tests that install or upgrade a release run only at the full size.
 package chart
 
 import (

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/restmapper"
 
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -178,6 +179,9 @@ func TestAPIServerAcceptsRenderedChart(t *testing.T) {
 	for name, values := range valueSets {
 		for _, provider := range []string{"job", "certManager"} {
 			t.Run(name+" with certificates by "+provider, func(t *testing.T) {
+				if provider != "job" && name != "defaults" {
+					testsize.RequireFull(t)
+				}
 				for _, o := range renderChart(t, "--values", writeValuesFile(t, values), "--set", "certificates.provider="+provider,
 					"--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1") {
 					content, err := o.MarshalJSON()

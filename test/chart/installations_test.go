@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -85,6 +86,7 @@ func TestSecondDefaultInstallationIsRefused(t *testing.T) {
 // If an upgrade changed the number of etcd members, the new members would wait for members that don't know
 // them.
 func TestUpgradeCantChangeNumberOfEtcdMembers(t *testing.T) {
+	testsize.RequireFull(t)
 	c := newTestCluster(t)
 	c.createRestrictedNamespace(t, "rollcall-members")
 	install := installChecker(t, "rollcall-members", "--set", "installation.default=false")

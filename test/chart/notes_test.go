@@ -13,6 +13,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	control "github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -41,6 +42,7 @@ func TestPresenceInInstallNotesIsValid(t *testing.T) {
 // Without controller.taintNodes and controller.nodeCondition, the controllers may not undo what they did
 // to dead nodes. No pods would run on such a node, and tools that power off dead nodes would go on doing so.
 func TestUpgradeNotesRemoveMarksOfNodes(t *testing.T) {
+	testsize.RequireFull(t)
 	c, cp := newTestCluster(t), controlplane.ForTest(t)
 	ns := cp.CreateNamespace(t, "notes")
 	helm := c.helmRunner(t, ns)

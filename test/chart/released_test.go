@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
 // operatorAPIArgs tell Helm that the cluster has the Prometheus operator and cert-manager. Some values need
@@ -202,6 +204,7 @@ func reuseValuesRenderer(t *testing.T, valuesPath string) func(args ...string) (
 
 // If this fails with a nil pointer, run `make chart`: it writes files/defaults.yaml.
 func TestReuseValuesAddsNewDefaults(t *testing.T) {
+	testsize.RequireFull(t)
 	t.Parallel()
 	for name := range releasedDefaults(t) {
 		got, err := reuseValuesRenderer(t, name)()
@@ -220,6 +223,7 @@ func TestReuseValuesAddsNewDefaults(t *testing.T) {
 }
 
 func TestEveryReleasedValueStillWorks(t *testing.T) {
+	testsize.RequireFull(t)
 	t.Parallel()
 	changed := map[string]any{} // values, by path, that differ from a default
 	for name, text := range nonDefaultValues {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -110,6 +111,7 @@ func TestSmallProfileSpreadsItsPodsAndLetsNodesGo(t *testing.T) {
 
 // The preemptionPolicy of a PriorityClass can't be changed, so an upgrade must replace the class.
 func TestPodsPreemptOthersOnlyIfAsked(t *testing.T) {
+	testsize.RequireFull(t)
 	c := newTestCluster(t)
 	ns := controlplane.ForTest(t).CreateNamespace(t, "priority")
 	helm := c.helmRunner(t, ns)
@@ -232,6 +234,7 @@ func TestProfileSetsSevererAndReadinessGateDefaults(t *testing.T) {
 
 // Users who protect a Service first and need MQTT later switch to the full profile.
 func TestUpgradeToFullProfileKeepsProtection(t *testing.T) {
+	testsize.RequireFull(t)
 	c := newTestCluster(t)
 	ns := controlplane.ForTest(t).CreateNamespace(t, "switched")
 	helm := c.helmRunner(t, ns)
@@ -293,6 +296,7 @@ small: {resources: {controller: {limits: {memory: 1Gi}}}}
 
 // Without this check, etcd's pods would stay Pending without an explanation.
 func TestInstallWithoutStorageClassIsRefused(t *testing.T) {
+	testsize.RequireFull(t)
 	c := newTestCluster(t)
 	const name = "rollcall-storage"
 	c.createRestrictedNamespace(t, name)

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -101,6 +102,7 @@ func TestAPIServerCanReachAndTrustTheWebhook(t *testing.T) {
 const caBundlePatch = `[{"op": "add", "path": "/webhooks/0/clientConfig/caBundle", "value": "YQ=="}]`
 
 func TestUpgradeKeepsTheCABundle(t *testing.T) {
+	testsize.RequireFull(t)
 	c := newTestCluster(t)
 	ns := controlplane.ForTest(t).CreateNamespace(t, "bundle")
 	helm, name := c.helmRunner(t, ns), "rollcall-out-of-service."+ns

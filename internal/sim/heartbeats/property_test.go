@@ -92,8 +92,8 @@ func drawScenario(t *rapid.T) *Scenario {
 	return sc
 }
 
-// TestProperties checks all Invariants in random scenarios. By default, each of three subtests runs the same
-// 50 scenarios each time. With `make sim`, each runs 1,000 new ones.
+// TestProperties checks all Invariants in random scenarios. Each of three subtests runs the same 10 scenarios
+// each time, or 50 at the full size. With `make sim`, each runs 1,000 new ones.
 func TestProperties(t *testing.T) {
 	useFixedSeed(t)
 	for n := range 3 {

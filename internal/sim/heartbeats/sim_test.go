@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
 func mustLoadScenario(t testing.TB, name string) *Scenario {
@@ -28,7 +30,11 @@ func TestLibraryScenariosStayWithinLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sc := mustLoadScenario(t, name)
-			sc.RunCount = min(sc.RunCount, 3)
+			runs := testsize.Choose(1, 3)
+			if name == "node_with_clients" { // its limits are sums of several runs
+				runs = 3
+			}
+			sc.RunCount = min(sc.RunCount, runs)
 			for _, m := range Run(sc, 7).ViolatedLimits() {
 				if m.KnownIssueReason == "" {
 					t.Error(m)

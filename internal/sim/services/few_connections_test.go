@@ -74,7 +74,7 @@ func TestFewBusyConnectionsEndUpNearlyEven(t *testing.T) {
 			t.Parallel()
 			var times []time.Duration
 			inTime, balanced, closed, mostCloses := 0, 0, 0, 0
-			for seed := range cmp.Or(*seeds, testsize.Choose[uint64](3, 20)) {
+			for seed := range cmp.Or(*seeds, testsize.Choose[uint64](1, 20)) {
 				s := scaleUp(t, channels(c.clients, c.requestInterval), c.from, c.to, seed)
 				took := s.runUntilAttemptEnds(c.most)
 				if took <= c.within && s.mostConnections() <= c.most {
@@ -98,6 +98,7 @@ func TestFewBusyConnectionsEndUpNearlyEven(t *testing.T) {
 }
 
 func TestFewConnectionsStayOpenIfClosingWouldNotHelp(t *testing.T) {
+	testsize.RequireFull(t)
 	for _, c := range []struct {
 		name    string
 		clients Clients
@@ -122,6 +123,7 @@ func TestFewConnectionsStayOpenIfClosingWouldNotHelp(t *testing.T) {
 }
 
 func TestClosingFewConnectionsDiesDown(t *testing.T) {
+	testsize.RequireFull(t)
 	for _, c := range []struct {
 		name       string
 		clients    int

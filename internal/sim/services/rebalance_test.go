@@ -8,6 +8,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
 // withRollcall starts a world. The test fails if Rollcall asks for something that the simulator lacks.
@@ -37,7 +38,7 @@ func (s *simulation) balancedReason() string {
 func TestRollcallEvensConnectionsAndMovesNoClientTwice(t *testing.T) {
 	t.Parallel()
 	for _, change := range PodChanges() {
-		for seed := range uint64(2) {
+		for seed := range testsize.Choose[uint64](1, 2) {
 			s := withManyClients(t, change, seed)
 			b := change.run(s, 6*time.Minute)
 			for _, fo := range s.rollcall.api.failovers() {

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/testsize"
 )
 
 func compare(t *testing.T, w World) Result {
@@ -47,7 +49,7 @@ func TestScenesEndAsOnARealCluster(t *testing.T) {
 	} {
 		t.Run(c.scene, func(t *testing.T) {
 			t.Parallel()
-			for seed := range uint64(3) {
+			for seed := range testsize.Choose[uint64](1, 3) {
 				if r := compare(t, scene(t, c.scene, seed)); !c.holds(r) || r.Twin.Errors() > 0 {
 					t.Errorf("seed %d: want that %s, and no error in the twin:\n%s", seed, c.want, r)
 				}
@@ -58,7 +60,7 @@ func TestScenesEndAsOnARealCluster(t *testing.T) {
 
 func TestSlowRequestsOfSyncWorkersCauseOneFailoverAtMost(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(5) {
+	for seed := range testsize.Choose[uint64](1, 5) {
 		w := scene(t, "burst", seed)
 		w.Server.Workers, w.Fault, w.Duration = 2, Fault{Kind: NoFault}, 3*time.Minute
 		w.Clients = append(w.Clients, Clients{Kind: Fresh, Count: 8, Every: 12 * time.Second, Wait: 3 * time.Second})
@@ -70,7 +72,7 @@ func TestSlowRequestsOfSyncWorkersCauseOneFailoverAtMost(t *testing.T) {
 
 func TestLongPollsAreNoHang(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(12) {
+	for seed := range testsize.Choose[uint64](3, 12) {
 		w := scene(t, "deadlock", seed)
 		w.Fault, w.Duration = Fault{Kind: NoFault}, 3*time.Minute
 		w.Clients = []Clients{{Kind: []ClientKind{Fresh, KeptAlive}[seed%2], Count: 6 + 2*int(seed), Every: 5 * time.Second, Wait: 14 * time.Second}}
@@ -82,7 +84,7 @@ func TestLongPollsAreNoHang(t *testing.T) {
 
 func TestLongPollsBesideStreamsAreNoHang(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(12) {
+	for seed := range testsize.Choose[uint64](3, 12) {
 		w := scene(t, "deadlock", seed)
 		w.Fault, w.Duration = Fault{Kind: NoFault}, 3*time.Minute
 		w.Clients = []Clients{{Kind: KeptAlive, Count: 6 + 2*int(seed), Every: 5 * time.Second, Wait: 14 * time.Second}, {Kind: Stream, Count: 15, Every: time.Second}}
@@ -117,7 +119,7 @@ func TestRequestsThatWaitForTheEndOfStreamsFinish(t *testing.T) {
 
 func TestALongRequestInOneOfSeveralProcessesFailsNoOther(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(3) {
+	for seed := range testsize.Choose[uint64](1, 3) {
 		w := scene(t, "long-request", seed)
 		w.Server.Workers, w.Clients[0].Count, w.Fault.Length = 3, 90, 11*time.Second
 		if r := compare(t, w); r.With.Errors() > 0 || r.With.LongestWait < 10*time.Second {

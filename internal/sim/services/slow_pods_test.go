@@ -28,7 +28,7 @@ func slowPodWorld(seed uint64) World {
 func forSlowPodWorlds(t *testing.T, change func(*World), test func(*simulation)) {
 	t.Helper()
 	t.Parallel()
-	for seed := range testsize.Choose[uint64](2, 4) {
+	for seed := range testsize.Choose[uint64](1, 4) {
 		w := slowPodWorld(seed)
 		change(&w)
 		var timeline strings.Builder

@@ -54,7 +54,7 @@ func TestEachDeadlineHoldsWhenStallsRecur(t *testing.T) {
 			t.Parallel()
 			harmed := 0
 			const allWorlds = 30
-			minWorlds := testsize.Choose[uint64](8, allWorlds)
+			minWorlds := testsize.Choose[uint64](3, allWorlds)
 			for seed := uint64(0); seed < minWorlds || harmed == 0 && seed < allWorlds; seed++ {
 				w := RecurringWorld(100*uint64(i) + seed)
 				if seed%2 == 0 {
@@ -139,7 +139,7 @@ func TestSameSeedGivesSameTimeline(t *testing.T) {
 
 func TestTwinGetsTheSameRequests(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(10) {
+	for seed := range testsize.Choose[uint64](3, 10) {
 		w := RandomWorld(seed)
 		with, twin := withRollcall(t, w), newSimulation(w, nil)
 		with.run()
