@@ -16,7 +16,7 @@ func TestSlowAndFaultlessWorldsDifferOnlyInTheirFault(t *testing.T) {
 	}
 }
 
-func TestRandomWorldsHaveTheSharesThatTheManualNames(t *testing.T) {
+func TestRandomWorldsHaveTheSharesThatTheREADMENames(t *testing.T) {
 	const worlds = 5000
 	counts := map[string]int{}
 	want := map[string]float64{"one pod": 35, "two pods": 24, "readiness": 81, "liveness": 75, "tenant": 17, "few connections": 13, "node": 5, "label": 100}
