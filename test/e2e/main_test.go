@@ -30,7 +30,7 @@ var (
 	keepOnFailure          = flag.Bool("keep", false, "don't uninstall anything after a failure")
 )
 
-// imageVariables are what a reader sets in the first step of install.md. They name the chart's own image: an empty
+// imageVariables are what a reader sets in the first step of services.md. They name the chart's own image: an empty
 // tag stands for its appVersion.
 var imageVariables = []string{"REPOSITORY=ghcr.io/rollcall-dev/rollcall", "TAG="}
 

@@ -52,7 +52,7 @@ func testServerStoppedWithSevering(t *testing.T, s *faultScenario) {
 	}
 	s.must(s.upgradeRelease("agent.sever.enabled=true", "--wait"))
 	s.must(s.updateFailoverPolicy(t.Context(), func(f *v1alpha1.FailoverPolicy) { f.Sever.Mode = v1alpha1.SeverPaced }))
-	// All clients have the same IP address here, as behind a gateway. docs/operations.md describes this.
+	// All clients have the same IP address here, as behind a gateway. docs/limits.md describes this.
 	_, err := s.faults.RunOnNode(t.Context(), s.clientNode(t), "sh", "-c", "echo 1 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close")
 	s.must(err)
 	victim := s.victimServer(t)

@@ -201,7 +201,7 @@ rules:
     resources: [configmaps]
     verbs: [list, watch] # the list of pods that the agent probes
 ---
-# For the severer (docs/operations.md). The chart's ValidatingAdmissionPolicy restricts what it can
+# For the severer (SECURITY.md). The chart's ValidatingAdmissionPolicy restricts what it can
 # write to a status.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

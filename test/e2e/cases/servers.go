@@ -38,6 +38,8 @@ type server struct {
 	hasNoService bool
 	// hasAffinity gives the Service sessionAffinity. All clients have one address, so they use one pod.
 	hasAffinity bool
+	// avoidsClientNode puts two pods on the two nodes that a fault of a node chooses from.
+	avoidsClientNode bool
 	// hasLabel and hasGate give the pods the label or the readiness gate rollcall.dev/accepting.
 	hasLabel, hasGate bool
 }

@@ -104,6 +104,10 @@ func (s *side) apply(ctx context.Context, sv server, flags string) error {
 	} else if !sv.lacksProbes && !strings.Contains(strings.Join(sv.container, ""), "startupProbe") {
 		sv = sv.with(`startupProbe: {tcpSocket: {port: app}, periodSeconds: 1, failureThreshold: 300}`)
 	}
+	if sv.avoidsClientNode {
+		podFields = append(podFields, `affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [`+
+			`{matchExpressions: [{key: kubernetes.io/hostname, operator: NotIn, values: [`+clientNode+`]}]}]}}}`)
+	}
 	if sv.hasLabel {
 		labels = fmt.Sprintf(`{app: %s, %s: "true"}`, name, v1alpha1.AcceptingLabel)
 	}

@@ -31,16 +31,18 @@ func followReadme(ctx context.Context, s *side) error {
 	const cleanUp = "kubectl delete namespace rollcall-try --ignore-not-found"
 	start, startErr := s.codeOnPage("README.md", "kubectl apply ")
 	hang, hangErr := s.codeOnPage("README.md", "kubectl exec ")
-	if err := errors.Join(startErr, hangErr, s.install(ctx, recommended, s.testCase)); err != nil {
+	why, whyErr := s.codeOnPage("README.md", "kubectl presence why ")
+	if err := errors.Join(startErr, hangErr, whyErr, s.install(ctx, recommended, s.testCase)); err != nil {
 		return err
 	}
 	s.atEnd(func(ctx context.Context) error { return s.run(ctx, cleanUp) })
-	out, err := s.shell(ctx, start+"\n"+hang, "")
+	out, err := s.shell(ctx, start+"\n"+hang+"\n"+why, "")
 	if err != nil {
 		return err
 	}
-	isAsPromised := strings.Contains(out, "Overloaded") && strings.Contains(out, "answered after") && !strings.Contains(out, "a request failed")
-	if err := unless(isAsPromised, "want a Failover, late answers and no failure, got: %s", out); err != nil {
+	isAsPromised := strings.Contains(out, "Overloaded") && strings.Contains(out, "answered after") && !strings.Contains(out, "a request failed") &&
+		strings.Contains(out, "of Service web hangs")
+	if err := unless(isAsPromised, "want a Failover, late answers, no failure and an explanation, got: %s", out); err != nil {
 		return err
 	}
 	return errors.Join(labelService(ctx, s), s.run(ctx, "%s --wait=false && kubectl presence check", cleanUp), s.waitUntilWatched(ctx))

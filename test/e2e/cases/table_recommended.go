@@ -22,9 +22,9 @@ func recommendedCases() []testCase {
 	all := []testCase{
 		{
 			// A probe of the kubelet can hold up the accept queue for a second.
-			// The case lasts until the liveness probe has restarted the pod.
+			// The case lasts until the liveness probe has restarted the pod, after its grace period.
 			name: "recommended-hang", server: node, clients: []clients{keptAlive(90), fresh(10)},
-			fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: retryWatch,
+			fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: 75 * time.Second,
 			want: []expectation{rescued(hangLimit), lossless, handsOver, leavesWithin(hangLimit)},
 		},
 		{
@@ -46,7 +46,7 @@ func recommendedCases() []testCase {
 		c := &all[i]
 		c.needs, c.presence, c.weight = recommended, protection{isByLabel: true, isLabelledFirst: true}, heavy
 		c.server = c.server.times(2).with(httpReadiness, httpLiveness)
-		c.server.graceSeconds = 30
+		c.server.graceSeconds, c.server.avoidsClientNode = 30, c.fault.chooseNode != nil
 	}
 	return all
 }
@@ -79,7 +79,7 @@ func formatRecommended(selected []testCase, reports []report) string {
 		return ""
 	}
 	return "Rollcall has `charts/rollcall/recommended.yaml`, and the default deadlines. Each pair of figures is **with the label** / without it. " +
-		"Each Service has two Node pods that exit at SIGTERM, no `preStop` of its own, and readiness and liveness probes with the defaults. In the rollout, a request takes 0.3 s. " + scoreLegend +
+		"Each Service has two Node pods without a `preStop` of their own. Their probes for readiness and liveness, and their grace period, have the defaults. In the rollout, a request takes 0.3 s. " + scoreLegend +
 		fmt.Sprintf(" The percentiles cover the requests that began at least %.0f s after the fault, so they leave out clients that still wait. ", reliefTime.Seconds()) +
 		describeCommits(measured) + "\n\n" + results.Table(rows)
 }

@@ -29,8 +29,9 @@ var exceptions = []exception{
 	onlyFor(`^test/e2e/[^/]+\.go$`, "docs", "guides", "heartbeats"),
 
 	forNoStep(`_test\.go$|/testdata/|\.md$`),
+	onlyFor(`^docs/examples/deletion-cost/rbac\.yaml$`, "docs"),
 	onlyFor(`^docs/examples/stacks/|^test/e2e/programs/deadlocks/`, "guides"),
-	forNoStep(`^(\.ci/|\.github/|\.golangci\.yml$|\.goreleaser\.yaml$|docs/assets/|docs/examples/browser/|docs/examples/.*\.go$)`),
+	forNoStep(`^(\.ci/|\.github/|\.golangci\.yml$|\.goreleaser\.yaml$|docs/assets/|docs/examples/(browser|failover|watcher)/|docs/examples/.*\.go$)`),
 	forNoStep(`^hack/(align|bench|bench-adaptive|browser-example|chart|clients|databases|demo|docs|fuzz|image-tests|kernel-tests|measure|sim|testrun|tools)(/|$)`),
 	forNoStep(`^test/(busy|chart|clients|cost|databases|engines|failstatic|fewnodes|harness|history|image|installation|monitoring|page|release|rules|servers|versions|watched)/`),
 	forNoStep(`^client/clienttest/|^internal/testsize/|^test/controlplane/[^/]+$|^test/e2e/(soak|programs/soak|steps)/`),
