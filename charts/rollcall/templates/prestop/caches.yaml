@@ -14,9 +14,13 @@ spec:
   paramKind: {apiVersion: apps/v1, kind: {{ $kind }}}
   failurePolicy: Ignore
   reinvocationPolicy: Never
+  {{- /* This field is atomic. Without its defaults, a later installation by another tool would conflict with it. */}}
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
-      - {apiGroups: [rollcall.dev], apiVersions: [v1alpha1], resources: [nothing], operations: [CREATE]}
+      - {apiGroups: [rollcall.dev], apiVersions: [v1alpha1], resources: [nothing], operations: [CREATE], scope: "*"}
   mutations:
     - {patchType: JSONPatch, jsonPatch: {expression: "[JSONPatch{op: 'test', path: '/kind', value: ''}]"}}
 ---
