@@ -33,8 +33,8 @@ func smallControllerArgs(t *testing.T, helmArgs ...string) []string {
 func TestTheRecommendedValuesReachTheController(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
-		"": `{"failover": {"handover": "HTTP", "onErrors": true, "onSlowAnswers": true}, "followEndpoints": {}}`,
-		"agent.sever.handover=false,controller.derivedSettings.failover.handover=null,controller.derivedSettings.followEndpoints=null": `{"failover": {"onErrors": true, "onSlowAnswers": true}}`,
+		"": `{"failover": {"handover": "HTTP", "handoverToLastPod": true, "onErrors": true, "onSlowAnswers": true}, "followEndpoints": {}}`,
+		"agent.sever.handover=false,controller.derivedSettings.failover.handover=null,controller.derivedSettings.followEndpoints=null": `{"failover": {"handoverToLastPod": true, "onErrors": true, "onSlowAnswers": true}}`,
 	} {
 		args := smallControllerArgs(t, recommendedValues, "--set", values)
 		got, err := derivation.ParseTemplate(flagValue(t, args, "derived-settings"))
