@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"io"
 	"log/slog"
 	"net"
@@ -29,10 +28,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "8") // the tests mostly wait, so many can run in parallel
-	namespacetest.Main(m)
-}
+func TestMain(m *testing.M) { namespacetest.Main(m) }
 
 // waitTimeout limits each wait.
 const waitTimeout = time.Minute
