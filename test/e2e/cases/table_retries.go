@@ -15,6 +15,9 @@ const retriesTable = "retries"
 const (
 	// retryWatch lasts until the liveness probe has restarted the pod of the last attempt.
 	retryWatch = 55 * time.Second
+	// twoPodRounds is how often the cases with two pods run. Most end with both pods blocked, and the phases of the
+	// kubelet's probes then change the figures by a quarter.
+	twoPodRounds = 3
 	// lastRetryAfter is when the client makes its last attempt.
 	lastRetryAfter = 10 * time.Second
 )
@@ -53,19 +56,26 @@ func pooledRetryCases() (all []testCase) {
 // one case for each choice. The sums are comparable if each choice is as likely as in the twin: see staysForRepeats.
 func retryComparisonCases() []testCase {
 	all := pooledRetryCases()
-	addresses := []string{podAddresses[straightToVictim], podAddresses[straightToFirstPeer], podAddresses[straightToSecondPeer]}
-	for _, pods := range []int{2, 3} {
-		for second := range pods {
-			for third := range pods {
-				c := retryCase("new", pods, blockingRequest(1, addresses[second], addresses[third]), "new connections")
-				c.name, c.spareFailovers = fmt.Sprintf("%s-to-1-%d-%d", c.name, second+1, third+1), pods-1
-				c.want = append(c.want, staysForRepeats)
-				all = append(all, c)
-			}
-		}
+	for round := range twoPodRounds {
+		all = append(all, routedRetryCases(2, fmt.Sprint("-run-", round+1))...)
 	}
+	all = append(all, routedRetryCases(3, "")...)
 	for i := range all {
 		all[i].rivals = []rival{sparingRival}
+	}
+	return all
+}
+
+// routedRetryCases returns one case for each pair of pods that the second and the third attempt can reach.
+func routedRetryCases(pods int, suffix string) (all []testCase) {
+	addresses := []string{podAddresses[straightToVictim], podAddresses[straightToFirstPeer], podAddresses[straightToSecondPeer]}
+	for second := range pods {
+		for third := range pods {
+			c := retryCase("new", pods, blockingRequest(1, addresses[second], addresses[third]), "new connections")
+			c.name, c.spareFailovers = fmt.Sprintf("%s-to-1-%d-%d%s", c.name, second+1, third+1, suffix), pods-1
+			c.want = append(c.want, staysForRepeats)
+			all = append(all, c)
+		}
 	}
 	return all
 }
