@@ -19,7 +19,7 @@ type RequestCounts struct {
 	Errors int `json:"errors,omitempty"`
 	Shed   int `json:"shed,omitempty"`
 	// ShedOfOneClient counts those of Shed that have hit one client clearly more often than all others, as a tenant's
-	// rate limit does. It needs failover.onErrors.
+	// rate limit does. Several addresses can count as that client. It needs failover.onErrors.
 	ShedOfOneClient int `json:"shedOfOneClient,omitempty"`
 	// Rejections describes the answers with a 4xx status. Failed doesn't include them.
 	Rejections Rejections `json:"rejections,omitzero"`

@@ -41,6 +41,24 @@ func (c *Counts) splitWorstClient(count failureCounter) (worst, others policy.Ta
 	return splitWorstGroup(&c.ByConn, count)
 }
 
+// splitTenant returns the requests of the addresses that fail far more often than all others, and those of the others.
+// If the failures are 503s, these addresses count as one client: a rate limit hits all pods of a tenant. They must still get
+// some good answers, which the clients of a broken process don't. Without such addresses, both results are zero.
+func (c *Counts) splitTenant() (tenant, others policy.Tally) {
+	var failing, rest Tally
+	for _, g := range &c.ByAddress {
+		if g.failures().HasManyFailures() {
+			failing.addTimes(g, 1)
+		} else {
+			rest.addTimes(g, 1)
+		}
+	}
+	if failing.Failed == failing.Ended || !policy.IsSingledOut(failing.failures(), rest.failures()) {
+		return policy.Tally{}, policy.Tally{}
+	}
+	return failing.failures(), rest.failures()
+}
+
 func splitWorstGroup(groups *[Groups]Tally, count failureCounter) (worst, others policy.Tally) {
 	var all Tally
 	for _, g := range groups {

@@ -90,6 +90,10 @@ func (w *Window) Sum() wire.RequestCounts {
 		c.SpeaksGRPC, c.DoMostClientsFail = true, hitsMost(&s.ByConn, Tally.failures)
 	}
 	worst, others := s.splitWorstClient(Tally.failures)
+	areNearlyAllShed := policy.HasNearlyOnlyFailures(policy.Tally{Ended: c.Failed(), Failed: c.Shed})
+	if tenant, rest := s.splitTenant(); areNearlyAllShed && tenant.Failed > worst.Failed {
+		worst, others = tenant, rest
+	}
 	c.OthersEnded, c.OthersFailed = others.Ended, others.Failed
 	if policy.IsSingledOut(worst, others) {
 		// The tallies don't show how a request has failed. Assume that this client has had all failures that weren't shed.

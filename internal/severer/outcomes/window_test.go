@@ -60,6 +60,30 @@ func TestBehindAProxyEachConnectionIsAClient(t *testing.T) {
 	}
 }
 
+func TestTheAddressesOfALimitedTenantCountAsOneClient(t *testing.T) {
+	for name, c := range map[string]struct {
+		tenant, others Tally
+		areErrors      bool
+		want           int
+	}{
+		"three addresses get mostly 503":   {tenant: Tally{Ended: 20, Failed: 15}, others: Tally{Ended: 20}},
+		"they get 500":                     {tenant: Tally{Ended: 20, Failed: 15}, others: Tally{Ended: 20}, areErrors: true, want: 30},
+		"they get no good answer":          {tenant: Tally{Ended: 20, Failed: 20}, others: Tally{Ended: 20}, want: 40},
+		"the pod sheds all clients evenly": {tenant: Tally{Ended: 20, Failed: 6}, others: Tally{Ended: 20, Failed: 4}, want: 24},
+	} {
+		total := Counts{ByAddress: [Groups]Tally{c.tenant, c.tenant, c.tenant, c.others, c.others, c.others}}
+		failed := uint64(3 * (c.tenant.Failed + c.others.Failed))
+		total.Answered, total.Shed = 120-failed, failed
+		if c.areErrors {
+			total.Errors, total.Shed = failed, 0
+		}
+		var w Window
+		if w.Add(start, &total, false); w.Sum().OthersFailed != c.want {
+			t.Errorf("%s: got %+v, want %d failures of other clients", name, w.Sum(), c.want)
+		}
+	}
+}
+
 func TestIgnoredDropsAreNoFailuresOfOtherClients(t *testing.T) {
 	// One client abandons 30 requests. Another abandons 2, and the severer resets 10 of its requests.
 	reading := Counts{Abandoned: 32, Dropped: 10, ByAddress: [Groups]Tally{{Ended: 30, Failed: 30}, {Ended: 12, Failed: 12}}}
