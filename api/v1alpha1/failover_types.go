@@ -93,8 +93,8 @@ const (
 	// FailoverSlow means that the pod's clients wait clearly longer than those of its peers. The pod leaves its
 	// Services on trial. It hasn't failed, so its connections are only drained.
 	FailoverSlow FailoverReason = "Slow"
-	// FailoverSurplus means that the pod is slow, and has more than its share of the load. Some of its clients are drained,
-	// and the pod stays in service.
+	// FailoverSurplus means that the pod is slow or busy, and has more than its share of the load. Some of its clients are
+	// drained, and the pod stays in service.
 	FailoverSurplus FailoverReason = "Surplus"
 )
 
@@ -129,7 +129,7 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:MaxLength=253
 	// +optional
 	Incarnation string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a slow pod has
+	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a busy pod has
 	// more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
 	// +kubebuilder:default=Drain
 	// +optional

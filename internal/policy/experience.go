@@ -89,6 +89,11 @@ func (e Experience) IsSuspiciouslyQuick(waitBefore time.Duration) bool {
 	return e.Requests.Ended >= minComparableAnswers && IsFarQuicker(waitBefore, e.Wait)
 }
 
+// IsClearlySlower reports whether the pods take so much longer than they did that it matters. waitBefore may be unknown.
+func (e Experience) IsClearlySlower(waitBefore time.Duration) bool {
+	return waitBefore > 0 && isClearlyLonger(e.Wait, waitBefore)
+}
+
 // IsQuickerThan reports whether the waits have fallen enough to justify a move.
 func (e Experience) IsQuickerThan(before Experience) bool {
 	return float64(e.delay()) <= helpfulShare*float64(before.delay())

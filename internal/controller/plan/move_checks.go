@@ -7,6 +7,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // No list of rules foresees every harm. So Rollcall checks each move of a pod that still answers, by what the clients of
@@ -88,17 +89,20 @@ func (p *podPlanner) findHarm(s *ServerState, after policy.Experience, room poli
 	hasBecomeSlow := func(peer *ServerState) bool {
 		return peer != s && peer.Verdict.Slowness.IsSlow && peer.Verdict.Slowness.StandsOutSince.After(s.Move.BeganAt)
 	}
-	switch {
+	switch peersWait := p.History.Trials[s.Incarnation].PeersWait; {
 	case room.IsEmpty():
 		return "no other pod works"
 	case !s.Move.IsMeasured:
 	case after.IsWorseThan(s.Move.Before, room, failsRequests(s)):
 		return "clients were worse off"
 	case s.Move.Reason != ReasonSlow:
-	case !after.IsQuickerThan(s.Move.Before) && slices.ContainsFunc(p.servers, hasBecomeSlow):
-		return "another pod became slow instead"
-	case after.IsSuspiciouslyQuick(p.History.Trials[s.Incarnation].PeersWait):
+	case after.IsSuspiciouslyQuick(peersWait):
 		return "the other pods became so quick that they may be refusing their work" // inside TLS, no status shows that
+	case after.IsQuickerThan(s.Move.Before):
+	case slices.ContainsFunc(p.servers, hasBecomeSlow):
+		return "another pod became slow instead"
+	case after.IsClearlySlower(peersWait) && p.isDueElseRecheck(p.now, s.Move.BeganAt.Add(wire.RequestWindow)):
+		return "the other pods became slower, so clients waited as long as before"
 	}
 	return ""
 }
@@ -128,11 +132,12 @@ func (f *fleetState) clientsOfPeers(s *ServerState) policy.Experience {
 	})
 }
 
-// roomFor describes the pods that would get the clients of a pod.
+// roomFor describes the pods that would get the clients of a pod. The pods of one round leave each other out.
 func (f *fleetState) roomFor(from *ServerState) (room policy.Room) {
 	area := f.receivingArea(from)
 	for _, s := range f.servers {
-		if s != from && area.contains(s) && takesLoad(s) && !s.IsUnready && s.Move.Reason == "" {
+		stays := s.Move.Reason == "" || s.Move.Reason == ReasonSurplus && from.Move.Reason != ReasonSurplus
+		if s != from && area.contains(s) && takesLoad(s) && !s.IsUnready && stays {
 			room.Add(s.Clients, s.HasQueue, s.QueuePercent)
 		}
 	}

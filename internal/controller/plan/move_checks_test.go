@@ -6,6 +6,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // movingFleets each have a first server whose clients have just begun to move.
@@ -78,6 +79,28 @@ func TestATrialIsUndoneIfItOnlySeemsToHelp(t *testing.T) {
 		change(f)
 		if why := f.whyUndone(); why != want || !f.policy.History.Pauses.Trial.Lasts(f.now.Add(15*time.Minute)) {
 			t.Errorf("got %q and %+v, want %q and a long pause", why, f.policy.History.Pauses, want)
+		}
+	}
+}
+
+func TestATrialThatSlowsThePeersMustHelp(t *testing.T) {
+	for name, c := range map[string]struct {
+		pods      int
+		peersWait time.Duration
+		isUndone  bool
+	}{
+		"the peers are as quick as before":      {3, 100 * time.Millisecond, false},
+		"the mean of many pods hardly improves": {20, 100 * time.Millisecond, false},
+		"the peers take twice as long":          {3, 200 * time.Millisecond, true},
+	} {
+		f := newFleetOnTrial(t, c.pods)
+		f.setPeersWait(c.peersWait)
+		if why := f.whyUndone(); why != "" {
+			t.Errorf("%s: the trial is undone before the counts can show its effect, because %s", name, why)
+		}
+		f.now = f.now.Add(wire.RequestWindow)
+		if why := f.whyUndone(); (why != "") != c.isUndone {
+			t.Errorf("%s: got %q, want it undone: %t", name, why, c.isUndone)
 		}
 	}
 }

@@ -7,7 +7,8 @@
 //
 //   - DecideForPods plans for the pods of a Service. One ordered list of rules decides whether a pod gets clients:
 //     podRules. A pod can also lose some connections and keep its place. That happens if it has too many (surplus.go),
-//     is slow because of a surplus (relief.go), or has a hung process (hung_processes.go).
+//     is slow because of a surplus (relief.go), has the clients of a pod that has recovered (give_back.go), or has a hung
+//     process (hung_processes.go).
 //   - DecideForHeartbeatServers plans for Rollcall's own servers. It also gives a server that is new or back in service
 //     its share of the clients, and evens the load (rebalance.go).
 //
@@ -103,7 +104,7 @@ type DecisionHistory struct {
 	// new map.
 	ReturnedToServiceAt map[string]time.Time
 	Pauses              Pauses `json:",omitzero"`
-	// LastRound is the last round in which slow pods gave up their surplus.
+	// LastRound is the last round in which slow or busy pods gave up their surplus.
 	LastRound Move       `json:",omitzero"`
 	Test      ClientTest `json:",omitzero"`
 	// Trials has the last trial of each pod, by its incarnation. The map is never changed in place.

@@ -110,8 +110,14 @@ func (p *podPlanner) returnAfterRecovery(s *ServerState) (Ruling, bool) {
 
 // mayReturn doesn't wait for the whole proof of a recovery if the peers need the pod.
 func (p *podPlanner) mayReturn(s *ServerState) bool {
-	isNeeded := s.Move.Reason != "" && s.Verdict.Reason == verdict.ReasonRecovering && !s.ExemptFromFailover && p.roomFor(s).IsUsedUp()
-	return (isNeeded || p.hasRecovered(p.now, s)) && !isSuppressed(p.policy.Mode, s) && !p.isOnTrial(s)
+	isRecovering := s.Move.Reason != "" && s.Verdict.Reason == verdict.ReasonRecovering && !s.ExemptFromFailover
+	return (isRecovering && p.isNeeded(s) || p.hasRecovered(p.now, s)) && !isSuppressed(p.policy.Mode, s) && !p.isOnTrial(s)
+}
+
+// isNeeded asks less of a pod that has answered no client, because no check has watched its peers meanwhile.
+func (p *podPlanner) isNeeded(s *ServerState) bool {
+	room := p.roomFor(s)
+	return room.IsUsedUp() || s.Verdict.IsUnresponsive && room.IsDoubtful()
 }
 
 // returnForSharedDependency puts back a pod that has left before its dependency was known to be shared. A running
@@ -209,9 +215,9 @@ func (p *podPlanner) stayWithoutReceiver(s *ServerState) (Ruling, bool) {
 	return p.stayForCapacity(s, s.Name+" keeps its clients: "+noReceiver), true
 }
 
-// stayIfPeersAreTooBusy spares a Dead pod, because its clients go to the others anyway.
+// stayIfPeersAreTooBusy holds a Dead pod only if it refuses connections. It sheds its share of the load that way.
 func (p *podPlanner) stayIfPeersAreTooBusy(s *ServerState) (Ruling, bool) {
-	if s.Verdict.State != verdict.Overloaded {
+	if s.Verdict.State == verdict.Dead && (s.Verdict.Reason != verdict.ReasonRefused || !p.wouldOverloadPeers(s)) {
 		return Ruling{}, false
 	}
 	why := p.whyPeersAreTooBusy(s)

@@ -56,6 +56,12 @@ func answersAgain(_ *slowFleet, pod *ServerState) {
 	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonRecovering}
 }
 
+func isDead(reason string) podChange {
+	return func(f *slowFleet, pod *ServerState) {
+		pod.Verdict = verdict.Verdict{State: verdict.Dead, Reason: reason, FailureProven: true, FailedAt: f.now}
+	}
+}
+
 // isBlockedByRequest gives a hung pod a Failover that has run for 5 s.
 func isBlockedByRequest(f *slowFleet, pod *ServerState) {
 	isHung(f, pod)
@@ -123,6 +129,10 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"it hangs, and they would overflow", changes{isHung, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
 		{"the same for a minute", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, s *ServerState) { s.Verdict.FailedAt = f.now.Add(-time.Minute) }}, RuleFailed, leaves},
 		{"the same with maxLoad", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, _ *ServerState) { f.policy.MaxLoadPercent = 1000 }}, RuleFailed, leaves},
+		{"it refuses connections, and they would overflow", changes{isDead(verdict.ReasonRefused), forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
+		{"it refuses connections, and they have room", changes{isDead(verdict.ReasonRefused)}, RuleFailed, leaves},
+		{"it is unreachable, and they would overflow", changes{isDead(verdict.ReasonUnreachable), forPeers(oftenQueues)}, RuleFailed, leaves},
+		{"it hangs while they give up their surplus", changes{isHung, forPeers(oftenQueues), forPeers(func(_ *slowFleet, s *ServerState) { s.Move.Reason = ReasonSurplus })}, RulePeersAreTooBusy, getsClients},
 		{"they rarely have a queue", changes{isHung, forPeers(func(_ *slowFleet, s *ServerState) { s.QueuePercent = 20 })}, RuleFailed, leaves},
 		{"the last move was undone", changes{answersLate, wereWorse}, RuleLastMoveWasUndone, getsClients},
 		{"a hang doesn't wait for that", changes{isHung, wereWorse, forPeers(hasQueue)}, RuleFailed, leaves},
@@ -189,5 +199,16 @@ func TestTheManualListsTheRulesInTheirOrder(t *testing.T) {
 	}
 	if !slices.Equal(listed, allRules()) {
 		t.Errorf("docs/policy.md has the rows\n%v, but the rules are\n%v", listed, allRules())
+	}
+}
+
+func TestAfterAHangAPodReturnsAtOnceToBusyPeers(t *testing.T) {
+	for wait, want := range map[time.Duration]Rule{30 * time.Millisecond: RuleOutOfService, 100 * time.Millisecond: RuleRecovered} {
+		f := newFleetAfterFailure(3, verdict.ReasonRecovering)
+		f.servers[0].Verdict.IsUnresponsive = true
+		f.setPeersWait(wait)
+		if r := f.decideAfter(0).Rulings["web-0"]; r.Rule != want {
+			t.Errorf("if the peers take %v, got %+v, want the rule %s", wait, r, want)
+		}
 	}
 }

@@ -29,6 +29,10 @@ func (p *podPlanner) planRelief() {
 		slices.ContainsFunc(p.active, func(a ActiveFailover) bool { return !movesAllClients(a.Reason) }) {
 		return
 	}
+	if moves := p.movesToRecoveredPod(); len(moves) > 0 {
+		p.beginRound(moves)
+		return
+	}
 	var slow []*ServerState
 	for _, s := range p.servers {
 		switch at := s.Verdict.Slowness.StandsOutSince.Add(minSlowTimeBesideBusyPeers); {
@@ -64,16 +68,19 @@ func (p *podPlanner) planRound(slow []*ServerState) (obstacle string) {
 	case p.wouldOverloadPeers(slow[0]):
 		return peersWouldOverflow
 	}
-	clients := p.sumClients(p.isInService)
-	if p.now.Sub(h.LastRound.BeganAt) < roundMemory && !clients.IsQuickerThan(h.LastRound.Before) && !h.Pauses.Surplus.Lasts(p.now) {
+	if p.now.Sub(h.LastRound.BeganAt) < roundMemory && !p.sumClients(p.isInService).IsQuickerThan(h.LastRound.Before) && !h.Pauses.Surplus.Lasts(p.now) {
 		h.Pauses.Surplus, h.LastRound = h.Pauses.Surplus.Next(p.now), Move{}
 	}
 	if h.Pauses.Surplus.Lasts(p.now) {
 		return p.waitForRelief(h.Pauses.Surplus.Until)
 	}
-	h.LastRound = Move{Reason: ReasonSurplus, BeganAt: p.now, Before: clients}
-	p.beginRelief(moves)
+	p.beginRound(moves)
 	return ""
+}
+
+func (p *podPlanner) beginRound(moves []ClientMove) {
+	p.History.LastRound = Move{Reason: ReasonSurplus, BeganAt: p.now, Before: p.sumClients(p.isInService)}
+	p.beginRelief(moves)
 }
 
 // mayFailNewClients reports whether a pod in service is known for failing requests. A drained client can reach any pod.
@@ -102,12 +109,16 @@ func (f *fleetState) surplusMoves(slow []*ServerState) (moves []ClientMove) {
 	for _, s := range slow {
 		keep := max(1, int(math.Round(float64(s.Sessions)/max(1, s.Verdict.Slowness.Load))))
 		if keep < s.Sessions && len(peers) > 0 && len(moves) < MaxServersRebalancedAtOnce {
-			m := reliefMove(s, ReasonSurplus)
-			m.ClientsToMove, m.ConnectionsToKeep, m.Targets = s.Sessions, keep, targetsUpTo(keep, peers)
-			moves = append(moves, m)
+			moves = append(moves, surplusMove(s, keep, peers))
 		}
 	}
 	return moves
+}
+
+func surplusMove(s *ServerState, keep int, peers []*ServerState) ClientMove {
+	m := reliefMove(s, ReasonSurplus)
+	m.ClientsToMove, m.ConnectionsToKeep, m.Targets = s.Sessions, keep, targetsUpTo(keep, peers)
+	return m
 }
 
 func reliefMove(s *ServerState, reason string) ClientMove {

@@ -23,7 +23,7 @@ type FailoverSpecApplyConfiguration struct {
 	// The ID of the server process to move clients from. Absent: the process running when the controller
 	// first sees the Failover.
 	Incarnation *string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a slow pod has
+	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a busy pod has
 	// more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
 	Reason *apiv1alpha1.FailoverReason `json:"reason,omitempty"`
 	// Automatic: Rollcall moves the clients. Advise: it only records what it would do. Rollcall sets this in each

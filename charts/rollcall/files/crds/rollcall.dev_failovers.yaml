@@ -130,7 +130,7 @@ spec:
               reason:
                 default: Drain
                 description: |-
-                  Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a slow pod has
+                  Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a busy pod has
                   more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
                 enum:
                 - Overloaded

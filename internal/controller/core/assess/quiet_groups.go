@@ -182,7 +182,7 @@ func isPlanIdle(d plan.Decision, haveNodesFailed bool) bool {
 func isPlain(v *verdict.Verdict) bool {
 	v.State, v.Since, v.Reason, v.Message, v.Incarnation, v.HasAnsweredProbe = "", time.Time{}, "", "", "", false
 	v.FlapPenalty, v.PenaltyUpdatedAt = 0, time.Time{}
-	v.PauseEndedAt = time.Time{} // it matters only once a pod is late, and that takes a new report
+	v.PauseEndedAt = time.Time{} // it matters only once a pod is late or busy, and that takes a new report
 	v.Slowness.Past.Usual = wire.AnswerTimes{}
 	return reflect.ValueOf(v).Elem().IsZero()
 }

@@ -16,7 +16,7 @@ const trialMessage = "The server is out of service on trial. It keeps the connec
 // IsTrial reports whether a Failover takes a slow pod out of service on trial. It never resets a connection.
 func IsTrial(fo *v1alpha1.Failover) bool { return fo.Spec.Reason == v1alpha1.FailoverSlow }
 
-// IsRelief reports whether a Failover moves clients only because their pod is slow.
+// IsRelief reports whether a Failover moves clients only because their pod is slow or busy.
 func IsRelief(fo *v1alpha1.Failover) bool {
 	return IsTrial(fo) || fo.Spec.Reason == v1alpha1.FailoverSurplus
 }
