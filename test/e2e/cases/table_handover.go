@@ -38,6 +38,11 @@ var handoverCases = []testCase{
 		fault: ofPod("six requests of 10 s reach one pod"), watch: 25 * time.Second, want: []expectation{longRequestsFinish, harmless, handsOver},
 	},
 	{
+		name: "lossless-busy-peers", needs: withExtras, server: node.exporting("QUERY_MS=150"), presence: onSlowAnswers, clients: []clients{keptAlive(30)},
+		fault: ofPod("a pod with busy peers pauses for 8 s", pause(8*time.Second)), watch: 30 * time.Second,
+		want: []expectation{lossless, harmless, handsOver, bites(7 * time.Second), getsClientsBack},
+	},
+	{
 		name: "lossless-process", deadlines: speedy, needs: withExtras, server: nginx(3), presence: withHandover, clients: []clients{keptAlive(45).each(2 * time.Second)},
 		fault: ofProcess("one process of three is stopped", stop), watch: 22 * time.Second, want: []expectation{rescued(12 * time.Second), lossless, handsOver, staysInService},
 	},
@@ -129,3 +134,8 @@ func formatComparison(selected []testCase, reports []report) string {
 	return "Each cell has the failed POSTs, and the longest wait from 1.5 s on. A signal stops one pod of three. 33 clients send one POST a second each, and never repeat one. " +
 		"Nine are behind nginx, and nine behind HAProxy. *HAProxy's checks* puts all behind this instead: " + haproxyRival.text + ". A hang is watched for 15 s. Rollcall has `sever.after: 4s`.\n\n" + results.Table(rows)
 }
+
+// getsClientsBack allows for chance, because a drained client reconnects to any pod.
+var getsClientsBack = expectation{"gets clients back", func(o *outcome) error {
+	return unless(o.watched.clientsByServer[o.victim] >= 3, "the pods have %v clients, and %s was the victim", o.watched.clientsByServer, o.victim)
+}}
