@@ -38,8 +38,9 @@ var handoverCases = []testCase{
 		fault: ofPod("six requests of 10 s reach one pod"), watch: 25 * time.Second, want: []expectation{longRequestsFinish, harmless, handsOver},
 	},
 	{
+		// Both peers get a Failover, to give the pod its clients back.
 		name: "lossless-busy-peers", needs: withExtras, server: node.exporting("QUERY_MS=150"), presence: onSlowAnswers, clients: []clients{keptAlive(30)},
-		fault: ofPod("a pod with busy peers pauses for 8 s", pause(8*time.Second)), watch: 30 * time.Second,
+		fault: ofPod("a pod with busy peers pauses for 8 s", pause(8*time.Second)), watch: 30 * time.Second, spareFailovers: 2,
 		want: []expectation{lossless, harmless, handsOver, bites(7 * time.Second), getsClientsBack},
 	},
 	{
