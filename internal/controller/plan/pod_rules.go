@@ -114,7 +114,8 @@ func (p *podPlanner) mayReturn(s *ServerState) bool {
 	return (isRecovering && p.isNeeded(s) || p.hasRecovered(p.now, s)) && !isSuppressed(p.policy.Mode, s) && !p.isOnTrial(s)
 }
 
-// isNeeded asks less of a pod that has answered no client, because no check has watched its peers meanwhile.
+// isNeeded reports whether the peers lack room. If the pod had stopped answering, a doubt is enough, because no check has
+// watched its move.
 func (p *podPlanner) isNeeded(s *ServerState) bool {
 	room := p.roomFor(s)
 	return room.IsUsedUp() || s.Verdict.IsUnresponsive && room.IsDoubtful()
