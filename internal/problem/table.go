@@ -29,7 +29,7 @@ var table = map[string]entry{
 	v1alpha1.ReasonTooManyPresences: {fix: "Delete other Presences, or give this one to a second installation."},
 
 	// The condition Ready.
-	v1alpha1.ReasonWarmingUp:  {isOfInstallation: true, fix: "If this lasts, check that the agents reach the heartbeat servers."},
+	v1alpha1.ReasonWarmingUp:  {isOfInstallation: true, fix: "If this lasts, check that the controller doesn't restart, and that it reaches etcd."},
 	v1alpha1.ReasonStoreAway:  {isOfInstallation: true, fix: "If this lasts, look at the pods of etcd: " + listPods},
 	v1alpha1.ReasonNotRunning: {isOfInstallation: true, fix: "Install Rollcall again, or delete the Presence."},
 
@@ -55,7 +55,7 @@ var table = map[string]entry{
 
 	// The condition Frozen.
 	v1alpha1.ReasonTooManyLost:   {fix: "Look for a common cause, such as a zone, a switch or a rollout."},
-	v1alpha1.ReasonTooFewHealthy: {fix: "Look for overload, or for something that all servers need."},
+	v1alpha1.ReasonTooFewHealthy: {fix: "Look for overload, or for something that all pods need."},
 	v1alpha1.ReasonPaused:        {fix: "Run rollcall resume in a controller pod, or remove the annotation rollcall.dev/paused."},
 	v1alpha1.ReasonNoHeadroom:    {fix: "Add pods. If their load is the limit, you can also raise servers.failover.maxLoad."},
 	v1alpha1.ReasonSharedPeer:    {fix: "Check the server that the pod waits for."},

@@ -69,7 +69,7 @@ var CommandPages = []CommandPage{
 	{Path: "docs/reference/cli.md", Placeholders: map[string]string{"NAME": "web -n shop"}},
 	{Path: "docs/troubleshooting.md", Placeholders: map[string]string{"NAME": "servers -n rollcall-system"}},
 	{Path: "docs/runbooks/README.md"},
-	// No container has restarted, so there is no previous log.
+	// Only TestRunbooks restarts a container, so the other tests have no previous log.
 	{Path: "docs/runbooks/RollcallNobodyLeads.md", Placeholders: map[string]string{"POD -c controller --previous": "deploy/rollcall-controller -c controller"}},
 	{Path: "docs/runbooks/RollcallActed.md"},
 	{Path: "docs/runbooks/RollcallMoveUndone.md"},
@@ -95,8 +95,7 @@ var CommandPages = []CommandPage{
 // commonPlaceholders has the values of the placeholders that all pages use.
 var commonPlaceholders = map[string]string{"SERVER": "rollcall-system/rollcall-server-2", "NAMESPACE": "rollcall-system", "PRESENCE": "servers -n rollcall-system", "N": "0"}
 
-// clusterCommandPattern matches the commands that need a cluster. The other commands in the docs are tested
-// by test/clients.
+// clusterCommandPattern matches the commands that need a cluster.
 var clusterCommandPattern = regexp.MustCompile(`(?m)^(kubectl|helm|ctl|etcdctl) `)
 
 // skippedCommandPattern matches texts that only name a command or show its syntax. It also matches the command that

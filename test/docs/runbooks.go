@@ -36,6 +36,16 @@ func Runbooks() (all []CommandPage) {
 	return all
 }
 
+// PauseOnNode returns the only command of the runbooks that runs on a node. It is empty if the runbooks have none.
+func PauseOnNode(blocks []CodeBlock) string {
+	for _, b := range blocks {
+		if b.Page == "docs/runbooks/README.md" && strings.HasPrefix(b.Code, "crictl ") {
+			return b.Code
+		}
+	}
+	return ""
+}
+
 // InSmallProfile returns the page with the values that a reader fills in for the small profile. The commands
 // themselves stay as written.
 func (p CommandPage) InSmallProfile() CommandPage {

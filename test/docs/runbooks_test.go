@@ -22,10 +22,8 @@ import (
 // notRun is all code in the runbooks that has several words, and that no test runs.
 var notRun = []string{
 	// Messages, and the name of the plugin.
-	"Etcd is away", "Rollcall is paused", "database space exceeded", "permission denied", "wal: crc mismatch",
+	"Etcd doesn't answer", "now the leader", "Rollcall is paused", "database space exceeded", "permission denied", "wal: crc mismatch",
 	"the etcd endpoints belong to different clusters", "Client can only watch, and won't come online", "kubectl presence",
-	// The lab's nodes have no crictl. TestRunbooks runs /rollcall in both containers through kubectl.
-	`crictl exec "$(crictl ps -q --label io.kubernetes.pod.namespace=rollcall-system --name '^(controller|server)$' | head -1)" /rollcall pause`,
 }
 
 var (
@@ -38,7 +36,7 @@ var (
 // untestedCode returns the code of a runbook that its commands leave out.
 func untestedCode(p docs.CommandPage, text string, blocks []docs.CodeBlock) (untested []string) {
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
-	tested := slices.Clone(notRun)
+	tested := append(slices.Clone(notRun), words(docs.PauseOnNode(blocks)))
 	for _, b := range blocks {
 		isCalled := func(commands string) bool { return strings.HasPrefix(commands, b.Code) }
 		if b.Page == p.Path && (len(p.Commands([]docs.CodeBlock{b})) > 0 || slices.ContainsFunc(p.Commands(blocks), isCalled)) {
