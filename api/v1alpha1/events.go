@@ -3,15 +3,15 @@ package v1alpha1
 // These are the reasons of the Kubernetes Events that Rollcall records. Each comment begins with the Event's type,
 // and the kind of object that the Event is about.
 const (
-	// EventServerOverloaded (Warning on a Presence): a server hangs, answers its probe late, fails more requests than its
+	// EventServerOverloaded (Warning on a Presence): a pod hangs, answers its probe late, fails more requests than its
 	// peers, or answers its probe with errors. The message has the evidence.
 	EventServerOverloaded = "ServerOverloaded"
 	// EventSlowAnswers (Warning or Normal on a Presence): the clients of a pod wait clearly longer than those of its
 	// peers. The type is Normal if these peers are idle.
 	EventSlowAnswers = "SlowAnswers"
-	// EventServerDead (Warning on a Presence): the process or the node of a server is gone.
+	// EventServerDead (Warning on a Presence): the process or the node of a pod is gone.
 	EventServerDead = "ServerDead"
-	// EventServerRecovered (Normal on a Presence): a server that had failed answers again.
+	// EventServerRecovered (Normal on a Presence): a pod that had failed answers again.
 	EventServerRecovered = "ServerRecovered"
 	// EventFailoverCreated (Warning or Normal on a Presence): the controller has created a Failover. The type is
 	// Warning after a failure, and Normal for rebalancing. If Rollcall only advises, the message says "would move".
@@ -19,7 +19,7 @@ const (
 	// EventFailoverSucceeded (Normal on a Failover): the Failover has ended as Moved or Recovered.
 	EventFailoverSucceeded = "FailoverSucceeded"
 	// EventFailoverFailed (Warning on a Failover): the Failover has ended as TimedOut, NotCounted, Cancelled or Undone.
-	// Clients may still wait for the server. For Undone, it can follow FailoverSucceeded.
+	// Clients may still wait for the pod. For Undone, it can follow FailoverSucceeded.
 	EventFailoverFailed = "FailoverFailed"
 	// EventClientsSevered (Normal on a Failover): the severer has finished closing the connections of a pod. The
 	// message says how many it has closed.

@@ -135,7 +135,7 @@ type FailoverSpec struct {
 	// +optional
 	Reason FailoverReason `json:"reason,omitempty"`
 	// Automatic: Rollcall moves the clients. Advise: it only records what it would do. Rollcall sets this in each
-	// Failover that it creates. Absent: the mode of the Presence decides, but a drain always moves clients.
+	// Failover that it creates. Absent: the mode of the Presence decides, but the reason Drain always moves clients.
 	// +kubebuilder:validation:Schemaless
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:Enum=Automatic;Advise

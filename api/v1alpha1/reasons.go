@@ -4,7 +4,7 @@ package v1alpha1
 const (
 	// ReasonSevering (Severing=True): the severer closes connections.
 	ReasonSevering = "Severing"
-	// ReasonNoneLeft (Severing=False): the server's port has no client connections left. The severer keeps checking
+	// ReasonNoneLeft (Severing=False): the pod's port has no client connections left. The severer keeps checking
 	// for new ones until its order ends.
 	ReasonNoneLeft = "NoneLeft"
 	// ReasonNotDiverted (Severing=False): a Service still routes to the pod, so clients would reconnect to it. The
@@ -15,9 +15,9 @@ const (
 	// ReasonWaiting (Severing=False): the severer monitors the connections, and waits for the controller's order to
 	// close them.
 	ReasonWaiting = "Waiting"
-	// ReasonServerProgresses (Severing=False): the server still answers clients, so their connections stay open.
+	// ReasonServerProgresses (Severing=False): the pod still answers clients, so their connections stay open.
 	ReasonServerProgresses = "ServerProgresses"
-	// ReasonRequestsRunning (Severing=False): only requests that the server has read are left, or connections that
+	// ReasonRequestsRunning (Severing=False): only requests that the pod has read are left, or connections that
 	// wait for a handover. They get up to failover.sever.runningRequestsAfter.
 	ReasonRequestsRunning = "RequestsRunning"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
@@ -47,7 +47,7 @@ const (
 	ReasonHonoured = "Honoured"
 	// ReasonForeign (Accepted=False, Ready=False): a Presence of nodes works only in the installation's namespace.
 	ReasonForeign = "NotInstallationNamespace"
-	// ReasonConflict (Accepted=False, Ready=False): an older Presence selects the same servers.
+	// ReasonConflict (Accepted=False, Ready=False): an older Presence selects the same pods.
 	ReasonConflict = "SelectedByAnother"
 	// ReasonInvalidSelector (Accepted=False, Ready=False): the selector has a label key or value that Kubernetes
 	// doesn't allow.
@@ -55,7 +55,7 @@ const (
 	// ReasonServiceUnusable (Accepted=False, Ready=False): Rollcall can't take the pods and the port from
 	// servers.service. The message says why.
 	ReasonServiceUnusable = "ServiceUnusable"
-	// ReasonTooManyPresences (Accepted=False, Ready=False): the installation has 1,000 other Presences of servers.
+	// ReasonTooManyPresences (Accepted=False, Ready=False): the installation has 1,000 other Presences of pods.
 	ReasonTooManyPresences = "TooManyPresences"
 )
 
@@ -91,14 +91,14 @@ const (
 	ReasonUnreadyWithClients = "UnreadyWithClients"
 	// ReasonNoMembers (Healthy=Unknown): the selector matches no node or pod.
 	ReasonNoMembers = "NoMembers"
-	// ReasonDead (Healthy=False): a node or a server is gone.
+	// ReasonDead (Healthy=False): a node or a pod is gone.
 	ReasonDead = "Dead"
-	// ReasonOverloaded (Healthy=False): a server accepts connections, but doesn't answer in time, or fails more
+	// ReasonOverloaded (Healthy=False): a pod accepts connections, but doesn't answer in time, or fails more
 	// requests than its peers.
 	ReasonOverloaded = "Overloaded"
-	// ReasonOrphaned (Healthy=False): clients of a failed server haven't reached another one yet.
+	// ReasonOrphaned (Healthy=False): clients of a failed pod haven't reached another one yet.
 	ReasonOrphaned = "Orphaned"
-	// ReasonSuspect (Healthy=False): there is evidence against a node or a server, but not enough to act.
+	// ReasonSuspect (Healthy=False): there is evidence against a node or a pod, but not enough to act.
 	ReasonSuspect = "Suspect"
 	// ReasonStuckConnections (Healthy=False): one process of a pod hangs, while others work. The message says how many
 	// connections wait.
@@ -133,11 +133,11 @@ const (
 	ReasonNotFrozen = "NotFrozen"
 	// ReasonTooManyLost (Frozen=True): too many members failed at once.
 	ReasonTooManyLost = "TooManyLost"
-	// ReasonTooFewHealthy (Frozen=True): fewer servers are healthy than servers.failover.minHealthy.
+	// ReasonTooFewHealthy (Frozen=True): fewer pods are healthy than servers.failover.minHealthy.
 	ReasonTooFewHealthy = "TooFewHealthy"
 	// ReasonPaused (Frozen=True): a user ran rollcall pause, or the Presence has the annotation rollcall.dev/paused.
 	ReasonPaused = "Paused"
-	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no server has capacity left, requests
+	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no pod has capacity left, requests
 	// often queue on the other pods, or the load would be above servers.failover.maxLoad. So clients stay.
 	ReasonNoHeadroom = "NoHeadroom"
 	// ReasonSharedPeer (Frozen=True): a hung pod waits for a dependency, such as a database, that the other pods use too.
@@ -146,20 +146,20 @@ const (
 
 // These are the reasons of a Presence's Calibrating condition.
 const (
-	// ReasonCalibrated (Calibrating=False): the servers' usual answer time is known, and is well below
+	// ReasonCalibrated (Calibrating=False): the pods' usual answer time is known, and is well below
 	// servers.overload.answerTime.
 	ReasonCalibrated = "Calibrated"
 	// ReasonMeasuring (Calibrating=True): answer times haven't been steady for 30 s yet.
 	ReasonMeasuring = "Measuring"
-	// ReasonAnswerTimeTooShort (Calibrating=True): healthy servers take more than half of servers.overload.answerTime.
+	// ReasonAnswerTimeTooShort (Calibrating=True): healthy pods take more than half of servers.overload.answerTime.
 	ReasonAnswerTimeTooShort = "AnswerTimeTooShort"
 )
 
 // These are the reasons of a Presence's KernelAsked condition.
 const (
-	// ReasonKernelAsked (KernelAsked=True): a severer reports the kernel's socket statistics for every server.
+	// ReasonKernelAsked (KernelAsked=True): a severer reports the kernel's socket statistics for every pod.
 	ReasonKernelAsked = "KernelAsked"
-	// ReasonPortClosed (KernelAsked=True): nothing listens on servers.port of a server.
+	// ReasonPortClosed (KernelAsked=True): nothing listens on servers.port of a pod.
 	ReasonPortClosed = "PortClosed"
 	// ReasonErrorsIgnored (KernelAsked=True): a pod answers clearly more requests with an error than its peers do,
 	// and stays in service.
@@ -176,7 +176,7 @@ const (
 	// gVisor. The message says why.
 	ReasonKernelBlind = "KernelBlind"
 	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, or SELinux denies it. Clients of
-	// a hung server there reconnect only after their own timeout.
+	// a hung pod there reconnect only after their own timeout.
 	ReasonCannotClose = "CannotClose"
 	// ReasonCannotHandOver (KernelAsked=False): no request can be handed over, so clients get resets. Usually, the
 	// chart lacks agent.sever.handover=true, or a pod has failed and too few others work: a handover needs two, or one
@@ -196,8 +196,8 @@ const (
 	ReasonFollowsEndpoints = "FollowsEndpoints"
 	// ReasonFollowSuspended (ClientsFollow=False): the mode isn't Automatic, or Rollcall is paused, so clients stay.
 	ReasonFollowSuspended = "FollowSuspended"
-	// ReasonCannotFollow (ClientsFollow=False): servers.followEndpoints has no effect, because a setting or the
-	// severer is missing. The message says which.
+	// ReasonCannotFollow (ClientsFollow=False): the setting servers.followEndpoints has no effect, because another
+	// setting or the severer is missing. The message says which.
 	ReasonCannotFollow = "CannotFollow"
 	// ReasonExitsTooEarly (ClientsFollow=False): a pod with clients stopped serving within 3 s of its deletion, which is
 	// too soon for a drain.
@@ -206,7 +206,7 @@ const (
 
 // These are the reasons of a Presence's Diverted condition.
 const (
-	// ReasonDiverted (Diverted=True): the Services of the servers stop routing to a pod that is out of service.
+	// ReasonDiverted (Diverted=True): the Services stop routing to a pod that is out of service.
 	ReasonDiverted = "Diverted"
 	// ReasonNotFollowing (Diverted=False): a Service would go on routing to a pod that is out of service. The message
 	// says what to change.
@@ -214,13 +214,13 @@ const (
 	// ReasonNoAdmission (Diverted=False): Rollcall can't change EndpointSlices, or the API server doesn't reach its
 	// webhook. The message says what to change.
 	ReasonNoAdmission = "NoAdmission"
-	// ReasonNoService (Diverted=False): the servers have no Service from which Rollcall could remove a pod.
+	// ReasonNoService (Diverted=False): the pods have no Service from which Rollcall could remove a pod.
 	ReasonNoService = "NoService"
-	// ReasonNoPort (Diverted=False): no container of the servers has a port with the name in servers.port.
+	// ReasonNoPort (Diverted=False): no container of the pods has a port with the name in servers.port.
 	ReasonNoPort = "NoPort"
-	// ReasonNotLabelled (Diverted=False): some servers lack the label rollcall.dev/accepting.
+	// ReasonNotLabelled (Diverted=False): some pods lack the label rollcall.dev/accepting.
 	ReasonNotLabelled = "NotLabelled"
-	// ReasonNotGated (Diverted=False): some servers lack the readiness gate.
+	// ReasonNotGated (Diverted=False): some pods lack the readiness gate.
 	ReasonNotGated = "NotGated"
 	// ReasonMayNotSetGates (Diverted=False): the controller isn't allowed to write the status of pods.
 	ReasonMayNotSetGates = "MayNotSetGates"
@@ -244,11 +244,11 @@ const (
 
 // These are the reasons of a Presence's FewObservers condition.
 const (
-	// ReasonEnough (FewObservers=False): enough agents observe every server.
+	// ReasonEnough (FewObservers=False): enough agents observe every pod.
 	ReasonEnough = "EnoughObservers"
 	// ReasonFewNodes (FewObservers=True): too few nodes have an agent that can observe.
 	ReasonFewNodes = "FewNodes"
-	// ReasonOneSource (FewObservers=True): there are fewer than two sources of evidence on a server, so Rollcall takes
+	// ReasonOneSource (FewObservers=True): there are fewer than two sources of evidence on a pod, so Rollcall takes
 	// no action.
 	ReasonOneSource = "OneSource"
 )
@@ -261,9 +261,9 @@ const (
 	ReasonPending = "Pending"
 	// ReasonMoving (Processing=True): clients are being moved.
 	ReasonMoving = "Moving"
-	// ReasonMoved (Processing=False, Succeeded=True): every client has reached another server, or is gone.
+	// ReasonMoved (Processing=False, Succeeded=True): every client has reached another pod, or is gone.
 	ReasonMoved = "Moved"
-	// ReasonRecovered (Processing=False, Succeeded=True): the server or node answers again and keeps the remaining
+	// ReasonRecovered (Processing=False, Succeeded=True): the pod or node answers again and keeps the remaining
 	// clients.
 	ReasonRecovered = "Recovered"
 	// ReasonUndone (Processing=False, Succeeded=False): the move has made clients worse off, or hasn't helped them. The
@@ -271,10 +271,10 @@ const (
 	ReasonUndone = "Undone"
 	// ReasonAdvised (Processing=False, Succeeded=False): the mode is Advise, so nothing was done.
 	ReasonAdvised = "Advised"
-	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the server is gone, no
+	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the pod is gone, no
 	// connection could be drained, or a user paused it.
 	ReasonCancelled = "Cancelled"
-	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the server when the Failover's
+	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the pod when the Failover's
 	// time ran out.
 	ReasonTimedOut = "TimedOut"
 	// ReasonNotCounted (Processing=False, Succeeded=False): a severer didn't report, or couldn't see the connections,
@@ -284,27 +284,27 @@ const (
 
 // These are the reasons of a Presence's ProbeAccepted condition.
 const (
-	// ReasonProbeAccepted (ProbeAccepted=True): every server accepts the probe.
+	// ReasonProbeAccepted (ProbeAccepted=True): every pod accepts the probe.
 	ReasonProbeAccepted = "ProbeAccepted"
-	// ReasonProbeRefused (ProbeAccepted=False): a server rejects the probe or can't be probed. The message names the
+	// ReasonProbeRefused (ProbeAccepted=False): a pod rejects the probe or can't be probed. The message names the
 	// setting to change.
 	ReasonProbeRefused = "ProbeRefused"
-	// ReasonProbeBlocked (ProbeAccepted=False): the agents can't connect to a running server, probably because of a
+	// ReasonProbeBlocked (ProbeAccepted=False): the agents can't connect to a running pod, probably because of a
 	// NetworkPolicy.
 	ReasonProbeBlocked = "ProbeBlocked"
-	// ReasonProgressUnknown (ProbeAccepted=False): a server's metrics don't show whether it makes progress, so only
+	// ReasonProgressUnknown (ProbeAccepted=False): a pod's metrics don't show whether it makes progress, so only
 	// its health check is used. The message names the setting to change.
 	ReasonProgressUnknown = "ProgressUnknown"
-	// ReasonKernelOnly (ProbeAccepted=True): the servers get no probes, so Rollcall notices a hang only if
+	// ReasonKernelOnly (ProbeAccepted=True): the pods get no probes, so Rollcall notices a hang only if
 	// clients wait or give up.
 	ReasonKernelOnly = "KernelOnly"
 )
 
 // These are the reasons of a Presence's Balanced condition.
 const (
-	// ReasonBalanced (Balanced=True): no server has more than its share of connections.
+	// ReasonBalanced (Balanced=True): no pod has more than its share of connections.
 	ReasonBalanced = "Balanced"
-	// ReasonUneven (Balanced=False): a server has more than its share of connections. If this lasts for a minute,
+	// ReasonUneven (Balanced=False): a pod has more than its share of connections. If this lasts for a minute,
 	// Rollcall closes the surplus.
 	ReasonUneven = "Uneven"
 	// ReasonRebalancing (Balanced=False): Rollcall closes surplus connections.
@@ -316,7 +316,7 @@ const (
 	ReasonMovedRecently = "MovedRecently"
 	// ReasonRolloutInProgress (Balanced=False): rebalancing waits until all pods have the same revision and are ready.
 	ReasonRolloutInProgress = "RolloutInProgress"
-	// ReasonServerNotAlive (Balanced=False): rebalancing waits until every server is healthy.
+	// ReasonServerNotAlive (Balanced=False): rebalancing waits until every pod is healthy.
 	ReasonServerNotAlive = "ServerNotAlive"
 	// ReasonFailoverInProgress (Balanced=False): rebalancing waits until a running Failover has ended.
 	ReasonFailoverInProgress = "FailoverInProgress"
@@ -324,11 +324,11 @@ const (
 	// why.
 	ReasonFailoverStopped = "FailoverStopped"
 	// ReasonClientsReturn (Balanced=False): closing connections didn't help, because the clients reconnected to the
-	// same servers.
+	// same pods.
 	ReasonClientsReturn = "ClientsReturn"
 	// ReasonSessionAffinity (Balanced=False): a Service or its ingress sends clients back to the same pod or zone.
 	ReasonSessionAffinity = "SessionAffinity"
-	// ReasonConnectionsUnknown (Balanced=False): no severer counts the connections of a server.
+	// ReasonConnectionsUnknown (Balanced=False): no severer counts the connections of a pod.
 	ReasonConnectionsUnknown = "ConnectionsUnknown"
 )
 

@@ -10,7 +10,7 @@ clusterDomain: cluster.local
 # -- `full`: heartbeat servers, controllers and etcd each have their own pods, and etcd has volumes. `small`: each pod runs all three and needs no volume. `helm upgrade` switches both ways.
 profile: full
 
-# -- Only record what Rollcall would do, whatever the modes of Presences say. It then takes none of your pods out of service, closes none of their connections, and marks no node. Your own drains still work. All alerts have the severity `warning`.
+# -- Only record what Rollcall would do, whatever the modes of Presences say. It then takes none of your pods out of service, closes none of their connections, and marks no node. `kubectl presence drain` still works. All alerts have the severity `warning`.
 observeOnly: false
 
 small:

@@ -27,7 +27,7 @@ type FailoverSpecApplyConfiguration struct {
 	// more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
 	Reason *apiv1alpha1.FailoverReason `json:"reason,omitempty"`
 	// Automatic: Rollcall moves the clients. Advise: it only records what it would do. Rollcall sets this in each
-	// Failover that it creates. Absent: the mode of the Presence decides, but a drain always moves clients.
+	// Failover that it creates. Absent: the mode of the Presence decides, but the reason Drain always moves clients.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
 	// Describes the server's state at the time of the decision.
 	Evidence *string `json:"evidence,omitempty"`

@@ -113,7 +113,7 @@ spec:
               mode:
                 description: |-
                   Automatic: Rollcall moves the clients. Advise: it only records what it would do. Rollcall sets this in each
-                  Failover that it creates. Absent: the mode of the Presence decides, but a drain always moves clients.
+                  Failover that it creates. Absent: the mode of the Presence decides, but the reason Drain always moves clients.
                 enum:
                 - Automatic
                 - Advise
