@@ -40,6 +40,7 @@ func TestQueryForReleaseGates(t *testing.T) {
 	}{
 		{"a pod is taken out", "shop", "web.derived", "Acted", 1},
 		{"the canary has its own Service", "shop", "web-canary.derived", "Acted", 1},
+		{"the Service has its own Presence", "shop", "web", "Acted", 1},
 		{"the move is undone", "shop", "web.derived", "Undone", 1},
 		{"clients stay on the failed pod", "shop", "web.derived", "TimedOut", 1},
 		{"Rollcall only advises", "shop", "web.derived", "Advised", 0},
