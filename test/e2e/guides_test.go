@@ -37,6 +37,23 @@ metadata: {name: own, namespace: shop}
 spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}
 END`
 
+// startWorker runs an MQTT client with the guide's pod template, and waits until it is online.
+var startWorker = guideStep{
+	code: `kubectl patch --local -f pod.yaml -o yaml -p "
+spec:
+  containers:
+    - name: worker
+      image: $MOSQUITTO
+      command: [sh, -c, 'cd /var/run/rollcall; exec mosquitto_sub -h rollcall.rollcall-system -p 8883 --cafile ca.crt
+        -u im/workers -P \$(cat token) -i ` + workerPod + ` -k 10 -t \\\$rollcall/presence/im/workers/+']
+" | kubectl apply -n im -f -
+kubectl get presence workers -n im -o 'jsonpath=online={.status.counts.alive}'`,
+	want: "online=1",
+}
+
+// workerPod is the name of the client in mqtt-clients.md.
+const workerPod = "worker-6d9f7c5b8-q8v7n"
+
 // awaitRollcall waits for what `helm upgrade` and `kubectl apply` have started.
 var awaitRollcall = guideStep{
 	code: `kubectl rollout status -n rollcall-system statefulsets,daemonsets
@@ -56,10 +73,17 @@ var guideSteps = []guideStep{
 	{"install.md", "helm upgrade", ""},
 	awaitRollcall,
 	{"install.md", "helm test", `ok +served again`},
+	{"alerts.md", "helm template", "kind: PrometheusRule"},
+	{"mqtt-clients.md", "kubectl create namespace", ""},
+	{"mqtt-clients.md", "kubectl get secret", ""},
+	startWorker,
+	{"mqtt-clients.md", "kubectl get presence", "(?i)online"},
+	{code: "kubectl delete namespace im"},
 	{"services.md", "kubectl presence hangs", ""},
 	{"services.md", "kubectl presence check -n", `What would hold(?s:.*)\nweb +(HTTP|reset at)`},
 	{"services.md", "kubectl label service web -n shop rollcall.dev/mode=Automatic", `web\.derived +Automatic .*True`},
 	{"services.md", "kubectl presence check -n", `What holds now:(?s:.*)\nweb +(HTTP|reset at)`},
+	{"chains.md", "kubectl presence why", ""},
 	{code: restrictShop},
 	{"services.md", "kubectl presence network-policy", "created"},
 	{code: "kubectl delete networkpolicies -n shop --all"},
@@ -97,8 +121,9 @@ var onlyNamedPattern = regexp.MustCompile(`^(helm \w+|kubectl drain|kubectl pres
 
 func TestEachCommandOfTheGuidesHasAStep(t *testing.T) {
 	// hack/e2e builds the image and the plugin itself. The taint is Kubernetes' own, for a machine that is off.
-	leftOut := regexp.MustCompile(`^(REPOSITORY=|kubectl taint )`)
-	guides := regexp.MustCompile(`^docs/(install|gitops|services|settings|liveness-probes|nodes)\.md$`)
+	// test/clients runs curl, and the plugin's tests look up a user.
+	leftOut := regexp.MustCompile(`^(REPOSITORY=|kubectl taint |curl |kubectl presence who alice)`)
+	guides := regexp.MustCompile(`^docs/(install|gitops|services|settings|liveness-probes|nodes|chains|alerts|mqtt-clients)\.md$`)
 	blocks, err := docs.ReadCodeBlocks("../..")
 	if err != nil {
 		t.Fatal(err)
@@ -132,8 +157,13 @@ func TestGuides(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("Kubernetes %s", version)
-	presence := blocks[slices.IndexFunc(blocks, guideStep{page: "settings.md", code: "apiVersion:"}.runs)]
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, "web.yaml"), []byte(presence.Code), 0o644),
+	save := func(file, header, page, beginning string) error {
+		block := blocks[slices.IndexFunc(blocks, guideStep{page: page, code: beginning}.runs)]
+		return os.WriteFile(filepath.Join(dir, file), []byte(header+block.Code), 0o644)
+	}
+	if err := errors.Join(save("web.yaml", "", "settings.md", "apiVersion:"),
+		save("workers.yaml", "", "mqtt-clients.md", "apiVersion:"),
+		save("pod.yaml", "apiVersion: v1\nkind: Pod\nmetadata: {name: "+workerPod+"}\n", "mqtt-clients.md", "spec:\n  serviceAccountName"),
 		os.Symlink(filepath.Join(env.repoRoot, "charts"), filepath.Join(dir, "charts")),
 		os.Symlink(filepath.Join(env.repoRoot, "docs"), filepath.Join(dir, "docs"))); err != nil {
 		t.Fatal(err)
@@ -163,7 +193,7 @@ func followGuide(t *testing.T, dir, commands, want string) {
 	run := func(script string) (isWanted bool, err error) {
 		cmd := exec.CommandContext(ctx, "bash", "-eo", "pipefail", "-c", script)
 		cmd.Dir, cmd.Stdin, cmd.WaitDelay = dir, strings.NewReader("y\n"), time.Second
-		cmd.Env = append(os.Environ(), imageVariables...)
+		cmd.Env = slices.Concat(os.Environ(), imageVariables, []string{"MOSQUITTO=" + *mosquittoImage})
 		out, err = cmd.CombinedOutput()
 		return err == nil && pattern.Match(out), err
 	}

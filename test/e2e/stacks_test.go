@@ -124,6 +124,7 @@ func (env *testEnv) testDeadlock(t *testing.T, c deadlockCase) {
 	// An agent's vote counts only after the pod has answered it, so wait until the agents have measured the pods.
 	env.mustRunScript(t, fmt.Sprintf(`kubectl scale -n %s deployment/%s --replicas=2
 kubectl rollout status -n %[1]s deployment/%[2]s
+kubectl wait -n %[1]s presence/%[2]s.derived --for=create
 kubectl wait -n %[1]s presence/%[2]s.derived --for=jsonpath={.status.counts.alive}=2 --timeout=2m
 kubectl wait -n %[1]s presence/%[2]s.derived '--for=jsonpath={.status.conditions[?(@.type=="Calibrating")].reason}=Calibrated' --timeout=2m`, stacksNamespace, c.Name))
 	list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: "app=" + c.Name})
