@@ -37,6 +37,10 @@ func TestRunbooks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	tools := filepath.Join(env.repoRoot, "bin", "e2e-programs")
+	if _, err := env.runCommand(t.Context(), "", "env", "GOBIN="+tools, "go", "install", crictlPackage); err != nil {
+		t.Fatal(err)
+	}
 	env.installRecommended(t)
 	if err := env.applyManifest(t.Context(), docs.RunbookManifests); err != nil {
 		t.Fatal(err)
@@ -46,7 +50,7 @@ func TestRunbooks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			switch name {
 			case "README":
-				env.pauseWithoutAPIServer(t, docs.PauseOnNode(blocks))
+				env.pauseWithoutAPIServer(t, docs.PauseOnNode(blocks), tools)
 			case "RollcallNobodyLeads":
 				env.crashController(t)
 				p.Placeholders = map[string]string{"POD": firstServerPod}
@@ -64,13 +68,10 @@ func TestRunbooks(t *testing.T) {
 	}
 }
 
-// pauseWithoutAPIServer runs the command on a node while the API server is stopped. Then it resumes Rollcall.
-func (env *testEnv) pauseWithoutAPIServer(t *testing.T, command string) {
+// pauseWithoutAPIServer runs the command on a node while the API server is stopped. Then it resumes Rollcall. The
+// directory tools has crictl.
+func (env *testEnv) pauseWithoutAPIServer(t *testing.T, command, tools string) {
 	t.Helper()
-	tools := filepath.Join(env.repoRoot, "bin", "e2e-programs")
-	if _, err := env.runCommand(t.Context(), "", "env", "GOBIN="+tools, "go", "install", crictlPackage); err != nil {
-		t.Fatal(err)
-	}
 	node := env.mustGetFirstServerPod(t).Spec.NodeName
 	socket := filepath.Join(filepath.Dir(os.Getenv("KUBECONFIG")), "nodes", node, "containerd.sock")
 	if err := env.faults.PauseAPIServer(t.Context()); err != nil {

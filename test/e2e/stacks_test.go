@@ -22,6 +22,8 @@ import (
 
 const stacksNamespace = "deadlocks"
 
+var answeredObserversPattern = regexp.MustCompile(`(\d+) of (\d+) observers get answers in time`)
+
 // A deadlockCase is a Deployment of a server in programs/deadlocks.
 type deadlockCase struct {
 	Name, Runtime, Script, Memory string
@@ -121,15 +123,19 @@ func (env *testEnv) testDeadlock(t *testing.T, c deadlockCase) {
 	must(deadlockManifest.Execute(&manifest, c))
 	must(env.applyManifest(ctx, manifest.String()))
 	env.mustRunScript(t, strings.NewReplacer("web", c.Name, "java", c.Runtime).Replace(stacksCommands(t, "kubectl patch")))
-	// An agent's vote counts only after the pod has answered it, so wait until the agents have measured the pods.
 	env.mustRunScript(t, fmt.Sprintf(`kubectl scale -n %s deployment/%s --replicas=2
 kubectl rollout status -n %[1]s deployment/%[2]s
 kubectl wait -n %[1]s presence/%[2]s.derived --for=create
-kubectl wait -n %[1]s presence/%[2]s.derived --for=jsonpath={.status.counts.alive}=2 --timeout=2m
-kubectl wait -n %[1]s presence/%[2]s.derived '--for=jsonpath={.status.conditions[?(@.type=="Calibrating")].reason}=Calibrated' --timeout=2m`, stacksNamespace, c.Name))
+kubectl wait -n %[1]s presence/%[2]s.derived --for=jsonpath={.status.counts.alive}=2 --timeout=2m`, stacksNamespace, c.Name))
 	list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: "app=" + c.Name})
 	must(err)
 	name := list.Items[0].Name
+	// An agent's vote counts only after the pod has answered it.
+	must(poll(ctx, "the agents to get answers", 2*time.Minute, func() (bool, error) {
+		why, err := env.runCommand(ctx, "", env.kubectl, "presence", "why", name, "-n", stacksNamespace)
+		counts := answeredObserversPattern.FindStringSubmatch(why)
+		return counts != nil && counts[1] == counts[2], err
+	}))
 	getFromEachServer := func(path string) {
 		t.Helper()
 		for i := range 1 + c.extraServers {
