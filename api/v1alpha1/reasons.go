@@ -96,7 +96,7 @@ const (
 	// ReasonOverloaded (Healthy=False): a pod accepts connections, but doesn't answer in time, or fails more
 	// requests than its peers.
 	ReasonOverloaded = "Overloaded"
-	// ReasonOrphaned (Healthy=False): clients of a failed pod haven't reached another one yet.
+	// ReasonOrphaned (Healthy=False): clients of a failed heartbeat server haven't reached another one yet.
 	ReasonOrphaned = "Orphaned"
 	// ReasonSuspect (Healthy=False): there is evidence against a node or a pod, but not enough to act.
 	ReasonSuspect = "Suspect"
