@@ -139,8 +139,15 @@ func (p program) rollOut(ctx context.Context, s side) error {
 	return errors.Join(kubectl(ctx, "rollout restart -n %s statefulset/%s", s.namespace, p.name), p.waitForRollout(ctx, s))
 }
 
+// waitForRollout prints the end of the pods' logs if the rollout fails, because the lab's end removes them.
 func (p program) waitForRollout(ctx context.Context, s side) error {
-	return kubectl(ctx, "rollout status -n %s statefulset/%s --timeout 6m", s.namespace, p.name)
+	err := kubectl(ctx, "rollout status -n %s statefulset/%s --timeout 6m", s.namespace, p.name)
+	if err == nil {
+		return nil
+	}
+	logs, logsErr := kubectlWithInput(ctx, "", fmt.Sprintf("logs -n %s -l app=%s --prefix --tail 50 --ignore-errors", s.namespace, p.name))
+	logf("%s: the rollout in %s has failed:\n%s", p.name, s.namespace, logs)
+	return errors.Join(err, logsErr)
 }
 
 func (p program) logOfLoad(ctx context.Context, s side) (string, error) {
