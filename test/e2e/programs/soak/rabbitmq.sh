@@ -13,6 +13,9 @@ serve() {
 		cluster_formation.classic_config.nodes.2 = rabbit@$(pod 1)
 		cluster_formation.classic_config.nodes.3 = rabbit@$(pod 2)
 	END
+	# The other pods try the old address for up to 17 s: 10 s in the caches of DNS, and 7 s for a connection. If this node
+	# joins meanwhile, Erlang's global name server can hang for good.
+	sleep 20
 	exec rabbitmq-server
 }
 
