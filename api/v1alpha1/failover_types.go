@@ -379,7 +379,7 @@ type SeverOrder struct {
 	// severer doesn't check.
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
-	// The same for a request that the server has read. Absent: 60s.
+	// The same for a request that the server has read. Absent: 60s for a GET or a HEAD. The others stay open.
 	// +optional
 	RunningRequestsAfter *metav1.Duration `json:"runningRequestsAfter,omitempty"`
 	// Connections to close per second although the server makes progress. Only those of a hung process

@@ -29,9 +29,10 @@ type NodeFailoverPolicy struct {
 	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`
-	// How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
-	// Presence in mode Automatic get 4s instead, or 8s on a frozen node. If a pod's Presence sets a longer
-	// servers.failover.sever.after, that time applies.
+	// How long the node must be silent before all connections are closed, also those with a running request. If a
+	// pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s. If a pod has
+	// a Presence in mode Automatic, its idle connections close after 4s, or 8s on a frozen node. If the node is
+	// only cut off or frozen, requests get the deadlines of servers.failover.sever.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="nodes.failover.severAfter must be a duration from 0s to 5m, such as 4s"

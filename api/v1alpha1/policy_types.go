@@ -190,8 +190,9 @@ type SeverPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="failover.sever.after must be a duration from 0s to 5m, such as 4s"
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
-	// The deadline for requests that the server has read, if it is longer than sever.after. At most 1h.
-	// Absent: 60s. Not for heartbeat servers.
+	// The deadline for requests that the server has read, if it is longer than sever.after. Such a request
+	// can still run after its reset, and overwrite newer data. At most 1h. Absent: a GET or a HEAD gets 60s,
+	// and all others stay open. Not for heartbeat servers.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('1h')",message="failover.sever.runningRequestsAfter must be a duration from 0s to 1h, such as 60s"

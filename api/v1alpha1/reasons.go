@@ -17,8 +17,8 @@ const (
 	ReasonWaiting = "Waiting"
 	// ReasonServerProgresses (Severing=False): the pod still answers clients, so their connections stay open.
 	ReasonServerProgresses = "ServerProgresses"
-	// ReasonRequestsRunning (Severing=False): only requests that the pod has read are left, or connections that
-	// wait for a handover. They get up to failover.sever.runningRequestsAfter.
+	// ReasonRequestsRunning (Severing=False): only requests that could still run after a reset are left, or
+	// connections that wait for a handover. To reset these requests anyway, set failover.sever.runningRequestsAfter.
 	ReasonRequestsRunning = "RequestsRunning"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"

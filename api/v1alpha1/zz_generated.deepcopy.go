@@ -1361,6 +1361,16 @@ func (in *SweepOrder) DeepCopyInto(out *SweepOrder) {
 		*out = make([]string, len(*in))
 		copy(*out, *in)
 	}
+	if in.SparesWaiting != nil {
+		in, out := &in.SparesWaiting, &out.SparesWaiting
+		*out = make([]string, len(*in))
+		copy(*out, *in)
+	}
+	if in.SparesDelivered != nil {
+		in, out := &in.SparesDelivered, &out.SparesDelivered
+		*out = make([]string, len(*in))
+		copy(*out, *in)
+	}
 	if in.Except != nil {
 		in, out := &in.Except, &out.Except
 		*out = make([]string, len(*in))

@@ -31,7 +31,13 @@ const (
 	TooEarly
 	// Begun means that the server has read the request, and that the stall hasn't lasted for Limits.Running.
 	Begun
+	// MayStillWrite means that the stall has lasted for Limits.Running, but a reset wouldn't stop the request. The server
+	// could run it after its client has gone on, and so overwrite newer data.
+	MayStillWrite
 )
+
+// IsDue reports whether the deadline has passed, so that only a begun request keeps the connection open.
+func (f Fate) IsDue() bool { return f == Close || f == Begun || f == MayStillWrite }
 
 // Stall is what the severer has measured on one port of a pod that has stalled, and is out of service.
 type Stall struct {
@@ -55,8 +61,13 @@ type Stall struct {
 type Conn struct {
 	// IsClient is false for a probe. IsQueued is true in the accept queue.
 	IsClient, IsQueued bool
-	// IsBegun is true if the server has read a request, and hasn't finished its answer.
+	// IsBegun is true if the server has read a request, and hasn't finished its answer. It is also true for an unread
+	// request that the severer can't discard.
 	IsBegun bool
+	// OnlyReads is true if each open request is known to be a GET or a HEAD.
+	OnlyReads bool
+	// SendsMessages is true if the client expects no answer to its unread bytes.
+	SendsMessages bool
 	// Wait is how long the client has waited for any data. It is zero without a request.
 	Wait time.Duration
 }
@@ -75,17 +86,28 @@ func (s Stall) FateOf(c Conn, l Limits) Fate {
 		return TooEarly
 	case c.IsQueued && s.QueueStuckFor >= deadline:
 		// The server may still serve its open connections, but it accepts no new ones.
-		return Close
+		return l.FateAfter(s.QueueStuckFor, c)
 	case s.ShowsWork(l) && min(c.Wait, s.Silence, s.MaxLength) > l.limitForReadRequest():
 		// The server still sends on streams, but answers no request. That may be a deadlock. But this request may also
 		// wait for a stream to end, so it gets as much time as a request that the server has read.
-		return Close
+		return l.FateAfter(min(c.Wait, s.Silence, s.MaxLength), c)
 	case s.ShowsWork(l):
 		return Served
 	case s.SinceWork < deadline+MeasurementError: // SinceWork starts at the last answer, a moment before the stall
 		return TooEarly
-	case c.IsBegun && min(s.SinceWork, s.MaxLength) < l.Running:
+	}
+	return l.FateAfter(min(s.SinceWork, s.MaxLength), c)
+}
+
+// FateAfter decides whether the severer may close a connection whose server has stalled beyond its deadline.
+func (l Limits) FateAfter(stalledFor time.Duration, c Conn) Fate {
+	switch {
+	case !c.IsBegun:
+		return Close
+	case stalledFor < l.Running:
 		return Begun
+	case !c.OnlyReads && !l.ResetsWrites:
+		return MayStillWrite
 	}
 	return Close
 }

@@ -1,13 +1,16 @@
 package policy
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // A server that stalls may hang, or only pause. The two look the same until the pause ends, so Rollcall doesn't guess.
 // Every action that can make a request fail, such as closing a connection, waits for a deadline that the user knows.
 const (
 	// DefaultDeadline is the default of failover.sever.after.
 	DefaultDeadline = 30 * time.Second
-	// DefaultRunningLimit is the default of failover.sever.runningRequestsAfter.
+	// DefaultRunningLimit is how long a GET or a HEAD may run in a stall, without failover.sever.runningRequestsAfter.
 	DefaultRunningLimit = time.Minute
 	// MeasurementError is the margin for errors in the measured length of a stall.
 	MeasurementError = 400 * time.Millisecond
@@ -25,10 +28,10 @@ const (
 	DeadNodeDeadline   = 4 * time.Second
 	frozenNodeDeadline = 8 * time.Second
 	// unwatchedNodeDeadline applies to all other pods.
-	unwatchedNodeDeadline = 10 * time.Second
+	unwatchedNodeDeadline = KubeletSilence
 )
 
-// NodeDeadline returns how long a node may be silent before the connections to a pod close. isAutomatic is true if
+// NodeDeadline returns how long a node may be silent before the idle connections to a pod close. isAutomatic is true if
 // the pod has a Presence in mode Automatic.
 func NodeDeadline(isAutomatic, isNodeFrozen bool) time.Duration {
 	switch {
@@ -40,6 +43,34 @@ func NodeDeadline(isAutomatic, isNodeFrozen bool) time.Duration {
 	return DeadNodeDeadline
 }
 
+// KubeletSilence is how long a kubelet must miss its Lease to count as stopped. Kubelets renew it every 10 s. Until
+// then, a node that is only cut off looks like a dead one.
+const KubeletSilence = 12 * time.Second
+
+// Never is a deadline that doesn't pass.
+const Never = time.Duration(math.MaxInt64)
+
+// RequestDeadlines say how long a node may be silent before a connection closes on which a client waits.
+type RequestDeadlines struct {
+	// Undelivered applies if the node hasn't acknowledged the request. A reset then discards it on the client's node.
+	Undelivered time.Duration
+	// Delivered applies to the other requests, which the pod could still run after a reset.
+	Delivered time.Duration
+}
+
+// OnFailedNode returns the deadlines for the requests to a pod of a failed node. If the node is known to run, they are
+// those of a hung pod. No other node can see which request is a GET.
+func (l Limits) OnFailedNode(isKnownToRun bool) RequestDeadlines {
+	d := RequestDeadlines{Undelivered: l.Deadline, Delivered: Never}
+	if l.ResetsWrites {
+		d.Delivered = l.limitForReadRequest()
+	}
+	if !isKnownToRun {
+		d.Undelivered, d.Delivered = min(d.Undelivered, KubeletSilence), min(d.Delivered, KubeletSilence)
+	}
+	return d
+}
+
 // Limits say how long a pod, or one of its processes, may stall before it loses connections.
 type Limits struct {
 	// Deadline applies to all connections.
@@ -47,6 +78,8 @@ type Limits struct {
 	// Running is a second limit for a connection with a request that the server has read. The stall must have lasted
 	// for both Deadline and Running before such a connection closes.
 	Running time.Duration
+	// ResetsWrites is true if Running applies to all requests. Otherwise it applies only to a GET or a HEAD.
+	ResetsWrites bool
 }
 
 // limitForReadRequest returns how long a stall must last before Rollcall may fail a request that the server has read.
@@ -75,7 +108,7 @@ func (p FailedPod) MayLoseConns(now time.Time) bool {
 // LosesAllConns reports whether the severer closes all connections without asking Stall.FateOf. FateOf would spare a
 // pod that still sends data. But if the pod's own metrics show that it finishes no work, that data means nothing.
 func (p FailedPod) LosesAllConns(now time.Time) bool {
-	return p.MetricsShowStall && p.MayLoseConns(now) && now.Sub(p.StalledSince) >= p.limitForReadRequest()
+	return p.ResetsWrites && p.MetricsShowStall && p.MayLoseConns(now) && now.Sub(p.StalledSince) >= p.limitForReadRequest()
 }
 
 // LosesSessionsAt returns when the pod may leave a Service with sessionAffinity. Leaving waits for the deadline,

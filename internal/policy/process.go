@@ -79,15 +79,3 @@ func (p *Process) IsSuspect() bool { return !p.neglectedSince.IsZero() }
 func (p *Process) HungFor(now time.Time) time.Duration {
 	return now.Sub(timing.Latest(p.neglectedSince, p.LastProgressAt, p.FirstSeenAt.Add(-maxUnwatchedHang)))
 }
-
-// FateOf decides whether the severer may close a connection of a suspect. isBegun is true if the process has read a
-// request on it, and hasn't finished the answer.
-func (p *Process) FateOf(now time.Time, isBegun bool, l Limits) Fate {
-	switch hungFor := p.HungFor(now); {
-	case hungFor < l.Deadline:
-		return TooEarly
-	case hungFor < l.Running && isBegun:
-		return Begun
-	}
-	return Close
-}

@@ -1209,6 +1209,18 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: silentFor
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
+    - name: sparesDelivered
+      type:
+        list:
+          elementType:
+            scalar: string
+          elementRelationship: atomic
+    - name: sparesWaiting
+      type:
+        list:
+          elementType:
+            scalar: string
+          elementRelationship: atomic
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.Symptom
   scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.TCPPreset

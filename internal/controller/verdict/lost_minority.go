@@ -1,6 +1,10 @@
 package verdict
 
-import "time"
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
+)
 
 // If many nodes fail at once, the brake of the nodes stops failover, because Rollcall itself may be cut off. Two
 // facts together rule that out: Rollcall reaches most nodes, and the kubelets of the failed nodes don't renew their
@@ -25,7 +29,7 @@ func (l *NodeLoss) Add(v Verdict, kubeletSilentFor time.Duration) {
 	case v.State == Alive:
 		l.alive++
 	case v.State != Dead || !v.FailureProven:
-	case kubeletSilentFor >= kubeletRenewTimeout:
+	case kubeletSilentFor >= policy.KubeletSilence:
 		l.off++
 	default:
 		l.doubtful++

@@ -9,9 +9,6 @@ import (
 )
 
 const (
-	// kubeletRenewTimeout is the time without a Lease renewal after which a kubelet counts as stopped.
-	// Kubelets renew their Lease every 10 s.
-	kubeletRenewTimeout = 12 * time.Second
 	// freezeCorrelationWindow is the longest time between two symptoms that are attributed to the same freeze
 	// of a node.
 	freezeCorrelationWindow = 5 * time.Second
@@ -128,7 +125,7 @@ func (e OutageEvidence) describeNodeFreeze() string {
 		}
 	}
 	switch {
-	case e.KubeletSilentFor >= kubeletRenewTimeout:
+	case e.KubeletSilentFor >= policy.KubeletSilence:
 		return "its kubelet doesn't renew its Lease"
 	case stalled > 0:
 		return fmt.Sprintf("%d of its %d watched pods stopped answering at the same time, and none answers", stalled, len(e.Servers))

@@ -69,6 +69,8 @@ type Order struct {
 	TrustedObservers map[netip.Addr]bool
 	// Receivers has the receiver's endpoint for each port of this pod.
 	Receivers map[uint16]netip.AddrPort
+	// IsReceiverLast is true if the receiver is the last ready pod of a Service: see httpflow.Suspects.Include.
+	IsReceiverLast bool
 	// Limit is how many handovers or drains the round may begin.
 	Limit int
 	// SilentPorts has the ports on which the server answers no client. Drain needs Receivers only for these.
@@ -83,6 +85,9 @@ type Order struct {
 	MinWait time.Duration
 	// MaxSilence is how long a client and its receiver may both send nothing. Then both get a reset.
 	MaxSilence time.Duration
+	// SparesWrites exempts a request that may write from MaxSilence, for as long as its client waits. The receiver has read
+	// that request, and could still run it after a reset.
+	SparesWrites bool
 	// MaxHold is how long a drained HTTP/1.x connection may stay open without a request.
 	MaxHold time.Duration
 	// OnTaken is called for each connection that the severer splices, or takes from the server. OnEnd is called when the
@@ -133,6 +138,17 @@ const (
 	// Waiting means that a request waits for its handover.
 	Waiting
 )
+
+// OpenRequests describes the requests of a connection that haven't got their whole answer.
+type OpenRequests struct {
+	// AreKnown is true if the connection has cleartext HTTP, and the severer has followed it from its start. Otherwise the
+	// other fields are false.
+	AreKnown bool
+	// MayWrite is false if there is no request, or each is a GET or a HEAD.
+	MayWrite bool
+	// IsRead is true if the server has begun to read one of them.
+	IsRead bool
+}
 
 // Protocol says how a connection can be drained.
 type Protocol uint8

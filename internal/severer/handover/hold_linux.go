@@ -134,7 +134,7 @@ func (p *pod) hold(o Order, r request) error {
 		defer p.node.heldSlots.Release(1)
 		defer slot.release()
 		defer func() { _ = client.Close() }() // a relay has closed it already
-		x := &exchange{client: client, maxSilence: o.MaxSilence, onEnd: o.OnEnd}
+		x := newExchange(o, client)
 		if !p.awaitRequest(lifetime, x, s.Local.Port(), o.MaxHold) {
 			closeGently(client)
 			o.OnEnd(ErrNoHandover)

@@ -49,6 +49,8 @@ type Node struct {
 	// sockets that the severer uses in pods. ownWrites has an ownWrite for each of the servers' sockets into which the
 	// severer has written a GOAWAY.
 	owned, ownWrites sync.Map
+	// dequeuedAt has the result of DequeuedAt for maxListAge, by the pod's UID.
+	dequeuedAt sync.Map
 
 	mu       sync.Mutex
 	targets  map[types.UID]Target
@@ -186,15 +188,20 @@ func (n *Node) owns(cookie uint64) bool {
 // DequeuedAt returns when the severer last took connections from a pod's accept queue. A queue that has become shorter
 // at that time doesn't show that the server works.
 func (n *Node) DequeuedAt(uid types.UID) time.Time {
-	// The error doesn't matter: the severer takes no connections from a pod that it can't enter.
-	p, _ := n.findPod(uid)
-	if p == nil {
+	if n == nil {
 		return time.Time{}
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.isDequeuing {
+	// The error doesn't matter: no dequeuer runs in a pod that the severer can't enter.
+	if p, _ := n.findPod(uid); p != nil && p.isDequeuing.Load() {
 		return time.Now()
 	}
-	return p.dequeuedAt
+	found, _ := n.dequeuedAt.Load(uid)
+	at, _ := found.(time.Time)
+	return at
+}
+
+func (n *Node) noteDequeue(uid types.UID) {
+	now := time.Now()
+	n.dequeuedAt.Store(uid, now)
+	time.AfterFunc(maxListAge, func() { n.dequeuedAt.CompareAndDelete(uid, now) })
 }

@@ -39,3 +39,13 @@ func (*Node) Drain(context.Context, Order, []sockets.Socket) ([]uint64, error) {
 func (*Node) Refuse(context.Context, Order, sockets.Socket, bool) (bool, error) {
 	return false, ErrNotGranted
 }
+
+func (*Node) OpenRequests(types.UID, sockets.Socket) OpenRequests { return OpenRequests{} }
+func (*Node) NewDiscarder(*sockets.DiagConn) Discarder            { return Discarder{} }
+
+// Discarder does nothing, because it needs Linux.
+type Discarder struct{}
+
+func (Discarder) CanDiscard() bool                                         { return false }
+func (Discarder) Peek(sockets.Socket) []byte                               { return nil }
+func (Discarder) Discard(context.Context, types.UID, sockets.Socket) error { return ErrNotGranted }

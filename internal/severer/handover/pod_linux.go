@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -59,6 +60,8 @@ type pod struct {
 	filtering filtering
 	lingering lingering
 	repeats   repeats
+	// isDequeuing is true while a dequeuer runs.
+	isDequeuing atomic.Bool
 
 	mu sync.Mutex
 	// busy has the cookies of the connections with a slot. relays counts the pod's slots.
@@ -69,9 +72,6 @@ type pod struct {
 	// In a standstill, rounds find waiting requests, but the severer takes none of them. standstillSince is when the
 	// current standstill began, or zero. lastRoundAt is the time of the last Round.
 	standstillSince, lastRoundAt time.Time
-	// isDequeuing is true while a dequeuer runs. dequeuedAt is when one was last started or ended.
-	isDequeuing bool
-	dequeuedAt  time.Time
 }
 
 func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {

@@ -73,7 +73,7 @@ func (q *queue) reachableRequests() (count int) {
 // startDequeuer starts a dequeuer for the first of the queues, unless one already runs in the pod. It returns the
 // number of requests that the dequeuer will try to hand over.
 func (p *pod) startDequeuer(o Order, queues []*queue) int {
-	if len(queues) == 0 || o.Limit == 0 || !p.setDequeuing(true) {
+	if len(queues) == 0 || o.Limit == 0 || p.isDequeuing.Swap(true) {
 		return 0
 	}
 	q := queues[0]
@@ -91,15 +91,6 @@ func (p *pod) startDequeuer(o Order, queues []*queue) int {
 	return count
 }
 
-// setDequeuing reports whether the value has changed.
-func (p *pod) setDequeuing(is bool) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	was := p.isDequeuing
-	p.isDequeuing, p.dequeuedAt = is, time.Now()
-	return was != is
-}
-
 // dequeuer accepts connections from a queue in place of the server, and hands their requests over.
 type dequeuer struct {
 	*pod
@@ -115,7 +106,8 @@ type dequeuer struct {
 }
 
 func (d *dequeuer) run(lengths map[serverSocket]int) {
-	defer d.setDequeuing(false)
+	defer d.isDequeuing.Store(false)
+	defer d.node.noteDequeue(d.order.UID)
 	for listener, length := range lengths {
 		for ; length > 0 && d.left > 0; length-- {
 			if err := d.acceptNext(listener); err != nil {
@@ -142,7 +134,7 @@ func (d *dequeuer) acceptNext(listener serverSocket) error {
 		slot.release()
 		return err
 	}
-	cookie, x := cookieOf(client), &exchange{client: client, maxSilence: d.order.MaxSilence, onEnd: d.order.OnEnd}
+	cookie, x := cookieOf(client), newExchange(d.order, client)
 	isSurveyed := d.hidden[cookie]
 	delete(d.hidden, cookie)
 	slot.concealSockets(cookie)

@@ -24,11 +24,7 @@ func (s *script) runRound() {
 		s.must(err)
 	}
 	p, _ := s.node.findPod(podUID)
-	s.await("the end of the round", func() bool {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return !p.isDequeuing
-	})
+	s.await("the end of the round", func() bool { return !p.isDequeuing.Load() })
 }
 
 func TestAQueuedClientKeepsItsAddress(t *testing.T) {

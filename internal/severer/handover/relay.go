@@ -37,8 +37,9 @@ type exchange struct {
 	// Closing client resets its connection, unless finishClient or closeGently has run.
 	client, server *net.TCPConn
 	// unread has the client's bytes that the severer has already read. The server gets them first.
-	unread     []byte
-	maxSilence time.Duration
+	unread       []byte
+	maxSilence   time.Duration
+	sparesWrites bool
 	// onEnd is Order.OnEnd.
 	onEnd func(error)
 
@@ -46,16 +47,30 @@ type exchange struct {
 	silence *time.Timer
 }
 
+// newExchange returns the exchange for a connection that the severer has taken for an order.
+func newExchange(o Order, client *net.TCPConn) *exchange {
+	return &exchange{client: client, maxSilence: o.MaxSilence, sparesWrites: o.SparesWrites, onEnd: o.OnEnd}
+}
+
 // relay passes one request on, returns its answer, and closes both connections. The client gets a reset unless it has
 // the whole answer. If the answer needs the connection, as 101 Switching Protocols does, relay goes on as a pipe.
 func (x *exchange) relay(lifetime lifetimes, r httpflow.Request) {
 	ctx, cancel := context.WithTimeout(lifetime.relays, maxRelayTime)
 	defer cancel()
+	maxSilence, isSpared := x.maxSilence, x.sparesWrites && r.MayWrite
+	if isSpared {
+		x.maxSilence = maxRelayTime
+	}
 	defer x.enforceLimits(ctx)()
 	var upload sync.WaitGroup
 	defer upload.Wait()
 	in, rest := x.reader(x.server), make(chan io.Writer, 1)
-	upload.Go(func() { x.sendRequest(r, rest) })
+	upload.Go(func() {
+		x.sendRequest(r, rest)
+		if isSpared { // the client has left
+			x.restartSilenceTimer(maxSilence)
+		}
+	})
 	head, answer, err := x.awaitAnswer(in, r)
 	if err == nil && answer.NeedsConnection {
 		rest <- x.server

@@ -33,16 +33,17 @@ type repeats struct {
 	suspects httpflow.Suspects
 	listedAt time.Time
 
-	mu        sync.Mutex
-	receivers map[uint16]netip.AddrPort
-	standing  func() Standing
-	orderedAt time.Time
+	mu             sync.Mutex
+	receivers      map[uint16]netip.AddrPort
+	isReceiverLast bool
+	standing       func() Standing
+	orderedAt      time.Time
 }
 
 func (r *repeats) setOrder(o Order) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.receivers, r.standing, r.orderedAt = o.Receivers, o.Standing, time.Now()
+	r.receivers, r.isReceiverLast, r.standing, r.orderedAt = o.Receivers, o.IsReceiverLast, o.Standing, time.Now()
 }
 
 // turn reports whether the wait of a request is over, and returns its receiver, if it has one.
@@ -94,10 +95,16 @@ func (p *pod) recentSuspects() httpflow.Suspects {
 	return r.suspects
 }
 
-// isRepeat reports whether the request in x.unread repeats a suspect.
-func (p *pod) isRepeat(x *exchange) bool {
-	return p.recentSuspects().Include(httpflow.FingerprintOf(x.unread))
+// isSuspect reports whether a request must be kept from the receiver of the last order.
+func (p *pod) isSuspect(request httpflow.Fingerprint) bool {
+	p.repeats.mu.Lock()
+	isReceiverLast := p.repeats.isReceiverLast
+	p.repeats.mu.Unlock()
+	return p.recentSuspects().Include(request, isReceiverLast)
 }
+
+// isRepeat reports whether the request in x.unread repeats a suspect.
+func (p *pod) isRepeat(x *exchange) bool { return p.isSuspect(httpflow.FingerprintOf(x.unread)) }
 
 // awaitTurn lets a repeat wait as it would have waited for its server, which has lost the connection. It returns a
 // receiver as soon as the request repeats no suspect: the pod has answered that, or more of the body has shown a

@@ -34,6 +34,19 @@ func (s *script) watchRepeats() (began chan struct{}, isHandedOver chan bool) {
 	return began, isHandedOver
 }
 
+func TestTheLastPodGetsNoRequestLikeTheSuspect(t *testing.T) {
+	s := newScript(t)
+	s.order.IsReceiverLast = true
+	alike, server := s.keptAlive(podAddress)
+	other, _ := s.keptAlive(podAddress)
+	s.block()
+	alike.send(otherImport)
+	s.expectNoHandover(1)
+	other.send(post)
+	s.handOver(post)
+	server.expect(otherImport)
+}
+
 func TestARepeatStaysWithItsServer(t *testing.T) {
 	for name, leave := range map[string]func(*net.TCPConn) error{
 		"the first attempt waits":   func(*net.TCPConn) error { return nil },

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 )
@@ -24,6 +26,47 @@ func (n *Node) newReset(diag *sockets.DiagConn) func(context.Context, sockets.So
 		defer n.watchdog.Release()
 		return resetter.Reset(ctx, s)
 	}
+}
+
+// Discarder reaches the unread bytes of one pod's connections. Its methods must not be called concurrently.
+type Discarder struct {
+	node     *Node
+	resetter *takeover.Resetter // nil if the severer can't reach into processes
+}
+
+// NewDiscarder returns the Discarder of diag's namespace. The pod needn't be a target.
+func (n *Node) NewDiscarder(diag *sockets.DiagConn) Discarder {
+	if n == nil || n.problem != nil {
+		return Discarder{}
+	}
+	return Discarder{n, takeover.NewResetter(n.procDir, diag)}
+}
+
+// CanDiscard reports whether the severer has the privileges for Peek and Discard.
+func (d Discarder) CanDiscard() bool { return d.resetter != nil }
+
+// Peek returns the first unread bytes of a connection, or nil if it can't reach them.
+func (d Discarder) Peek(s sockets.Socket) []byte {
+	if !d.CanDiscard() {
+		return nil
+	}
+	d.node.watchdog.Hold()
+	defer d.node.watchdog.Release()
+	return d.resetter.Peek(s)
+}
+
+// Discard resets a connection, and discards its unread bytes: see takeover.Resetter.Reset.
+func (d Discarder) Discard(ctx context.Context, uid types.UID, s sockets.Socket) error {
+	if !d.CanDiscard() {
+		return ErrNotGranted
+	}
+	d.node.watchdog.Hold()
+	defer d.node.watchdog.Release()
+	if s.Inode == 0 {
+		d.node.noteDequeue(uid)
+		defer d.node.noteDequeue(uid)
+	}
+	return d.resetter.Reset(ctx, s)
 }
 
 // CloseLeftovers resets the connections that an earlier severer has cut off from the network just before it died, and

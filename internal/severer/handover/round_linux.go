@@ -59,7 +59,7 @@ func (n *Node) Prospect(uid types.UID, s sockets.Socket) (prospect Prospect) {
 	if p, _ := n.findPod(uid); p != nil {
 		var r request
 		p.withFlows(func(flows *httpflow.Table) { r, prospect = assessHandover(flows, s) })
-		if prospect == Waiting && p.recentSuspects().Include(r.Next.Fingerprint) {
+		if prospect == Waiting && p.isSuspect(r.Next.Fingerprint) {
 			return None
 		}
 	}
@@ -134,7 +134,7 @@ func (p *pod) survey(ctx context.Context, o Order) (requests []request, queues [
 		suspects := flows.Suspects(read.of)
 		for _, s := range all {
 			r, prospect := assessHandover(flows, s)
-			r.isRepeat = suspects.Include(r.Next.Fingerprint)
+			r.isRepeat = suspects.Include(r.Next.Fingerprint, o.IsReceiverLast)
 			if port := s.Local.Port(); s.State == sockets.Listen || s.Inode == 0 {
 				byPort[port] = cmp.Or(byPort[port], &queue{port: port, requests: map[uint64]httpflow.Request{}})
 				byPort[port].add(o, r, prospect)
@@ -203,5 +203,7 @@ func (p *pod) takeRequest(o Order, r request, old serverConnection, slot *slot) 
 	if err != nil {
 		return nil, errors.Join(err, receiver.Close())
 	}
-	return &exchange{client: client, server: receiver, unread: unread, maxSilence: o.MaxSilence, onEnd: o.OnEnd}, nil
+	x := newExchange(o, client)
+	x.server, x.unread = receiver, unread
+	return x, nil
 }

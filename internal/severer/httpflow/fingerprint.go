@@ -2,6 +2,7 @@ package httpflow
 
 import (
 	"hash/maphash"
+	"net/http"
 	"time"
 )
 
@@ -15,15 +16,20 @@ var hashKey = maphash.MakeSeed()
 // Fingerprint identifies the work that a request asks for. It leaves the headers out, because a retry often has a new
 // request ID or trace.
 type Fingerprint struct {
+	// route is a hash of the method and the path, without the query.
+	route uint64
 	// head is a hash of the method, the target and the length of the body.
 	head uint64
 	// body is a hash of the body's beginning. It is zero until all of that has been seen.
 	body uint64
 }
 
-func fingerprintOfHead(method, target string, bodyLength int64) Fingerprint {
-	parts := [...]uint64{maphash.String(hashKey, method), maphash.String(hashKey, target), uint64(bodyLength)}
-	return Fingerprint{head: maphash.Comparable(hashKey, parts)}
+func fingerprintOfHead(r *http.Request) Fingerprint {
+	method := maphash.String(hashKey, r.Method)
+	return Fingerprint{
+		route: maphash.Comparable(hashKey, [...]uint64{method, maphash.String(hashKey, r.URL.Path)}),
+		head:  maphash.Comparable(hashKey, [...]uint64{method, maphash.String(hashKey, r.RequestURI), uint64(r.ContentLength)}),
+	}
 }
 
 // FingerprintOf returns the Fingerprint of the request with which data begins. It is zero without a whole head.

@@ -37,6 +37,9 @@ type Boundary struct {
 	Since time.Time
 	// Last is the kind of the last request with a final response, or zero.
 	Last Kind
+	// MayWrite is true if a request without a final response is no GET or HEAD. LastMayWrite is the same for the last
+	// request with one.
+	MayWrite, LastMayWrite bool
 	// IsAnswering is true while a final response has begun, and its end isn't known yet, as with a chunked body. The
 	// end of a response with Content-Length is known from its head.
 	IsAnswering bool
@@ -74,6 +77,7 @@ func (f *flow) boundary() Boundary {
 		b.Next = f.unanswered[0]
 	}
 	b.Received = f.in.seen
+	b.MayWrite = slices.ContainsFunc(f.unanswered, func(r Request) bool { return r.MayWrite })
 	b.IsAnswering = len(f.unanswered) == 0 && f.out.next > b.Written
 	b.IsClientSending = f.in.isWithinMessage() || len(f.in.ends) > 1
 	return b
@@ -134,7 +138,7 @@ func (f *flow) addResponse(head []byte, h *history, now time.Time) (bodyLength i
 	case request.expectsContinue:
 		return 0, false, false
 	default:
-		f.last.Last, f.last.HasLogin = request.Kind, f.last.HasLogin || request.logsIn
+		f.last.Last, f.last.LastMayWrite, f.last.HasLogin = request.Kind, request.MayWrite, f.last.HasLogin || request.logsIn
 		h.noteAnswer(*request, r.status, f.last.Since, now)
 		f.unanswered = slices.Delete(f.unanswered, 0, 1)
 	}

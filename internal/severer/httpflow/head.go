@@ -49,7 +49,9 @@ type Request struct {
 	// OffersH2C is true if the only upgrade that the request offers is HTTP/2.
 	OffersH2C bool
 	// OpensWebSocket is true if the upgrade is no mere offer, because the client fails without it.
-	OpensWebSocket                  bool
+	OpensWebSocket bool
+	// MayWrite is false for GET and HEAD, which change nothing (RFC 9110, section 9.2.1).
+	MayWrite                        bool
 	isHead, expectsContinue, logsIn bool
 }
 
@@ -77,8 +79,9 @@ func ParseRequest(head []byte, pod Names) (Request, error) {
 	}
 	return Request{
 		BodyLength: r.ContentLength, Kind: kindOf(r, pod), OffersH2C: slices.Equal(r.Header["Upgrade"], []string{"h2c"}),
-		Fingerprint:    fingerprintOfHead(r.Method, r.RequestURI, r.ContentLength),
+		Fingerprint:    fingerprintOfHead(r),
 		OpensWebSocket: strings.EqualFold(r.Header.Get("Upgrade"), "websocket"),
+		MayWrite:       r.Method != http.MethodGet && r.Method != http.MethodHead,
 		isHead:         r.Method == http.MethodHead, expectsContinue: r.Header["Expect"] != nil,
 		logsIn: slices.ContainsFunc(r.Header["Authorization"], logsConnectionIn) || slices.ContainsFunc(r.Header["Proxy-Authorization"], logsConnectionIn),
 	}, nil

@@ -20,7 +20,12 @@ const (
 type Suspects map[Fingerprint]bool
 
 // Include reports whether a request repeats a suspect. Until its body has arrived, the head decides.
-func (s Suspects) Include(request Fingerprint) bool { return s[request] }
+//
+// If the request would go to the last pod that works, the same method and path are enough. Another query or body may ask
+// for the same kind of work, and nothing would be left if that blocked the last pod too.
+func (s Suspects) Include(request Fingerprint, isForLastPod bool) bool {
+	return s[request] || isForLastPod && s[Fingerprint{route: request.route}]
+}
 
 // Suspects returns the present suspects. The packets don't show what the server has read, so bytesRead must return that
 // for each connection, or zero if the server doesn't have it.
@@ -28,7 +33,9 @@ func (t *Table) Suspects(bytesRead func(Key) uint64) Suspects {
 	suspects := Suspects{}
 	add := func(r sighting) {
 		if !t.history.isHarmless(r) {
-			suspects[r.Fingerprint], suspects[Fingerprint{head: r.head}] = true, true
+			suspects[r.Fingerprint] = true
+			suspects[Fingerprint{route: r.route, head: r.head}] = true
+			suspects[Fingerprint{route: r.route}] = true
 		}
 	}
 	for _, r := range t.history.abandoned {

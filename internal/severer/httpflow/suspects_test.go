@@ -2,7 +2,9 @@ package httpflow
 
 import (
 	"fmt"
+	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -84,7 +86,7 @@ func (p *testPod) reads(request string) testConn {
 }
 
 func (p *testPod) suspects(request string) bool {
-	return p.Suspects(func(k Key) uint64 { return p.read[k] }).Include(FingerprintOf([]byte(request)))
+	return p.Suspects(func(k Key) uint64 { return p.read[k] }).Include(FingerprintOf([]byte(request)), false)
 }
 
 func (c testConn) after(d time.Duration) testConn { c.now = c.now.Add(d); return c }
@@ -152,8 +154,9 @@ func TestHashingAndRememberingARequestAllocatesNothing(t *testing.T) {
 	var h history
 	var hasher bodyHasher
 	body, now := make([]byte, 2*maxHashedBody), time.Unix(1000, 0)
+	head := &http.Request{Method: http.MethodPost, RequestURI: "/import", URL: &url.URL{Path: "/import"}, ContentLength: int64(len(body))}
 	allocations := testing.AllocsPerRun(100, func() {
-		r := Request{Kind: ForService, Fingerprint: fingerprintOfHead("POST", "/import", int64(len(body)))}
+		r := Request{Kind: ForService, Fingerprint: fingerprintOfHead(head)}
 		hasher.begin()
 		hasher.expect(0, uint64(len(body)), true)
 		hasher.add(0, body)
@@ -215,4 +218,26 @@ func FuzzPacketsDontChangeAFingerprint(f *testing.F) {
 			t.Errorf("got %v, want %v", got, whole)
 		}
 	})
+}
+
+func TestTheLastPodGetsNoRequestWithTheMethodAndPathOfASuspect(t *testing.T) {
+	p := newTestPod()
+	p.reads("GET /export?month=1 HTTP/1.1\r\nHost: web\r\n\r\n")
+	p.reads(postOf("/import", "a"))
+	suspects := p.Suspects(func(k Key) uint64 { return p.read[k] })
+	for request, isAlike := range map[string]bool{
+		"GET /export?month=2 HTTP/1.1\r\nHost: web\r\n\r\n": true,
+		"GET /export HTTP/1.1\r\nHost: web\r\n\r\n":         true,
+		postOf("/import", "a longer body"):                  true,
+		postOf("/export", "a"):                              false,
+		"GET /list?month=1 HTTP/1.1\r\nHost: web\r\n\r\n":   false,
+	} {
+		fingerprint := FingerprintOf([]byte(request))
+		if got := suspects.Include(fingerprint, true); got != isAlike {
+			t.Errorf("%q: withheld from the last pod: %t, want %t", request, got, isAlike)
+		}
+		if suspects.Include(fingerprint, false) {
+			t.Errorf("%q is withheld although a spare pod works", request)
+		}
+	}
 }

@@ -46,8 +46,15 @@ type Result struct {
 	// IsProven is true if enough requests still wait for a hung process that a Detector without history would find the
 	// hang, too. The job that closes the connections starts with such a Detector.
 	IsProven bool
-	// Closable are the connections of hung processes that package policy lets the severer close.
-	Closable []sockets.Socket
+	// Overdue are the connections that have waited for a hung process until the deadline.
+	Overdue []Conn
+}
+
+// Conn is a connection that waits for a hung process.
+type Conn struct {
+	sockets.Socket
+	// HungFor is how long the process has hung. UnreadFor is how long the oldest unread byte has waited.
+	HungFor, UnreadFor time.Duration
 }
 
 // Detector compares the checks of one pod. The zero value is ready to use.
@@ -56,9 +63,9 @@ type Detector struct {
 	conns   map[uint64]connState
 }
 
-// Check reads the pod's processes and sockets. A process counts as hung if its connections have waited for
-// limits.Deadline.
-func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes, pod podconns.Pod, limits policy.Limits, now time.Time) (Result, error) {
+// Check reads the pod's processes and sockets. A process counts as hung if its connections have waited until the
+// deadline.
+func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes, pod podconns.Pod, deadline time.Duration, now time.Time) (Result, error) {
 	all, err := processes.List()
 	if err != nil || len(all) < 2 {
 		*d = Detector{}
@@ -80,7 +87,7 @@ func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes,
 	for _, w := range d.workers {
 		w.history.Follow(now, &w.check, func() bool { return w.waitsForNetwork(processes) })
 	}
-	return d.result(scan, limits), nil
+	return d.result(scan, deadline), nil
 }
 
 // updateWorkers starts a check of the given processes. It returns the holders of each socket.
@@ -102,7 +109,7 @@ func (d *Detector) updateWorkers(all []Process, now time.Time) map[uint32][]*wor
 	return holders
 }
 
-func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
+func (d *Detector) result(scan *socketScan, deadline time.Duration) (r Result) {
 	var suspects []*worker
 	hasWorkingProcess := false
 	for _, id := range slices.Sorted(maps.Keys(d.workers)) {
@@ -116,17 +123,18 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 		return r
 	}
 	for _, w := range suspects {
-		r.WaitingConns, r.SuspectConns = r.WaitingConns+w.waitingConns, r.SuspectConns+len(w.closable)
-		if w.history.HungFor(scan.now) < limits.Deadline {
+		r.WaitingConns, r.SuspectConns = r.WaitingConns+w.waitingConns, r.SuspectConns+len(w.conns)
+		if w.history.HungFor(scan.now) < deadline {
 			continue
 		}
 		if r.Description == "" {
 			r.Description, r.ProcessID = w.describe(), w.ID
 		}
 		r.IsProven = r.IsProven || w.check.ShowsNeglect()
-		r.Closable = append(r.Closable, slices.DeleteFunc(w.closable, func(s sockets.Socket) bool {
-			return w.history.FateOf(scan.now, podconns.Counters(s).HasBegunRequest(), limits) != policy.Close
-		})...)
+		for _, c := range w.conns {
+			c.HungFor = w.history.HungFor(scan.now)
+			r.Overdue = append(r.Overdue, c)
+		}
 	}
 	for _, c := range scan.unclaimed {
 		waited := scan.now.Sub(c.unreadSince)
@@ -134,8 +142,8 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 			continue
 		}
 		r.WaitingConns++
-		if r.Description != "" && waited >= limits.Deadline {
-			r.Closable = append(r.Closable, c.socket)
+		if r.Description != "" && waited >= deadline {
+			r.Overdue = append(r.Overdue, Conn{Socket: c.socket, HungFor: waited, UnreadFor: waited})
 		}
 	}
 	return r

@@ -112,7 +112,7 @@ func (p *fakePod) checkFor(t *testing.T, d time.Duration, step func()) (r Result
 			step()
 		}
 		var err error
-		if r, err = p.detector.Check(t.Context(), fakeNamespace{p}, p, testPod, policy.Limits{Deadline: hungAfter, Running: policy.DefaultRunningLimit}, p.now); err != nil {
+		if r, err = p.detector.Check(t.Context(), fakeNamespace{p}, p, testPod, hungAfter, p.now); err != nil {
 			t.Fatal(err)
 		}
 		for _, s := range p.sockets {
@@ -123,6 +123,17 @@ func (p *fakePod) checkFor(t *testing.T, d time.Duration, step func()) (r Result
 		}
 	}
 	return r
+}
+
+// closableOf returns the connections that the severer closes with runningRequestsAfter: 60s.
+func closableOf(r Result) (closable []sockets.Socket) {
+	limits := policy.Limits{Running: policy.DefaultRunningLimit, ResetsWrites: true}
+	for _, c := range r.Overdue {
+		if limits.FateAfter(c.HungFor, podconns.Counters(c.Socket).Describe(c.UnreadFor)) == policy.Close {
+			closable = append(closable, c.Socket)
+		}
+	}
+	return closable
 }
 
 func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
@@ -247,15 +258,15 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			p := newFakePod()
 			closable, step := c.prepare(p)
-			if r := p.checkFor(t, hungAfter-checkInterval, step); len(r.Closable) > 0 || r.Description != "" {
+			if r := p.checkFor(t, hungAfter-checkInterval, step); len(closableOf(r)) > 0 || r.Description != "" {
 				t.Fatalf("got %+v before %v", r, hungAfter)
 			}
 			r := p.checkFor(t, 0, step)
 			isClosable := func(s sockets.Socket, want *sockets.Socket) bool { return s.Cookie == want.Cookie }
-			if !slices.EqualFunc(r.Closable, closable, isClosable) || r.WaitingConns != c.waiting || (r.Description != "") != (c.waiting > 0) {
+			if !slices.EqualFunc(closableOf(r), closable, isClosable) || r.WaitingConns != c.waiting || (r.Description != "") != (c.waiting > 0) {
 				t.Errorf("got %+v, want %d closable and %d waiting connections", r, len(closable), c.waiting)
 			}
-			if r := p.checkFor(t, 45*time.Second, step); len(r.Closable) != len(closable) {
+			if r := p.checkFor(t, 45*time.Second, step); len(closableOf(r)) != len(closable) {
 				t.Errorf("45 s later, got %+v", r)
 			}
 		})
@@ -270,10 +281,10 @@ func TestAWorkerThatRunsARequestKeepsItAtEachDeadline(t *testing.T) {
 	p.neverRead(primary)
 	wantClosedAfter := func(d time.Duration, want int) {
 		t.Helper()
-		if r := p.checkFor(t, d-2*checkInterval, nil); len(r.Closable) > 0 {
+		if r := p.checkFor(t, d-2*checkInterval, nil); len(closableOf(r)) > 0 {
 			t.Errorf("before %v, got %+v", d, r)
 		}
-		if r := p.checkFor(t, checkInterval, nil); len(r.Closable) != want || r.WaitingConns != 4 {
+		if r := p.checkFor(t, checkInterval, nil); len(closableOf(r)) != want || r.WaitingConns != 4 {
 			t.Errorf("after %v, got %+v, want %d closable connections", d, r, want)
 		}
 	}
@@ -286,10 +297,10 @@ func TestOldDataHardlyShortensTheWait(t *testing.T) {
 	p := newFakePod()
 	p.processes[testedWorker].IsStopped = true
 	p.unread(testedWorker).TCPInfo.TimeSinceLastReceive = time.Hour
-	if r := p.checkFor(t, hungAfter-2*time.Second, nil); len(r.Closable) > 0 {
+	if r := p.checkFor(t, hungAfter-2*time.Second, nil); len(closableOf(r)) > 0 {
 		t.Errorf("got %+v too early", r)
 	}
-	if r := p.checkFor(t, 0, nil); len(r.Closable) != 1 || r.Description != `process 3 ("node") is stopped` {
+	if r := p.checkFor(t, 0, nil); len(closableOf(r)) != 1 || r.Description != `process 3 ("node") is stopped` {
 		t.Errorf("got %+v, want the connection", r)
 	}
 }
@@ -303,10 +314,10 @@ func TestAProcessStaysHungUntilItWorks(t *testing.T) {
 		t.Fatalf("got %+v, want a proven hang", r)
 	}
 	p.sockets = p.sockets[:2] // the severer has closed them
-	if r := p.checkFor(t, 45*time.Second, nil); r.Description == "" || r.WaitingConns != 1 || r.IsProven || len(r.Closable) > 0 {
+	if r := p.checkFor(t, 45*time.Second, nil); r.Description == "" || r.WaitingConns != 1 || r.IsProven || len(closableOf(r)) > 0 {
 		t.Errorf("got %+v, want one waiting connection that stays open", r)
 	}
-	if r := p.checkFor(t, 15*time.Second, nil); len(r.Closable) != 1 {
+	if r := p.checkFor(t, 15*time.Second, nil); len(closableOf(r)) != 1 {
 		t.Errorf("after a minute, got %+v, want the request closed", r)
 	}
 	request.TCPInfo.BytesAcked += 100
@@ -331,10 +342,10 @@ func TestAnOldRequestOfAStoppedProcessGetsItsWholeTime(t *testing.T) {
 	p.unanswered(testedWorker)
 	p.checkFor(t, 2*policy.DefaultRunningLimit, nil)
 	p.processes[testedWorker].IsStopped = true
-	if r := p.checkFor(t, policy.DefaultRunningLimit-time.Second, nil); len(r.Closable) != 0 {
-		t.Errorf("a pause of under a minute closes %d connections", len(r.Closable))
+	if r := p.checkFor(t, policy.DefaultRunningLimit-time.Second, nil); len(closableOf(r)) != 0 {
+		t.Errorf("a pause of under a minute closes %d connections", len(closableOf(r)))
 	}
-	if r := p.checkFor(t, time.Second, nil); len(r.Closable) != 1 {
-		t.Errorf("after a minute, %d connections close, want 1", len(r.Closable))
+	if r := p.checkFor(t, time.Second, nil); len(closableOf(r)) != 1 {
+		t.Errorf("after a minute, %d connections close, want 1", len(closableOf(r)))
 	}
 }

@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
@@ -123,11 +122,11 @@ func TestKernelShowsWhichProcessHangs(t *testing.T) {
 			now := time.Now()
 			harness.Eventually(t, "only the connections of the hung worker are closable", func() bool {
 				now = now.Add(time.Second)
-				r, err := d.Check(t.Context(), ns, node.InNamespace(inode), podconns.Pod{Port: 80}, policy.Limits{Deadline: 2 * time.Second}, now)
+				r, err := d.Check(t.Context(), ns, node.InNamespace(inode), podconns.Pod{Port: 80}, 2*time.Second, now)
 				if err != nil {
 					t.Fatal(err)
 				}
-				return r.WaitingConns == 2 && len(r.Closable) == 2 && strings.HasPrefix(r.Description, fmt.Sprint("process ", hung.Pid)) && strings.HasSuffix(r.Description, c.want)
+				return r.WaitingConns == 2 && len(r.Overdue) == 2 && strings.HasPrefix(r.Description, fmt.Sprint("process ", hung.Pid)) && strings.HasSuffix(r.Description, c.want)
 			})
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 // worker is the state of one process.
@@ -26,7 +27,8 @@ type workerScan struct {
 	servesPorts, hasReadData bool
 	// waitingConns is the number of its connections with a request, read or not.
 	waitingConns int
-	closable     []sockets.Socket
+	// conns has the connections of a suspect.
+	conns []Conn
 }
 
 // addConn adds a connection that only this process holds.
@@ -39,8 +41,8 @@ func (w *worker) addConn(s sockets.Socket, c connState, now time.Time) {
 		w.waitingConns++
 		w.check.AddRunning(now.Add(-s.TCPInfo.TimeSinceLastReceive))
 	}
-	if w.isSuspect() && len(w.closable) < maxClosableConns {
-		w.closable = append(w.closable, s)
+	if w.isSuspect() && len(w.conns) < maxClosableConns {
+		w.conns = append(w.conns, Conn{Socket: s, UnreadFor: now.Sub(timing.Earliest(c.unreadSince, now))})
 	}
 }
 

@@ -1,6 +1,10 @@
 package meter
 
-import "time"
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
+)
 
 const (
 	// kernelTick is the longest tick of the kernel's clock that Rollcall expects (CONFIG_HZ=250). The kernel's
@@ -11,6 +15,9 @@ const (
 	// sendOnlySegmentRatio identifies a caller that only sends, such as a shipper of logs. It sends more than this many
 	// segments for each one that it gets, and doesn't wait for answers.
 	sendOnlySegmentRatio = 16
+	// messageSegmentRatio is the same for a caller that goes on sending while the server reads nothing. Less is enough
+	// then, because a large request would have come at once.
+	messageSegmentRatio = 4
 	// maxControlFrameSize is enough for a TLS record with an HTTP/2 window update and ping.
 	maxControlFrameSize = 64
 	// maxHandshakeSegments is how many segments a server sends to set up TLS and HTTP/2.
@@ -43,6 +50,8 @@ type Conn struct {
 	SegmentsIn, SegmentsOut uint32
 	// SinceReceive and SinceSend are the times since the kernel last received and sent data.
 	SinceReceive, SinceSend, RTT time.Duration
+	// SinceAck is the time since the last segment of the caller, even one without data.
+	SinceAck time.Duration
 }
 
 // State says which side of a connection has the next turn.
@@ -92,10 +101,33 @@ func (s State) Waits() bool { return s == Unread || s == Running }
 // isBegun reports whether the server has begun a request, and not finished it.
 func (s State) isBegun() bool { return s == Running || s == Transfer }
 
-// HasBegunRequest reports whether the server has begun a request, and not finished it. It needs no Meter, and serves to
-// judge the connections of one hung process. An Unclear connection counts if its last request seems to lack an answer.
+// HasBegunRequest reports whether the server has begun a request, and not finished it. It needs no Meter. An Unclear
+// connection counts if its last request seems to lack an answer.
 func (c Conn) HasBegunRequest() bool {
 	return c.State().isBegun() || c.State() == Unclear && c.lacksOneAnswer()
+}
+
+// Describe is Meter.Describe for a connection that no Meter follows. unreadFor is how long its oldest unread byte has
+// waited.
+func (c Conn) Describe(unreadFor time.Duration) policy.Conn {
+	return policy.Conn{IsClient: c.isClient(), IsQueued: c.IsQueued, IsBegun: c.HasBegunRequest(), SendsMessages: c.sendsMessages(unreadFor)}
+}
+
+// sendsMessages reports whether the caller expects no answer to its unread bytes. It has got few answers so far, and has
+// gone on sending for most of unreadFor. A caller that waits for an answer falls silent.
+func (c Conn) sendsMessages(unreadFor time.Duration) bool {
+	goesOnSending := unreadFor-c.SinceReceive > max(c.SinceReceive, time.Second)
+	return c.Unread > 0 && goesOnSending && c.SegmentsIn/messageSegmentRatio > c.SegmentsOut
+}
+
+// HasQueuedMessages reports whether the connection is in the accept queue, and its caller expects no answer. The caller
+// goes on sending, or has closed the connection right after its data.
+func (c Conn) HasQueuedMessages() bool {
+	if !c.IsQueued || c.Unread == 0 {
+		return false
+	}
+	// A socket that has sent nothing counts SinceSend from its handshake.
+	return c.sendsMessages(c.SinceSend) || c.HasCallerLeft && c.SinceReceive-c.SinceAck < PromptTime
 }
 
 // HasInput reports whether the server has something to accept or to read.

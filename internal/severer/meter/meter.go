@@ -28,7 +28,8 @@
 //
 //	30 s   Stall.SinceWork reaches the deadline. A moment later, policy.Stall.FateOf lets the severer close A, C
 //	       and D. B stays, because Describe says that the server has begun its request.
-//	60 s   Stall.SinceWork reaches the limit for running requests. The severer may close B too.
+//	60 s   Stall.SinceWork reaches the limit for running requests. The severer may close B too, if its request is a
+//	       GET or a HEAD.
 //
 // Suppose that the server wakes at 20 s instead, and reads C and D. It has then taken input that had to wait, which
 // counts as work. The next scan moves servedAt and lastIOAt to its own time, and no connection closes.
@@ -139,6 +140,9 @@ type trackedConn struct {
 	// arrivedAt is when the caller's current request arrived. The kernel dates only the newest data. So Add keeps the
 	// time from the previous scan while the same request waits, even if the caller sends more.
 	arrivedAt time.Time
+	// hasEarlierRequest is true if the unread bytes follow a request that the server has read and not answered. HTTP/2 and
+	// pipelines have several requests at once.
+	hasEarlierRequest bool
 }
 
 // Begin starts a scan, and also a watch if none runs. earlierServedAt is the ServedAt of another Meter that has watched
@@ -179,6 +183,7 @@ func (m *Meter) Add(c Conn) {
 	if isKnown && isSameRequest && t.state == before.state && c.Written == before.Written {
 		t.arrivedAt = before.arrivedAt
 	}
+	t.hasEarlierRequest = t.state == Unread && c.Written == before.Written && (before.state == Running || before.hasEarlierRequest)
 	if c.Read > 0 {
 		m.startingUntil = time.Time{}
 	}

@@ -13,7 +13,7 @@ const scanInterval = 500 * time.Millisecond
 
 const quickDeadline = 4 * time.Second
 
-var quickLimits = policy.Limits{Deadline: quickDeadline, Running: policy.DefaultRunningLimit}
+var quickLimits = policy.Limits{Deadline: quickDeadline, Running: policy.DefaultRunningLimit, ResetsWrites: true}
 
 // testServer is a server with a Meter. A test does all its work by hand.
 type testServer struct {

@@ -29,6 +29,8 @@ type HTTP2 struct {
 	// DoCallsSurviveGoAway is true if both ends are known to finish their open calls after a GOAWAY. IsIdle is true if
 	// no call is open.
 	DoCallsSurviveGoAway, IsIdle bool
+	// AreCallsKnown is true if the program has seen each frame of both sides.
+	AreCallsKnown bool
 	// ClientSeq and ServerSeq are the sequence numbers of the first bytes.
 	ClientSeq, ServerSeq uint32
 
@@ -69,6 +71,7 @@ func (c *Counter) HTTP2(local, client netip.AddrPort) (h HTTP2, ok bool) {
 	h.IsProven, h.Boundary, h.IsDraining = found.HasPreface && found.Server.IsExact, found.Server.Boundary, found.IsDraining
 	h.IsFromGRPCLibrary = found.HasTrailers && found.Client.Settings.mayBeGRPCLibrary()
 	h.DoCallsSurviveGoAway = doCallsSurviveGoAway(found.Client.Settings, found.Server.Settings, s.SpeaksGRPC != 0)
+	h.AreCallsKnown = h.IsProven && found.Client.IsExact
 	h.IsIdle = found.Client.IsExact && found.OpenStreams == 0
 	h.ClientSeq, h.ServerSeq = found.FirstByte.Client, found.FirstByte.Server
 	return h, true
@@ -80,7 +83,7 @@ func (c *Counter) HTTP2(local, client netip.AddrPort) (h HTTP2, ok bool) {
 // read is the number of bytes that the server has read. Measure it before you get h, so that h includes every call that
 // the server had read by then.
 func (c *Counter) UnreadCalls(h HTTP2, read uint64) (calls UnreadCalls) {
-	if !h.IsProven || !h.conn.Client.IsExact || h.conn.Client.Offset <= read {
+	if !h.AreCallsKnown || h.conn.Client.Offset <= read {
 		return calls
 	}
 	now, _ := c.clock() // without the time, no call has waited

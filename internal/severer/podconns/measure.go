@@ -31,7 +31,7 @@ func Counters(s sockets.Socket) meter.Conn {
 	}
 	c.Read, c.Written, c.Unacknowledged = received-min(received, uint64(c.Unread)), info.BytesAcked+uint64(s.WriteQueue), s.WriteQueue
 	c.SegmentsIn, c.SegmentsOut = info.DataSegmentsReceived, info.DataSegmentsSent
-	c.SinceReceive, c.SinceSend, c.RTT = info.TimeSinceLastReceive, info.TimeSinceLastSend, info.RTT
+	c.SinceReceive, c.SinceSend, c.SinceAck, c.RTT = info.TimeSinceLastReceive, info.TimeSinceLastSend, info.TimeSinceLastAck, info.RTT
 	return c
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
@@ -77,7 +76,7 @@ func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod
 	var r hungprocess.Result
 	var err error
 	if f.hasSuspect || f.needsCheck || f.processes.IsAnyStopped() {
-		r, err = f.detector.Check(ctx, ns, f.processes, pod, policy.Limits{Deadline: stuckReportDelay}, now)
+		r, err = f.detector.Check(ctx, ns, f.processes, pod, stuckReportDelay, now)
 	}
 	f.needsCheck, f.hasLongRequest = false, false
 	f.hasSuspect, f.found = r.WaitingConns > 0 || r.Description != "", wire.StuckConnections{}

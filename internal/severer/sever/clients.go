@@ -22,9 +22,9 @@ import (
 type keptConns struct {
 	// byFate counts the connections that package policy keeps open, by the reason. It leaves out the ports of a
 	// separate program that works, such as Redis Sentinel: the clients of that program don't wait, and needn't move.
-	byFate [policy.Begun + 1]int
-	// onRoutedPorts counts the connections to those of the pod's other ports that a Service still routes to, by port.
-	onRoutedPorts map[uint16]int
+	byFate [policy.MayStillWrite + 1]int
+	// withObstacle counts the connections to the ports in severTarget.obstacleByPort, by port.
+	withObstacle map[uint16]int
 	// forHandover counts the connections that stay open so that their requests can be handed over.
 	forHandover int
 	// awaitsAnswers is true while requests that were handed over still need the pod's network.
@@ -34,8 +34,8 @@ type keptConns struct {
 // total returns how many kept connections the status reports as remaining. The Failover waits for them before it ends.
 // It is at least 1 while awaitsAnswers is true.
 func (k keptConns) total() int {
-	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun] + k.forHandover
-	for _, conns := range k.onRoutedPorts {
+	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun] + k.byFate[policy.MayStillWrite] + k.forHandover
+	for _, conns := range k.withObstacle {
 		n += conns
 	}
 	if k.awaitsAnswers {
@@ -55,8 +55,9 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	if !j.closeRateLimiter.hasGrantedInitialBurst {
 		size += int(order.FirstWave)
 	}
-	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
-	j.keptConns = keptConns{onRoutedPorts: map[uint16]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
+	j.sampledClientConns, j.unpacedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
+	j.keptConns = keptConns{withObstacle: map[uint16]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
+	j.resetter, j.forwarded = j.severer.newResetter(order.PodUID, j.target.Pod, j.podSockets), forwardedRequests{dueClients: map[uint64]bool{}}
 	// undecided are the clients whose fate depends on the server's progress, which is known only after the whole scan.
 	var undecided []podconns.Conn
 	observerConns := 0
@@ -65,6 +66,8 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 		case c.State != sockets.Established:
 		case c.Caller == podconns.Observer:
 			observerConns++
+		case c.Caller == podconns.Sidecar && c.ReadQueue > 0 && checksProgress && len(j.forwarded.conns) < maxSampledConns:
+			j.forwarded.conns = append(j.forwarded.conns, c)
 		case c.Caller != podconns.Client:
 		case !checksProgress:
 			j.classifyClient(ctx, c, order)
@@ -78,10 +81,15 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	if checksProgress {
 		err = j.measureStall(ctx, order, now, visit)
 	} else {
-		err = j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: j.handover.works}, now, visit)
+		err = j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: j.handover.works || !isForHeartbeatServer(order)}, now, visit)
 	}
 	if err != nil {
 		return err
+	}
+	if !checksProgress && !isForHeartbeatServer(order) {
+		for _, s := range slices.Concat(j.sampledClientConns.items, j.unpacedConns) {
+			j.resetter.examineOnce(ctx, s) // all connections close, but their unread requests must not run
+		}
 	}
 	j.drainClients(ctx, order, undecided, now)
 	for _, c := range undecided {
@@ -96,20 +104,20 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 
 // classifyClient adds a client's connection to those that are to be closed, or to keptConns.
 func (j *severJob) classifyClient(ctx context.Context, c podconns.Conn, order *v1alpha1.SeverOrder) {
-	fate := j.fateOf(c, order)
+	fate := j.fateOf(ctx, c, order)
 	if fate == policy.Served && c.Port != j.target.Port && j.separatePorts == nil {
 		j.separatePorts = j.findSeparatePorts(ctx)
 	}
 	switch {
 	case fate == policy.NoClient, fate == policy.Served && j.separatePorts[c.Port]:
-	case j.target.servicesByRoutedPort[c.Port] != "":
-		j.keptConns.onRoutedPorts[c.Port]++
+	case j.target.obstacleByPort[c.Port] != "":
+		j.keptConns.withObstacle[c.Port]++
 	case fate != policy.Close:
 		j.keptConns.byFate[fate]++
 	case j.keepsOpenForHandover(c.Socket, order, order.After != nil && j.stall.stillReads(c.Port, limitsOf(order).Deadline)):
 		j.keptConns.forHandover++
-	case j.recentlyClosedAddresses.contains(c.Remote):
-		j.reconnectedConns = append(j.reconnectedConns, c.Socket)
+	case j.recentlyClosedAddresses.contains(c.Remote), j.forwarded.dueClients[c.Cookie]:
+		j.unpacedConns = append(j.unpacedConns, c.Socket)
 	default:
 		j.sampledClientConns.offer(c.Socket)
 	}
@@ -140,18 +148,17 @@ func (j *severJob) findSeparatePorts(ctx context.Context) map[uint16]bool {
 // reportNothingToClose explains in the condition Severing why the severer closes no connections.
 func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConns int) {
 	c := severCondition{status: metav1.ConditionFalse}
-	switch routed := slices.Sorted(maps.Keys(j.keptConns.onRoutedPorts)); {
-	case len(routed) > 0:
-		c.reason = v1alpha1.ReasonNotDiverted
-		c.message = fmt.Sprintf("Service %s still routes to port %d of the pod, so its clients would reconnect to the pod.", j.target.servicesByRoutedPort[routed[0]], routed[0])
+	switch ports := slices.Sorted(maps.Keys(j.keptConns.withObstacle)); {
+	case len(ports) > 0:
+		c.reason, c.message = v1alpha1.ReasonNotDiverted, j.target.obstacleByPort[ports[0]]
 	case j.keptConns.byFate[policy.Served] > 0:
 		c.reason, c.message = v1alpha1.ReasonServerProgresses, "The server still answers clients, so their connections stay open."
 	case j.keptConns.byFate[policy.TooEarly] > 0:
 		c.reason, c.message = v1alpha1.ReasonWaiting, "The severer watches whether the server answers its clients."
 	case j.keptConns.awaitsAnswers:
 		c.reason, c.message = v1alpha1.ReasonWaiting, "Drained connections, or requests that were handed over, wait for their answers."
-	case j.keptConns.byFate[policy.Begun] > 0:
-		c = requestsRunningCondition(order)
+	case j.keptConns.byFate[policy.Begun]+j.keptConns.byFate[policy.MayStillWrite] > 0:
+		c = j.requestsRunningCondition(order)
 	case j.keptConns.forHandover > 0:
 		c = awaitingHandoverCondition(order)
 	case j.statusReporter.hasReason(v1alpha1.ReasonNoneLeft):
@@ -162,9 +169,21 @@ func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConn
 	j.statusReporter.setCondition(c)
 }
 
-func requestsRunningCondition(order *v1alpha1.SeverOrder) severCondition {
-	return severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning,
-		fmt.Sprintf("The server has read the remaining requests. They get %v (failover.sever.runningRequestsAfter).", limitsOf(order).Running)}
+// requestsRunningCondition explains why connections with a begun request stay open.
+func (j *severJob) requestsRunningCondition(order *v1alpha1.SeverOrder) severCondition {
+	const setting = "servers.failover.sever.runningRequestsAfter"
+	c := severCondition{status: metav1.ConditionFalse, reason: v1alpha1.ReasonRequestsRunning}
+	switch limits := limitsOf(order); {
+	case limits.ResetsWrites:
+		c.message = fmt.Sprintf("The remaining requests could still run after a reset. They get %v (%s).", limits.Running, setting)
+	case j.podSockets.CanDiscard():
+		c.message = fmt.Sprintf("The server has read the remaining requests, and could still run them after a reset. "+
+			"So only a GET or a HEAD gets one, after %v. To reset the others too, set %s.", limits.Running, setting)
+	default:
+		c.message = "The remaining requests could still run after a reset, so they stay open. To let the severer discard the unread ones, " +
+			"set the Helm value agent.sever.handover=true. To reset them all anyway, set " + setting + "."
+	}
+	return c
 }
 
 // noClientsLeftMessage returns the message of the Severing condition for a pod without clients. The message

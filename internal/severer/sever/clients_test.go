@@ -46,7 +46,7 @@ func TestAllPortsOfAHungPodAreClosed(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		workingPort uint16
-		routedPorts map[uint16]string
+		obstacles   map[uint16]string
 		wantOpen    []uint16
 		remaining   int32
 		reason      string
@@ -54,12 +54,12 @@ func TestAllPortsOfAHungPodAreClosed(t *testing.T) {
 		{"the whole pod hangs", 0, nil, []uint16{7946}, 0, v1alpha1.ReasonNoneLeft},
 		{"an exporter works, and protects only its own port", 9187, nil, []uint16{9187, 7946}, 1, v1alpha1.ReasonServerProgresses},
 		{"progress on the main port protects all ports", 1883, nil, []uint16{1883, 9090, 9187, 7946}, 3, v1alpha1.ReasonServerProgresses},
-		{"a Service still routes to one port", 0, map[uint16]string{9090: "im/admin"}, []uint16{9090, 7946}, 1, v1alpha1.ReasonNotDiverted},
+		{"a Service still routes to one port", 0, map[uint16]string{9090: "Service im/admin still routes to it."}, []uint16{9090, 7946}, 1, v1alpha1.ReasonNotDiverted},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:1883", "10.1.0.1:2 10.0.0.1:9090", "10.1.0.1:3 10.0.0.1:9187", "10.1.0.1:4 10.0.0.1:7946")
-				s.otherPorts, s.routedPorts = []uint16{9090, 9187}, c.routedPorts
+				s.otherPorts, s.obstacles = []uint16{9090, 9187}, c.obstacles
 				s.renewWatchingOrder(0, 3, answerOnPort(c.workingPort))
 				s.renewWatchingOrder(100, 5, answerOnPort(c.workingPort))
 				if got := s.openPorts(); !slices.Equal(got, c.wantOpen) || s.severed.Remaining != c.remaining || s.lastCondition().reason != c.reason {
@@ -89,7 +89,7 @@ func TestClientsOfASidecarAreClosedIfTheApplicationHangs(t *testing.T) {
 				}
 				s.renewWatchingOrder(0, 3, answerOnPort(c.workingPorts...))
 				s.renewWatchingOrder(100, 5, answerOnPort(c.workingPorts...))
-				if s.closedCount() != c.wantClosed || int(s.severed.Remaining) != 1-c.wantClosed {
+				if int(s.severed.Connections) != c.wantClosed || int(s.severed.Remaining) != 1-c.wantClosed {
 					t.Errorf("the severer reports %+v, want %d of one client closed", s.severed, c.wantClosed)
 				}
 			})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -29,7 +28,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/nodeshard"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 )
@@ -131,11 +129,11 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 	if err != nil {
 		return t, err
 	}
-	var services []corev1.Service
+	var services []routes.Service
 	mustBeDiverted := !fo.Trims() && !fo.ClosesStuckConnections() && !order.Handover.InService
 	needsReceivers := order.Handover.RequestsPerSecond > 0 || order.Drain.ToAnyPod && !fo.Trims()
 	if mustBeDiverted || needsReceivers {
-		if services, err = k.findServices(ctx, &pod); err != nil {
+		if services, err = k.readServices(ctx, &pod); err != nil {
 			return t, err
 		}
 	}
@@ -143,25 +141,36 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 		if err := checkOutOfService(&pod, order); err != nil {
 			return t, err
 		}
-		if err := k.checkNoServiceRoutesToPod(ctx, &pod, services, order); err != nil {
+		if err := checkNoServiceRoutesToPod(&pod, services, order); err != nil {
 			return t, err
 		}
-		if t.servicesByRoutedPort, err = k.findRoutedPorts(ctx, &pod, services, t.OtherPorts, order.Divert); err != nil {
-			return t, err
-		}
+		t.obstacleByPort = findObstacles(&pod, services, t.OtherPorts, order)
 	}
 	if needsReceivers {
 		t.receiverUID = order.Handover.ReceiverUID
-		if t.receivers, err = k.findReceivers(ctx, &pod, services, order.Handover); err != nil {
-			return t, err
-		}
+		t.receivers, t.isReceiverLast = findReceivers(routesTo(&pod, services), order.Handover)
 	}
 	observers, err := k.findObservers(ctx)
 	t.Observers, t.trustedObservers = observers.All, observers.Exclusive
 	return t, err
 }
 
-// findServices returns the Services that may select a pod. The callers still ask the API server for their endpoints.
+// readServices returns the Services that may select a pod, with their current endpoints from the API server.
+func (k *kubeCluster) readServices(ctx context.Context, pod *corev1.Pod) ([]routes.Service, error) {
+	found, err := k.findServices(ctx, pod)
+	if err != nil {
+		return nil, err
+	}
+	services := make([]routes.Service, len(found))
+	for i := range found {
+		if services[i], err = readEndpoints(ctx, k.api, &found[i]); err != nil {
+			return nil, err
+		}
+	}
+	return services, nil
+}
+
+// findServices returns the Services that may select a pod.
 // If the namespace is watched, a Service is missing until the watch shows it.
 func (k *kubeCluster) findServices(ctx context.Context, pod *corev1.Pod) (found []corev1.Service, _ error) {
 	if w, isWatched := k.watches.Load(pod.Namespace); isWatched {
@@ -212,82 +221,6 @@ func endOf(pod *corev1.Pod) time.Time {
 	return pod.DeletionTimestamp.Time
 }
 
-// checkOutOfService checks that Rollcall has taken a pod out of service.
-func checkOutOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
-	switch order.Divert {
-	case v1alpha1.DivertEndpointSlice: // this mode changes nothing in the pod, so there is nothing to check
-	case v1alpha1.DivertReadinessGate:
-		if v1alpha1.GateOf(pod) != corev1.ConditionFalse {
-			return cannotSever(v1alpha1.ReasonNotDiverted, "The pod's condition "+v1alpha1.AcceptingGate+" isn't False yet, so clients would reconnect to the pod.")
-		}
-	default:
-		if pod.Labels[v1alpha1.AcceptingLabel] != "false" {
-			return cannotSever(v1alpha1.ReasonNotDiverted, "The pod's label "+v1alpha1.AcceptingLabel+` isn't "false" yet, so clients would reconnect to the pod.`)
-		}
-	}
-	return nil
-}
-
-// checkNoServiceRoutesToPod checks that disconnected clients would reconnect to other pods. At least one
-// Service must exclude the pod while it is out of service, and none of those Services may still route to it.
-func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1.Pod, services []corev1.Service, order *v1alpha1.SeverOrder) error {
-	mode := order.Divert
-	// Ignore Services that serve other ports or give the pod its DNS name, because they may keep routing to the pod.
-	if mode == v1alpha1.DivertEndpointSlice {
-		services = slices.DeleteFunc(slices.Clone(services), func(s corev1.Service) bool {
-			return !pods.ServiceRoutesTo(&s, pod, order.Port) || pods.ServiceGivesDNSName(&s, pod)
-		})
-	}
-	serviceNames := servicesThatExcludePod(pod, services, mode)
-	if len(serviceNames) == 0 {
-		if usesReadyCondition(mode) {
-			return cannotSever(v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it.")
-		}
-		p := problem.Newf(v1alpha1.ReasonNotDiverted, "No Service of the pod selects %s, so clients would reconnect to the pod.", v1alpha1.AcceptingLabel)
-		return cannotSeverError{p.WithFix("Run for the Service that they use: kubectl presence adopt SERVICE -n " + pod.Namespace)}
-	}
-	for _, name := range serviceNames {
-		switch isRouted, err := k.serviceRoutesToPod(ctx, name, pod, mode); {
-		case err != nil:
-			return err
-		case isRouted:
-			return cannotSever(v1alpha1.ReasonNotDiverted, "Service "+pod.Namespace+"/"+name+" still routes to the pod.")
-		}
-	}
-	return nil
-}
-
-// findRoutedPorts returns those of the given ports that a Service still routes to, each with one such Service. It
-// ignores headless Services.
-func (k *kubeCluster) findRoutedPorts(ctx context.Context, pod *corev1.Pod, services []corev1.Service, ports []uint16, mode v1alpha1.DivertMode) (map[uint16]string, error) {
-	servicesByPort := map[uint16]string{}
-	for i := range services {
-		s := &services[i]
-		if len(ports) == 0 || s.Spec.ClusterIP == corev1.ClusterIPNone || len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(pod.Labels)) {
-			continue
-		}
-		targets := slices.DeleteFunc(pods.ServiceTargetPorts(s, pod), func(port uint16) bool { return !slices.Contains(ports, port) })
-		if len(targets) == 0 {
-			continue
-		}
-		isRouted, err := k.serviceRoutesToPod(ctx, s.Name, pod, mode)
-		if err != nil {
-			return nil, err
-		}
-		for _, port := range targets {
-			if isRouted {
-				servicesByPort[port] = s.Namespace + "/" + s.Name
-			}
-		}
-	}
-	return servicesByPort, nil
-}
-
-func (k *kubeCluster) serviceRoutesToPod(ctx context.Context, service string, pod *corev1.Pod, mode v1alpha1.DivertMode) (bool, error) {
-	s, err := readEndpoints(ctx, k.api, &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: service}})
-	return endpointsRouteTo(s.Slices, pod, mode), err
-}
-
 // readEndpoints adds its EndpointSlices to a Service.
 func readEndpoints(ctx context.Context, api client.Reader, s *corev1.Service) (routes.Service, error) {
 	var list discoveryv1.EndpointSliceList
@@ -295,40 +228,6 @@ func readEndpoints(ctx context.Context, api client.Reader, s *corev1.Service) (r
 		return routes.Service{}, fmt.Errorf("list the endpoints of Service %s: %w", s.Name, err)
 	}
 	return routes.Service{Service: s, Slices: list.Items}, nil
-}
-
-// usesReadyCondition reports whether mode takes a pod out of service by marking its endpoints as not ready,
-// instead of removing them from the EndpointSlices.
-func usesReadyCondition(mode v1alpha1.DivertMode) bool {
-	return mode == v1alpha1.DivertEndpointSlice || mode == v1alpha1.DivertReadinessGate
-}
-
-// servicesThatExcludePod returns the names of the Services that stop routing to a pod while it is out of
-// service. Depending on mode, a Service excludes the pod because of the pod's label, or because its endpoints
-// aren't ready.
-func servicesThatExcludePod(pod *corev1.Pod, services []corev1.Service, mode v1alpha1.DivertMode) []string {
-	diverts := func(s *corev1.Service) bool { return s.Spec.Selector[v1alpha1.AcceptingLabel] == "true" }
-	accepting := maps.Clone(pod.Labels)
-	if usesReadyCondition(mode) {
-		diverts = func(s *corev1.Service) bool { return len(s.Spec.Selector) > 0 && !s.Spec.PublishNotReadyAddresses }
-	} else {
-		accepting[v1alpha1.AcceptingLabel] = "true"
-	}
-	var names []string
-	for i := range services {
-		s := &services[i]
-		if diverts(s) && labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(accepting)) {
-			names = append(names, s.Name)
-		}
-	}
-	return names
-}
-
-// endpointsRouteTo reports whether any endpoint routes to a pod. If mode uses the Ready condition, endpoints
-// that aren't ready are ignored. An endpoint without that condition is ready.
-func endpointsRouteTo(all []discoveryv1.EndpointSlice, pod *corev1.Pod, mode v1alpha1.DivertMode) bool {
-	isListed, isRouted := routes.Service{Slices: all}.Find(pod)
-	return isRouted || isListed && !usesReadyCondition(mode)
 }
 
 func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s v1alpha1.Severed, c severCondition) error {

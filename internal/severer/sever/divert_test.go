@@ -3,6 +3,7 @@ package sever
 import (
 	"slices"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -10,16 +11,17 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 )
 
 func TestFindsServicesThatMustStopRoutingToPod(t *testing.T) {
-	service := func(name string, selector map[string]string) corev1.Service {
-		return corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Selector: selector}}
+	service := func(name string, selector map[string]string) routes.Service {
+		return routes.Service{Service: &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Selector: selector}}}
 	}
 	app := map[string]string{"app": "broker"}
 	unready := service("unready", app)
 	unready.Spec.PublishNotReadyAddresses = true
-	all := []corev1.Service{
+	all := []routes.Service{
 		service("plain", app), unready, service("others", map[string]string{"app": "web"}), service("outside", nil),
 		service("following", map[string]string{"app": "broker", v1alpha1.AcceptingLabel: "true"}),
 	}
@@ -36,7 +38,11 @@ func TestFindsServicesThatMustStopRoutingToPod(t *testing.T) {
 	} {
 		pod := newTestPod()
 		pod.Labels = c.labels
-		if got := servicesThatExcludePod(pod, all, c.mode); !slices.Equal(got, c.want) {
+		var got []string
+		for _, s := range servicesThatExcludePod(pod, all, c.mode) {
+			got = append(got, s.Name)
+		}
+		if !slices.Equal(got, c.want) {
 			t.Errorf("mode %q, pod with labels %v: got Services %v, want %v", c.mode, c.labels, got, c.want)
 		}
 	}
@@ -61,9 +67,48 @@ func TestEndpointSlicesRoutingToPodAreDetected(t *testing.T) {
 		{"an endpoint that isn't ready", slice("pod-1", new(false)), true, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if endpointsRouteTo(c.slices, newTestPod(), "") != c.byLabel || endpointsRouteTo(c.slices, newTestPod(), v1alpha1.DivertReadinessGate) != c.byGate {
+			s := routes.Service{Slices: c.slices}
+			if stillRoutesTo(s, newTestPod(), "") != c.byLabel || stillRoutesTo(s, newTestPod(), v1alpha1.DivertReadinessGate) != c.byGate {
 				t.Errorf("want routed by label %v, by readiness gate %v; at least one of them is wrong", c.byLabel, c.byGate)
 			}
 		})
+	}
+}
+
+func TestClientsStayUnlessEachServiceOfTheirPortHasAnotherPod(t *testing.T) {
+	pod := newTestPod()
+	service := func(port int32, isPeerReady bool, changes ...func(*corev1.ServiceSpec)) routes.Service {
+		s := &corev1.Service{Spec: corev1.ServiceSpec{Selector: map[string]string{"app": pod.Labels["app"]}, Ports: []corev1.ServicePort{{Port: port}}}}
+		for _, change := range changes {
+			change(&s.Spec)
+		}
+		return routes.Service{Service: s, Slices: []discoveryv1.EndpointSlice{{Ports: []discoveryv1.EndpointPort{{Port: &port}}, Endpoints: []discoveryv1.Endpoint{
+			{Addresses: []string{"10.0.0.1"}, TargetRef: &corev1.ObjectReference{UID: pod.UID}, Conditions: discoveryv1.EndpointConditions{Ready: new(false)}},
+			{Addresses: []string{"10.0.0.2"}, NodeName: new("another node"), Conditions: discoveryv1.EndpointConditions{Ready: &isPeerReady}},
+		}}}}
+	}
+	internalLocal := func(s *corev1.ServiceSpec) { s.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal) }
+	externalLocal := func(s *corev1.ServiceSpec) { s.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal }
+	ofOtherPods := func(s *corev1.ServiceSpec) { s.Selector = map[string]string{"app": "another"} }
+	order := &v1alpha1.SeverOrder{After: &metav1.Duration{Duration: time.Second}, Divert: v1alpha1.DivertEndpointSlice}
+	for _, c := range []struct {
+		name     string
+		other    routes.Service
+		wantStay bool
+	}{
+		{"a second Service with a ready pod", service(1883, true), false},
+		{"a Service for the primary alone", service(1883, false), true},
+		{"such a Service for another port", service(9090, false), false},
+		{"such a Service that no longer selects the pod", service(1883, false, ofOtherPods), false},
+		{"a Service that keeps its clients on their node", service(1883, true, internalLocal), true},
+		{"a load balancer that chooses another node", service(1883, true, externalLocal), false},
+	} {
+		obstacle := findObstacles(pod, []routes.Service{service(1883, true), c.other}, nil, order)[1883]
+		if stays := obstacle != ""; stays != c.wantStay {
+			t.Errorf("%s: got the obstacle %q, want one: %t", c.name, obstacle, c.wantStay)
+		}
+	}
+	if obstacles := findObstacles(pod, []routes.Service{service(1883, false)}, nil, &v1alpha1.SeverOrder{Divert: order.Divert}); len(obstacles) > 0 {
+		t.Errorf("a heartbeat server's own Service keeps its clients: %v", obstacles)
 	}
 }

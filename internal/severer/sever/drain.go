@@ -29,7 +29,7 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 	if !j.drain.hasWork || now.Sub(j.unroutedSince) < j.severer.proxyDelay {
 		return
 	}
-	unrouted := slices.DeleteFunc(slices.Clone(clients), func(c podconns.Conn) bool { return j.target.servicesByRoutedPort[c.Port] != "" })
+	unrouted := slices.DeleteFunc(slices.Clone(clients), func(c podconns.Conn) bool { return j.target.obstacleByPort[c.Port] != "" })
 	if err := j.drain.moveClients(ctx, j.drainTerms(ctx, order, unrouted), unrouted, now); err != nil && ctx.Err() == nil {
 		j.reportHandoverProblem(err)
 	}
@@ -47,8 +47,9 @@ func (j *severJob) drainTerms(ctx context.Context, order *v1alpha1.SeverOrder, c
 	}
 	t.order.SilentPorts, t.order.ProxiedPorts = j.findSilentPorts(clients), j.stall.proxiedPorts
 	if order.Handover.RequestsPerSecond > 0 && j.target.receiverUID == order.Handover.ReceiverUID {
-		t.order.Receivers, t.order.Standing = j.target.receivers, j.standingOf(ctx, order)
+		t.order.Receivers, t.order.IsReceiverLast, t.order.Standing = j.target.receivers, j.target.isReceiverLast, j.standingOf(ctx, order)
 	}
+	t.order.SparesWrites = !limitsOf(order).ResetsWrites
 	t.hang = &hangTerms{
 		maxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit),
 		stillReads: func(port uint16) bool { return j.stall.stillReads(port, maxIdleTime) },
@@ -105,7 +106,7 @@ func (j *severJob) countDrained(conns int, now time.Time) {
 // calls, reset first tries a GOAWAY that refuses them, so that the client may repeat them.
 func (j *severJob) reset(ctx context.Context, order *v1alpha1.SeverOrder, s sockets.Socket) error {
 	if !j.canDrain(order) || !j.refuseUnreadCalls(ctx, order, s, true) {
-		if err := j.podSockets.Destroy(ctx, s); err != nil {
+		if err := j.resetter.reset(ctx, s); err != nil {
 			return err
 		}
 		j.countMissedHandover(s)

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -30,18 +31,23 @@ type severFixture struct {
 
 	checkDelay time.Duration // how long a check of the pod takes
 	podAddress netip.Addr
-	// handoversPerSecond goes into the orders of renewWatchingOrder.
-	handoversPerSecond int32
+	// These two go into the orders of renewWatchingOrder.
+	handoversPerSecond   int32
+	runningRequestsAfter *metav1.Duration
+	// unread is what Peek returns. cannotDiscard is true for a severer without the privileges of handover.
+	unread        string
+	cannotDiscard bool
 
 	mu               sync.Mutex
 	otherPorts       []uint16
-	routedPorts      map[uint16]string
+	obstacles        map[uint16]string
 	receivers        map[uint16]netip.AddrPort
 	redirects        []sockets.ConntrackEntry
 	targetErr        error
 	destroyErr       error
 	clients          []sockets.Socket
 	closeTimes       []time.Time
+	discarded        []netip.AddrPort // the callers whose unread bytes were discarded
 	conditions       []severCondition
 	severed          v1alpha1.Severed
 	maxRemaining     int32 // highest number of remaining clients that was reported after a 0
@@ -56,7 +62,7 @@ func (s *severFixture) resolveTarget(context.Context, *v1alpha1.Failover, *v1alp
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	pod := podconns.Pod{Addresses: []netip.Addr{s.podAddress}, Port: 1883, OtherPorts: s.otherPorts, Observers: map[netip.Addr]bool{netip.MustParseAddr("10.0.0.99"): true}}
-	return severTarget{Pod: pod, servicesByRoutedPort: s.routedPorts, receivers: s.receivers}, s.targetErr
+	return severTarget{Pod: pod, obstacleByPort: s.obstacles, receivers: s.receivers}, s.targetErr
 }
 
 func (s *severFixture) updateStatus(_ context.Context, _ *v1alpha1.Failover, severed v1alpha1.Severed, c severCondition) error {
@@ -137,6 +143,19 @@ func (p fakePodSockets) Destroy(_ context.Context, s sockets.Socket) error {
 		}
 	}
 	return sockets.ErrSocketGone
+}
+
+func (p fakePodSockets) CanDiscard() bool           { return !p.cannotDiscard }
+func (p fakePodSockets) Peek(sockets.Socket) []byte { return []byte(p.unread) }
+
+func (p fakePodSockets) Discard(ctx context.Context, _ types.UID, s sockets.Socket) error {
+	err := p.Destroy(ctx, s)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil {
+		p.discarded = append(p.discarded, s.Remote)
+	}
+	return err
 }
 
 func (p fakePodSockets) Close() error {

@@ -51,6 +51,7 @@ func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, n
 		return f.readReplicas(ctx, now) // that takes time, so the next scan must show which requests run
 	}
 	allowed := s.limiter.refill(now, float64(f.clientsPerSecond()), 0)
+	resetter := f.severer.newResetter(f.Pod.UID, f.Conns, f.podSockets)
 	for _, c := range found.toClose {
 		if !isClient(c) {
 			found.staying[stayReason{obstacle: replicaLink}]++
@@ -63,7 +64,8 @@ func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, n
 			s.waitsSince = now
 		}
 		f.OnReset()
-		switch err := f.podSockets.Destroy(ctx, c.Socket); {
+		resetter.examineOnce(ctx, c.Socket) // closeAfter resets running requests too, but unread ones must not run
+		switch err := resetter.reset(ctx, c.Socket); {
 		case err == nil:
 			f.tracker.NoteReset(now, trackedConn(c))
 			allowed--

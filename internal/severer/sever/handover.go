@@ -33,6 +33,7 @@ const (
 type requestTaker interface {
 	Round(context.Context, handover.Order) (int, error)
 	Prospect(types.UID, sockets.Socket) handover.Prospect
+	OpenRequests(types.UID, sockets.Socket) handover.OpenRequests
 	Problem(types.UID) error
 	Protocol(types.UID, sockets.Socket) handover.Protocol
 	Drain(context.Context, handover.Order, []sockets.Socket) ([]uint64, error)
@@ -68,10 +69,12 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 	if rate == 0 || j.target.receiverUID != order.Handover.ReceiverUID {
 		return false
 	}
+	limits := limitsOf(order)
 	begun, err := j.severer.taker.Round(ctx, handover.Order{
-		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.target.receivers, Limit: h.limiter.refill(now, rate, int(rate*initialBurstShare)),
-		MinWait: minWait, MaxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit), OnTaken: j.countHandover, OnEnd: j.drain.endRelay,
-		TrustedObservers: j.target.trustedObservers, PodEndsAt: j.target.endsAt, OnRepeat: j.countRepeat, Standing: j.standingOf(ctx, order),
+		UID: order.PodUID, Pod: j.target.Pod, PodEndsAt: j.target.endsAt, TrustedObservers: j.target.trustedObservers,
+		Receivers: j.target.receivers, IsReceiverLast: j.target.isReceiverLast, Limit: h.limiter.refill(now, rate, int(rate*initialBurstShare)),
+		MinWait: minWait, MaxSilence: max(limits.Running, policy.DefaultRunningLimit), SparesWrites: !limits.ResetsWrites,
+		OnTaken: j.countHandover, OnEnd: j.drain.endRelay, OnRepeat: j.countRepeat, Standing: j.standingOf(ctx, order),
 	})
 	h.limiter.consume(begun)
 	if begun > 0 {
@@ -178,5 +181,5 @@ func (j *severJob) countUnproven() {
 
 func awaitingHandoverCondition(order *v1alpha1.SeverOrder) severCondition {
 	return severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning,
-		fmt.Sprintf("The severer hands the next request of each idle connection over. It waits for up to %v (failover.sever.runningRequestsAfter).", limitsOf(order).Running)}
+		fmt.Sprintf("The severer hands the next request of each idle connection over. It waits for up to %v.", limitsOf(order).Running)}
 }

@@ -14,11 +14,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
-	"github.com/rollcall-dev/rollcall/agent/kube"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -27,10 +26,13 @@ type fakeTaker struct {
 	requestTaker
 	prospect handover.Prospect
 	err      error
+	open     handover.OpenRequests
 }
 
 func (fakeTaker) DequeuedAt(types.UID) time.Time { return time.Time{} }
 func (fakeTaker) PausedAt(types.UID) time.Time   { return time.Time{} }
+
+func (f fakeTaker) OpenRequests(types.UID, sockets.Socket) handover.OpenRequests { return f.open }
 
 func (f fakeTaker) Round(context.Context, handover.Order) (int, error) { return 0, f.err }
 
@@ -49,10 +51,10 @@ func TestOnlyAWorkingHandoverDelaysAReset(t *testing.T) {
 		wantClosed  int
 		wantProblem string
 	}{
-		"it works":        {fakeTaker{nil, handover.Idle, nil}, peer, 3, ""},
-		"it stands still": {fakeTaker{nil, handover.Waiting, nil}, peer, 10, ""},
-		"it fails":        {fakeTaker{nil, handover.Idle, errors.New("no route")}, peer, 10, "no route"},
-		"no pod is fit":   {fakeTaker{nil, handover.Idle, nil}, nil, 10, errNoReceiver.Error()},
+		"it works":        {fakeTaker{prospect: handover.Idle}, peer, 3, ""},
+		"it stands still": {fakeTaker{prospect: handover.Waiting}, peer, 10, ""},
+		"it fails":        {fakeTaker{prospect: handover.Idle, err: errors.New("no route")}, peer, 10, "no route"},
+		"no pod is fit":   {fakeTaker{prospect: handover.Idle}, nil, 10, errNoReceiver.Error()},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newUnansweredFixture(t, 10)
@@ -83,12 +85,11 @@ func TestAPodInServiceLosesNoConnectionBeforeACheckShowsThatItHasLeft(t *testing
 
 func TestAReceiverIsReadyInAllServicesOfThePort(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "1", UID: "1", Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "false"}}}
-	var services []corev1.Service
-	api := fake.NewClientBuilder()
+	var services []routes.Service
 	add := func(name, app string, port int32, pods ...string) {
-		services = append(services, corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
+		service := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
 			Selector: map[string]string{"app": app, v1alpha1.AcceptingLabel: "true"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(port)}},
-		}})
+		}}
 		slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{discoveryv1.LabelServiceName: name}}, Ports: []discoveryv1.EndpointPort{{Port: &port}}}
 		for _, p := range pods {
 			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
@@ -96,22 +97,25 @@ func TestAReceiverIsReadyInAllServicesOfThePort(t *testing.T) {
 				Conditions: discoveryv1.EndpointConditions{Ready: new(p != "4"), Serving: new(p != "5"), Terminating: new(p == "6")},
 			})
 		}
-		api.WithObjects(slice)
+		services = append(services, routes.Service{Service: service, Slices: []discoveryv1.EndpointSlice{*slice}})
 	}
 	add("all", "web", 8080, "1", "2", "3", "4", "5", "6", "8", "9")
 	add("canary", "web", 8080, "1", "3", "4", "5", "6", "8", "9")
 	add("primary", "web", 9090, "1", "9")
 	add("other", "shop", 8080, "7")
-	k := &kubeCluster{api: &kube.API{Client: api.Build()}}
+	all := routesTo(pod, services)
 	const none = "map[]"
 	for receiver, want := range map[types.UID]string{"3": "map[8080:10.0.0.3:8080]", "1": none, "2": none, "4": none, "5": none, "6": none, "7": none, "9": none} {
-		if got, err := k.findReceivers(t.Context(), pod, services, v1alpha1.HandoverOrder{ReceiverUID: receiver}); err != nil || fmt.Sprint(got) != want {
-			t.Errorf("receiver %s: got %v and %v, want %s", receiver, got, err, want)
+		if got, _ := findReceivers(all, v1alpha1.HandoverOrder{ReceiverUID: receiver}); fmt.Sprint(got) != want {
+			t.Errorf("receiver %s: got %v, want %s", receiver, got, want)
 		}
 	}
-	got, err := k.findReceivers(t.Context(), pod, services, v1alpha1.HandoverOrder{ReceiverUID: "9", ToLastPod: true})
-	if want := "map[8080:10.0.0.9:8080 9090:10.0.0.9:9090]"; err != nil || fmt.Sprint(got) != want {
-		t.Errorf("with toLastPod: got %v and %v, want %s", got, err, want)
+	got, isLast := findReceivers(all, v1alpha1.HandoverOrder{ReceiverUID: "9", ToLastPod: true})
+	if want := "map[8080:10.0.0.9:8080 9090:10.0.0.9:9090]"; !isLast || fmt.Sprint(got) != want {
+		t.Errorf("with toLastPod: got %v, and that it is the last pod: %t. Want %s of the last pod", got, isLast, want)
+	}
+	if _, isLast := findReceivers(all, v1alpha1.HandoverOrder{ReceiverUID: "3", ToLastPod: true}); isLast {
+		t.Error("a receiver with ready peers counts as the last pod")
 	}
 }
 

@@ -1,7 +1,6 @@
 package sever
 
 import (
-	"context"
 	"errors"
 	"net/netip"
 	"slices"
@@ -18,28 +17,27 @@ var (
 	errOldController = errors.New("the controller names no receiver, because it is older than the severer")
 )
 
+// routesTo returns the routes of those Services that select a pod, or would if it were in service.
+func routesTo(pod *corev1.Pod, services []routes.Service) (all []routes.Route) {
+	for _, s := range services {
+		if routes.Selects(s.Service, pod) {
+			all = append(all, s.Routes(pod)...)
+		}
+	}
+	return all
+}
+
 // findReceivers returns the endpoints that may get the requests to each port of a pod. These are the endpoints of the
 // order's receiver, or those of any peer if it names none.
 //
-// If the receiver is the last ready pod of a Service, the result is empty, unless the order accepts that risk. It is
-// empty for all ports, because a request on any port could block the receiver.
-func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, services []corev1.Service, order v1alpha1.HandoverOrder) (map[uint16]netip.AddrPort, error) {
-	var all []routes.Route
-	for i := range services {
-		if !routes.Selects(&services[i], pod) {
-			continue
-		}
-		s, err := readEndpoints(ctx, k.api, &services[i])
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, s.Routes(pod)...)
-	}
-	isLastPod := func(r routes.Route) bool {
-		return r.Port != 0 && r.Peers[order.ReceiverUID].IsReady && len(r.ReadyPeers()) < policy.HandoverPeers(order.ToLastPod)
-	}
-	if slices.ContainsFunc(all, isLastPod) {
+// isLast is true if the receiver is the last ready pod of a Service. There are then no endpoints, unless the order
+// accepts that risk. That holds for all ports, because a request on any port could block the receiver.
+func findReceivers(all []routes.Route, order v1alpha1.HandoverOrder) (_ map[uint16]netip.AddrPort, isLast bool) {
+	isLast = slices.ContainsFunc(all, func(r routes.Route) bool {
+		return r.Port != 0 && r.Peers[order.ReceiverUID].IsReady && len(r.ReadyPeers()) < policy.MinHandoverPeers
+	})
+	if isLast && !order.ToLastPod {
 		all = nil
 	}
-	return routes.Receivers(all, order.ReceiverUID), nil
+	return routes.Receivers(all, order.ReceiverUID), isLast
 }

@@ -124,7 +124,27 @@ type podSockets interface {
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	Destroy(ctx context.Context, s sockets.Socket) error
+	CanDiscard() bool
+	Peek(sockets.Socket) []byte
+	Discard(ctx context.Context, pod types.UID, s sockets.Socket) error
 	Close() error
+}
+
+// kernelSockets implements podSockets.
+type kernelSockets struct {
+	*sockets.DiagConn
+	handover.Discarder
+}
+
+// openPodSockets opens the network namespace in dir that has the addresses. node may be nil.
+func openPodSockets(ctx context.Context, dir string, addresses []netip.Addr, node *handover.Node) (podSockets, error) {
+	conn, err := Enter(ctx, dir, addresses)
+	if err != nil {
+		return nil, err
+	}
+	conn.SetFilter(node.Conceal)
+	node.AllowResets(conn)
+	return kernelSockets{conn, node.NewDiscarder(conn)}, nil
 }
 
 // clusterAPI is what the severer needs from Kubernetes.
@@ -141,13 +161,13 @@ type clusterAPI interface {
 type severTarget struct {
 	podconns.Pod
 	endsAt time.Time // see endOf
-	// servicesByRoutedPort has those of the pod's other ports that a Service still routes to, each with the name of one
-	// such Service. Connections to these ports stay open, because their clients would reconnect to the pod.
-	servicesByRoutedPort map[uint16]string
+	// obstacleByPort is the result of findObstacles. The connections to these ports stay open.
+	obstacleByPort map[uint16]string
 	// receivers is the result of findReceivers for receiverUID. It is set only if the order asks for handovers, or for
 	// drains to any pod.
-	receivers   map[uint16]netip.AddrPort
-	receiverUID types.UID
+	receivers      map[uint16]netip.AddrPort
+	receiverUID    types.UID
+	isReceiverLast bool
 	// trustedObservers are the addresses that only observers can have: see handover.Order.TrustedObservers.
 	trustedObservers map[netip.Addr]bool
 }
@@ -188,13 +208,7 @@ func NewWithProxyDelay(cfg Config, proxyDelay time.Duration) (*Severer, error) {
 		return nil, err
 	}
 	s, err := newSeverer(cfg, k, func(ctx context.Context, addresses []netip.Addr) (podSockets, error) {
-		conn, err := Enter(ctx, cfg.Namespaces, addresses)
-		if err != nil {
-			return nil, err
-		}
-		conn.SetFilter(cfg.Handover.Conceal)
-		cfg.Handover.AllowResets(conn)
-		return conn, nil
+		return openPodSockets(ctx, cfg.Namespaces, addresses, cfg.Handover)
 	})
 	if err != nil {
 		return nil, err

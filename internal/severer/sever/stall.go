@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
@@ -32,15 +34,18 @@ type stallState struct {
 }
 
 // limitsOf returns the limits of an order. The Deadline is zero if order.After is nil.
-func limitsOf(order *v1alpha1.SeverOrder) (l policy.Limits) {
-	l.Running = policy.DefaultRunningLimit
+func limitsOf(order *v1alpha1.SeverOrder) policy.Limits {
+	l := policy.Limits{Deadline: ptr.Deref(order.After, metav1.Duration{}).Duration, Running: policy.DefaultRunningLimit}
 	if order.RunningRequestsAfter != nil {
-		l.Running = order.RunningRequestsAfter.Duration
-	}
-	if order.After != nil {
-		l.Deadline = order.After.Duration
+		l.Running, l.ResetsWrites = order.RunningRequestsAfter.Duration, true
 	}
 	return l
+}
+
+// isForHeartbeatServer reports whether an order has none of the deadlines of a Service's pod. Heartbeat servers get no
+// requests, and their clients know the other servers.
+func isForHeartbeatServer(order *v1alpha1.SeverOrder) bool {
+	return order.After == nil && order.RunningRequestsAfter == nil
 }
 
 // measureStall scans all ports of the pod, and stores in j.stall.byPort what they show about the stall. It calls visit
@@ -123,20 +128,31 @@ func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, no
 // fateOf decides whether a client's connection may be closed. If the order asks for no check of the server's progress
 // (After is nil), all connections may be closed. If the order is only to watch (ClientsPerSecond is 0), none may be
 // closed.
-func (j *severJob) fateOf(c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
-	fate, s := policy.Close, &j.stall
+func (j *severJob) fateOf(ctx context.Context, c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
+	fate := policy.Close
 	if order.After != nil {
-		described := s.metersByPort[c.Port].Describe(j.target.Measure(c))
-		if c.Port == j.target.Port {
-			fate = s.byPort[c.Port].FateOf(described, limitsOf(order))
-		} else {
-			fate = s.byPort[c.Port].FateBeside(s.byPort[j.target.Port], described, limitsOf(order))
+		described := j.describe(c)
+		fate = j.stallFateOf(c.Port, described, order)
+		if fate.IsDue() && order.ClientsPerSecond > 0 { // examining is expensive, so only do it before a reset
+			fate = j.stallFateOf(c.Port, j.examineClient(ctx, c, described), order)
 		}
 	}
-	if (fate == policy.Close || fate == policy.Begun) && order.ClientsPerSecond == 0 {
+	if fate.IsDue() && order.ClientsPerSecond == 0 {
 		return policy.TooEarly
 	}
 	return fate
+}
+
+func (j *severJob) describe(c podconns.Conn) policy.Conn {
+	return j.stall.metersByPort[c.Port].Describe(j.target.Measure(c))
+}
+
+func (j *severJob) stallFateOf(port uint16, c policy.Conn, order *v1alpha1.SeverOrder) policy.Fate {
+	stalls := j.stall.byPort
+	if port == j.target.Port {
+		return stalls[port].FateOf(c, limitsOf(order))
+	}
+	return stalls[port].FateBeside(stalls[j.target.Port], c, limitsOf(order))
 }
 
 func asRequestHistory(h History) RequestHistory {

@@ -42,7 +42,10 @@ func (s *severFixture) renewWatchingOrder(rate int32, seconds int, visit func(i 
 		if visit != nil {
 			s.updateConns(visit)
 		}
-		s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: rate, Handover: v1alpha1.HandoverOrder{RequestsPerSecond: s.handoversPerSecond}, After: &metav1.Duration{Duration: 4 * time.Second}})
+		s.renewOrder(v1alpha1.SeverOrder{
+			ClientsPerSecond: rate, Handover: v1alpha1.HandoverOrder{RequestsPerSecond: s.handoversPerSecond},
+			After: &metav1.Duration{Duration: 4 * time.Second}, RunningRequestsAfter: s.runningRequestsAfter,
+		})
 		time.Sleep(time.Second)
 		synctest.Wait()
 	}
@@ -88,6 +91,7 @@ func TestASevererThatStartsLateWatchesBeforeItCloses(t *testing.T) {
 func TestABegunRequestGetsItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 10)
+		s.runningRequestsAfter = &metav1.Duration{Duration: time.Minute}
 		s.updateConns(func(i int, c *sockets.Socket) { c.ReadQueue = uint32(i) })
 		if s.renewWatchingOrder(100, 55, nil); s.closedCount() != 9 || s.severed.Remaining != 1 || s.lastCondition().reason != v1alpha1.ReasonRequestsRunning {
 			t.Errorf("the severer reports %+v and %+v, want only the begun request left", s.severed, s.lastCondition())
@@ -101,6 +105,7 @@ func TestABegunRequestGetsItsTime(t *testing.T) {
 func TestTheTimeOutOfServiceBeforeAStallDoesNotCountForABegunRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 1)
+		s.runningRequestsAfter = &metav1.Duration{Duration: time.Minute}
 		s.updateConns(func(_ int, c *sockets.Socket) { c.ReadQueue = 0 })
 		s.renewWatchingOrder(0, 120, nil) // the last 4 s are the start of the stall
 		if s.renewWatchingOrder(100, 55, nil); s.closedCount() != 0 {
@@ -115,6 +120,7 @@ func TestTheTimeOutOfServiceBeforeAStallDoesNotCountForABegunRequest(t *testing.
 func TestABegunRequestGetsItsTimeInEachStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 1)
+		s.runningRequestsAfter = &metav1.Duration{Duration: time.Minute}
 		s.updateConns(func(_ int, c *sockets.Socket) { c.ReadQueue = 0 })
 		for stall := range 2 {
 			s.renewWatchingOrder(0, 7, nil) // the last 4 s are the start of the stall

@@ -161,7 +161,7 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 
 	cluster := &fixedTargetCluster{target: severTarget{Pod: podconns.Pod{Addresses: addresses, Port: 1883, Observers: map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true}}}}
 	s, err := newSeverer(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()},
-		cluster, func(ctx context.Context, a []netip.Addr) (podSockets, error) { return Enter(ctx, dir, a) })
+		cluster, func(ctx context.Context, a []netip.Addr) (podSockets, error) { return openPodSockets(ctx, dir, a, nil) })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,7 +3,6 @@ package sever
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,6 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -27,6 +27,8 @@ type stuckConnState struct {
 	detector    hungprocess.Detector
 	limiter     tokenBucket
 	nextCheckAt time.Time
+	// closable has the connections that the last check allowed to close, and the rate limit has left open.
+	closable []sockets.Socket
 }
 
 // closeStuckConns runs a Failover with the reason Stuck. The pod stays in service, and keeps all other
@@ -52,8 +54,8 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 	case err != nil:
 	case found.WaitingConns == 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, "No connection waits for a hung process."})
-	case found.Description != "" && len(found.Closable) == 0:
-		j.statusReporter.setCondition(requestsRunningCondition(order))
+	case found.Description != "" && len(j.stuck.closable) == 0:
+		j.statusReporter.setCondition(j.requestsRunningCondition(order))
 	default:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, fmt.Sprintf("The severer closes the connections that wait for a process if it hangs for %v.", order.StuckAfter.Duration)})
 	}
@@ -96,14 +98,20 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 		return found, 0, err
 	}
 	began := j.severer.source.Now()
-	found, err = s.detector.Check(ctx, j.podSockets, processes, j.target.Pod, policy.Limits{Deadline: order.StuckAfter.Duration, Running: limitsOf(order).Running}, now)
+	found, err = s.detector.Check(ctx, j.podSockets, processes, j.target.Pod, order.StuckAfter.Duration, now)
 	s.nextCheckAt = now.Add(max(minProcessCheckInterval, restToProcessCheckRatio*j.severer.source.Since(began)))
 	if err != nil {
 		return found, 0, err
 	}
-	found.Closable = slices.DeleteFunc(found.Closable, func(c sockets.Socket) bool { return j.keepsOpenForHandover(c, order, false) })
+	j.resetter, s.closable = j.severer.newResetter(order.PodUID, j.target.Pod, j.podSockets), nil
+	for _, c := range found.Overdue {
+		fate := limitsOf(order).FateAfter(c.HungFor, j.resetter.examine(ctx, c.Socket, podconns.Counters(c.Socket).Describe(c.UnreadFor)))
+		if fate == policy.Close && j.target.obstacleByPort[c.Local.Port()] == "" && !j.keepsOpenForHandover(c.Socket, order, false) {
+			s.closable = append(s.closable, c.Socket)
+		}
+	}
 	allowed := s.limiter.refill(now, float64(max(order.ClientsPerSecond, order.GentlePerSecond)), 0)
-	closed, _, err = j.closeConnections(ctx, order, &found.Closable, allowed, now)
+	closed, _, err = j.closeConnections(ctx, order, &s.closable, allowed, now)
 	s.limiter.consume(closed)
 	return found, closed, err
 }

@@ -44,7 +44,7 @@ type Kernel interface {
 	ReadThreads(namespaceInode uint64, maxListAge time.Duration) ([]hungprocess.ProcessThreads, error)
 }
 
-// Namespace is the network namespace of a pod. Its methods are those of sockets.DiagConn.
+// Namespace is the network namespace of a pod. Its methods are those of sockets.DiagConn and handover.Discarder.
 type Namespace interface {
 	podconns.Namespace
 	NamespaceInode() (uint64, error)
@@ -53,6 +53,9 @@ type Namespace interface {
 	// CountRequests is outcomes.Counter.Watch. It must leave the agents' probes out.
 	CountRequests(outcomes.Target) (outcomes.Tap, error)
 	Destroy(ctx context.Context, s sockets.Socket) error
+	CanDiscard() bool
+	Peek(sockets.Socket) []byte
+	Discard(ctx context.Context, pod types.UID, s sockets.Socket) error
 	Close() error
 }
 
@@ -64,6 +67,7 @@ type Handover interface {
 	Refuse(ctx context.Context, o handover.Order, s sockets.Socket, mayFail bool) (bool, error)
 	Prospect(types.UID, sockets.Socket) handover.Prospect
 	Protocol(types.UID, sockets.Socket) handover.Protocol
+	OpenRequests(types.UID, sockets.Socket) handover.OpenRequests
 	Problem(types.UID) error
 	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time

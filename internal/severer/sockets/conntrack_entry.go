@@ -27,6 +27,8 @@ const (
 	attrProtocolNumber, attrSourcePort, attrDestinationPort = 1, 2, 3
 	// attrTCPInfo is nested in attrProtocolInfo, and attrTCPState in attrTCPInfo.
 	attrTCPInfo, attrTCPState = 1, 1
+	// The value of attrTCPState for a connection that has got no answer to its SYN.
+	conntrackStateSynSent = 1
 	// The values of attrTCPState for a connection that has ended.
 	conntrackStateTimeWait, conntrackStateClose = 7, 8
 )
@@ -39,6 +41,8 @@ type ConntrackEntry struct {
 	// IsClosed is true for a TCP connection that was closed or reset. A new connection may replace the entry
 	// at any time.
 	IsClosed bool
+	// IsConnecting is true for a TCP connection that the backend hasn't accepted.
+	IsConnecting bool
 
 	protocol uint8
 	id       [4]byte
@@ -134,6 +138,7 @@ func parseConntrackEntry(b []byte) (ConntrackEntry, error) {
 	copy(f.zone[:], all[attrFlowZone])
 	if info.parse(all[attrProtocolInfo]) == nil && info.parse(info[attrTCPInfo]) == nil && len(info[attrTCPState]) == 1 {
 		f.IsClosed = info[attrTCPState][0] == conntrackStateTimeWait || info[attrTCPState][0] == conntrackStateClose
+		f.IsConnecting = info[attrTCPState][0] == conntrackStateSynSent
 	}
 	return f, nil
 }

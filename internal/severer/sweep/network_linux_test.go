@@ -211,7 +211,7 @@ func (n *testNetwork) clientSockets(state sockets.State) (all []sockets.Socket) 
 		n.t.Fatal(err)
 	}
 	defer conn.Close()
-	err = conn.List(n.t.Context(), sockets.Query{States: []sockets.State{state}}, func(s sockets.Socket) error {
+	err = conn.List(n.t.Context(), sockets.Query{States: []sockets.State{state}, WithTCPInfo: true}, func(s sockets.Socket) error {
 		all = append(all, s)
 		return nil
 	})

@@ -243,6 +243,9 @@ func (p *sweepPass) offerSocket(diagConn *sockets.DiagConn, s sockets.Socket, st
 		case peerAlive:
 			f.alivePods[pod.Addr()] = true
 		case peerSilent:
+			if f.spares(s, pod) {
+				continue
+			}
 			found := stuckSocket{s, pod.Addr(), diagConn}
 			found.TCPInfo = nil // drop TCPInfo to save memory, because it is larger than the rest of the socket
 			stuck[f] = append(stuck[f], found)
@@ -274,8 +277,14 @@ func (f *sweepState) closeConnections(ctx context.Context, table *sockets.Conntr
 		if f.alivePods[flow.Backend.Addr()] || f.connsTooNewToJudge[c] {
 			continue
 		}
+		// A connection that wasn't closed above may have a request, also if its client is on another machine. It would
+		// break without its entry.
+		_, isOpen := f.backendByConnection[c]
+		if flow.IsTCP() && isOpen && !flow.IsConnecting && f.sparesAny(flow.Backend) {
+			continue
+		}
 		// A TCP connection whose socket was closed above is counted already, so its entry isn't counted again.
-		if _, uncounted := f.backendByConnection[c]; succeeded(table.Delete(flow)) && (uncounted || !flow.IsTCP()) {
+		if succeeded(table.Delete(flow)) && (isOpen || !flow.IsTCP()) {
 			result.DeletedConntrackEntries++
 		}
 	}

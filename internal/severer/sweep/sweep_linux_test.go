@@ -353,3 +353,40 @@ func BenchmarkListConntrack(b *testing.B) {
 		}
 	})
 }
+
+func TestRequestsToANodeThatMayBeCutOffGetTheirTime(t *testing.T) {
+	n := newTestNetwork(t)
+	n.startEchoServer(hostFailing)
+	n.startEchoServer(hostHealthy)
+	namespacetest.Listen(t, n.hosts[hostFailing], "tcp", ":9090") // it never answers
+	pod := n.hosts[hostClient]
+	idle, undelivered, delivered := n.dial(pod, "tcp", failingService), n.dial(pod, "tcp", failingService), n.dial(pod, "tcp", "10.0.2.2:9090")
+	n.dial(n.hosts[hostOutside], "tcp", nodePort)
+	hasSentLast := func(s sockets.Socket) bool {
+		return s.Remote.Port() == 9090 && s.WriteQueue == 0 && s.TCPInfo.TimeSinceLastSend < s.TCPInfo.TimeSinceLastReceive
+	}
+	harness.Eventually(t, "the pod has acknowledged a request", func() bool {
+		if slices.ContainsFunc(n.clientSockets(sockets.Established), hasSentLast) {
+			return true
+		}
+		_, _ = delivered.Write([]byte("question")) // the first may be in the same tick as the handshake
+		return false
+	})
+	n.powerOffFailingPod()
+	if _, err := undelivered.Write([]byte("question")); err != nil {
+		t.Fatal(err)
+	}
+	n.routeServicesTo(hostHealthy)
+	expectOnlyClosed := func(order *v1alpha1.SweepOrder, c net.Conn, what string, entries int32) {
+		t.Helper()
+		n.expectSweep(order, wire.SweepReport{ClosedConnections: 1, DeletedConntrackEntries: entries})
+		_, err := c.Read(make([]byte, 1))
+		expectAborted(t, what, err)
+	}
+	order := failingPodOrder()
+	order.SparesWaiting = order.Addresses
+	expectOnlyClosed(order, idle, "without a request", 0)
+	order.SparesWaiting, order.SparesDelivered = nil, order.Addresses
+	expectOnlyClosed(order, undelivered, "with an undelivered request", 0)
+	expectOnlyClosed(failingPodOrder(), delivered, "with a delivered request", 1) // the entry is the NodePort's
+}

@@ -15,9 +15,10 @@ const firstResponseTimeout = time.Second
 // sweepTargets describes the pods of a failed node, and selects the conntrack entries and sockets that lead
 // to them.
 type sweepTargets struct {
-	// podAddresses are the addresses of the failed node's pods. Port 0 matches all ports. Only pods that use
-	// their node's address have a port.
-	podAddresses map[netip.AddrPort]bool
+	// podAddresses are the addresses of the failed node's pods.
+	podAddresses podAddressSet
+	// sparesWaiting and sparesDelivered are those of podAddresses whose requests still have time: see v1alpha1.SweepOrder.
+	sparesWaiting, sparesDelivered podAddressSet
 	// Connections through exemptClusterIPs stay open.
 	exemptClusterIPs map[netip.Addr]bool
 	// reroutedClusterIPs are the addresses of the other Services of these pods.
@@ -29,18 +30,30 @@ type sweepTargets struct {
 
 // newSweepTargets converts a SweepOrder to sweepTargets. It ignores addresses that it can't parse.
 func newSweepTargets(order *v1alpha1.SweepOrder) sweepTargets {
-	t := sweepTargets{
-		podAddresses: make(map[netip.AddrPort]bool, len(order.Addresses)), exemptClusterIPs: parseAddresses(order.Except), reroutedClusterIPs: parseAddresses(order.Services),
+	return sweepTargets{
+		podAddresses: parsePodAddresses(order.Addresses), sparesWaiting: parsePodAddresses(order.SparesWaiting), sparesDelivered: parsePodAddresses(order.SparesDelivered),
+		exemptClusterIPs: parseAddresses(order.Except), reroutedClusterIPs: parseAddresses(order.Services),
 		minPodSilence: order.SilentFor.Duration, isNodeFrozen: order.Frozen,
 	}
-	for _, text := range order.Addresses {
+}
+
+// podAddressSet has the addresses of pods. Port 0 matches all ports. Only pods that use their node's address have a port.
+type podAddressSet map[netip.AddrPort]bool
+
+func parsePodAddresses(texts []string) podAddressSet {
+	all := make(podAddressSet, len(texts))
+	for _, text := range texts {
 		if a, err := netip.ParseAddr(text); err == nil {
-			t.podAddresses[netip.AddrPortFrom(a, 0)] = true
+			all[netip.AddrPortFrom(a, 0)] = true
 		} else if a, err := netip.ParseAddrPort(text); err == nil {
-			t.podAddresses[a] = true
+			all[a] = true
 		}
 	}
-	return t
+	return all
+}
+
+func (s podAddressSet) contains(a netip.AddrPort) bool {
+	return s[netip.AddrPortFrom(a.Addr(), 0)] || s[a]
 }
 
 func parseAddresses(texts []string) map[netip.Addr]bool {
@@ -53,8 +66,21 @@ func parseAddresses(texts []string) map[netip.Addr]bool {
 	return all
 }
 
-func (t sweepTargets) contains(a netip.AddrPort) bool {
-	return t.podAddresses[netip.AddrPortFrom(a.Addr(), 0)] || t.podAddresses[a]
+func (t sweepTargets) contains(a netip.AddrPort) bool { return t.podAddresses.contains(a) }
+
+// spares reports whether a client's connection to a silent pod stays open, because its request still has time.
+func (t sweepTargets) spares(s sockets.Socket, pod netip.AddrPort) bool {
+	switch {
+	case s.State == sockets.SynSent || s.WriteQueue > 0: // the pod hasn't acknowledged the request
+		return t.sparesWaiting.contains(pod)
+	case s.TCPInfo.TimeSinceLastSend < s.TCPInfo.TimeSinceLastReceive: // the client has sent last
+		return t.sparesAny(pod)
+	}
+	return false
+}
+
+func (t sweepTargets) sparesAny(pod netip.AddrPort) bool {
+	return t.sparesWaiting.contains(pod) || t.sparesDelivered.contains(pod)
 }
 
 // isServiceFlowToTarget reports whether a conntrack entry routes a Service address to one of the target pods.

@@ -110,12 +110,17 @@ func socketAddress(a netip.AddrPort) unix.Sockaddr {
 	return &unix.SockaddrInet6{Port: int(a.Port()), Addr: a.Addr().As16()}
 }
 
-// disconnect ends the connection of a socket for all processes that hold it.
+// disconnect ends the connection of a socket for all processes that hold it, and discards the unread bytes.
 func disconnect(fd int) {
 	none := unix.RawSockaddr{Family: unix.AF_UNSPEC}
 	if _, _, errno := unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&none)), unsafe.Sizeof(none)); errno != 0 {
 		// Some kernels refuse to disconnect a socket while a thread waits on it. Shutdown fails only if the connection
 		// is already closed.
 		_ = unix.Shutdown(fd, unix.SHUT_RDWR)
+		// No more bytes arrive now. The calls fail only if none are left.
+		size, _ := unix.IoctlGetInt(fd, unix.SIOCINQ)
+		if size > 0 {
+			_, _, _ = unix.Recvfrom(fd, make([]byte, size), unix.MSG_TRUNC|unix.MSG_DONTWAIT)
+		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -13,10 +15,13 @@ const (
 	minScanInterval = 100 * time.Millisecond
 	// minQueueTime is how long a connection must have waited in an accept queue before a Resetter takes that queue.
 	minQueueTime = time.Second
+	// maxPeekSize limits what Peek returns.
+	maxPeekSize = 64 << 10
 )
 
-// Resetter resets the connections of one network namespace through their own sockets. It is for kernels without
-// SOCK_DESTROY, and for sockets that Take has cut off. Its method must not be called concurrently.
+// Resetter resets the connections of one network namespace through their own sockets. Unlike SOCK_DESTROY, that
+// discards their unread bytes. It also works on kernels without SOCK_DESTROY, and for sockets that Take has cut off. Its
+// methods must not be called concurrently.
 type Resetter struct {
 	procDir   string
 	diag      *sockets.DiagConn
@@ -29,11 +34,47 @@ func NewResetter(procDir string, diag *sockets.DiagConn) *Resetter {
 	return &Resetter{procDir: procDir, diag: diag}
 }
 
-// Reset does what sockets.DiagConn.Destroy does. A connection in an accept queue has no descriptor yet, so Reset must
+// Reset resets a connection. A connection in an accept queue has no descriptor yet, so Reset must
 // accept it. The connections ahead of it, which have waited even longer, then get a reset too.
 //
 // Reset returns sockets.ErrSocketGone if it can't reach the socket now. A later call may succeed.
 func (r *Resetter) Reset(ctx context.Context, s sockets.Socket) (err error) {
+	if err := r.prepareHolders(); err != nil {
+		return err
+	}
+	if s.Inode != 0 {
+		err = r.resetAccepted(s)
+	} else {
+		err = r.resetQueued(ctx, s)
+	}
+	if errors.Is(err, ErrChanged) {
+		return sockets.ErrSocketGone
+	}
+	return err
+}
+
+// Peek returns the first unread bytes of a connection, and leaves them to the server. It returns nil if it can't reach
+// the socket, as in an accept queue.
+func (r *Resetter) Peek(s sockets.Socket) (unread []byte) {
+	if s.Inode == 0 || r.prepareHolders() != nil {
+		return nil
+	}
+	held, err := r.holders.Find(s.Inode)
+	if err != nil {
+		return nil
+	}
+	_ = held.withCopy(func(fd int) error { // after an error, unread stays nil
+		buffer := make([]byte, min(s.ReadQueue, maxPeekSize))
+		n, _, err := unix.Recvfrom(fd, buffer, unix.MSG_PEEK|unix.MSG_DONTWAIT)
+		if err == nil {
+			unread = buffer[:n]
+		}
+		return err
+	})
+	return unread
+}
+
+func (r *Resetter) prepareHolders() error {
 	if r.holders == nil {
 		namespace, err := r.diag.NamespaceInode()
 		if err != nil {
@@ -45,15 +86,7 @@ func (r *Resetter) Reset(ctx context.Context, s sockets.Socket) (err error) {
 		r.holders.Expire()
 		r.expiredAt = now
 	}
-	if s.Inode != 0 {
-		err = r.resetAccepted(s)
-	} else {
-		err = r.resetQueued(ctx, s)
-	}
-	if errors.Is(err, ErrChanged) {
-		return sockets.ErrSocketGone
-	}
-	return err
+	return nil
 }
 
 func (r *Resetter) resetAccepted(s sockets.Socket) error {

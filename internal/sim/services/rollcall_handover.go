@@ -77,6 +77,16 @@ func (n *nodeHandover) Prospect(_ types.UID, s sockets.Socket) handover.Prospect
 	return prospectOf(n.sim.connOf(s))
 }
 
+// OpenRequests shows the long requests as writes, and all others as GETs. It knows nothing about the calls of a Channel.
+func (n *nodeHandover) OpenRequests(_ types.UID, s sockets.Socket) handover.OpenRequests {
+	c := n.sim.connOf(s)
+	if c.isChannel() {
+		return handover.OpenRequests{}
+	}
+	open := cmp.Or(c.serving, c.unread)
+	return handover.OpenRequests{AreKnown: true, MayWrite: open != nil && open.kind == longRequest, IsRead: c.serving != nil}
+}
+
 func prospectOf(c *conn) handover.Prospect {
 	switch {
 	case !c.isOpen, c.hasFIN, c.serving != nil, c.isChannel(), c.isProbe(), c.pod.suspects(c.unread):

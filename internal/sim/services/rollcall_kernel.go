@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/simhost"
@@ -125,6 +127,14 @@ func (n namespace) Destroy(_ context.Context, s sockets.Socket) error {
 	c.isClosedByRollcall = true
 	c.reset()
 	return nil
+}
+
+func (n namespace) CanDiscard() bool           { return true }
+func (n namespace) Peek(sockets.Socket) []byte { return nil }
+
+// Discard equals Destroy, because no simulated server reads from a connection that was reset.
+func (n namespace) Discard(ctx context.Context, _ types.UID, s sockets.Socket) error {
+	return n.Destroy(ctx, s)
 }
 
 func (s *simulation) connOf(socket sockets.Socket) *conn { return s.conns[socket.Cookie-firstConnID] }

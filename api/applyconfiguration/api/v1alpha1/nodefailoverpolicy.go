@@ -16,9 +16,10 @@ type NodeFailoverPolicyApplyConfiguration struct {
 	// Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
 	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
-	// How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
-	// Presence in mode Automatic get 4s instead, or 8s on a frozen node. If a pod's Presence sets a longer
-	// servers.failover.sever.after, that time applies.
+	// How long the node must be silent before all connections are closed, also those with a running request. If a
+	// pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s. If a pod has
+	// a Presence in mode Automatic, its idle connections close after 4s, or 8s on a frozen node. If the node is
+	// only cut off or frozen, requests get the deadlines of servers.failover.sever.
 	SeverAfter *v1.Duration `json:"severAfter,omitempty"`
 }
 

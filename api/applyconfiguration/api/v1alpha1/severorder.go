@@ -36,7 +36,7 @@ type SeverOrderApplyConfiguration struct {
 	// How long the server's sockets must show no progress before the severer closes a batch. Absent: the
 	// severer doesn't check.
 	After *v1.Duration `json:"after,omitempty"`
-	// The same for a request that the server has read. Absent: 60s.
+	// The same for a request that the server has read. Absent: 60s for a GET or a HEAD. The others stay open.
 	RunningRequestsAfter *v1.Duration `json:"runningRequestsAfter,omitempty"`
 	// Connections to close per second although the server makes progress. Only those of a hung process
 	// qualify. Absent: they stay open.

@@ -20,8 +20,9 @@ type SeverPolicyApplyConfiguration struct {
 	// reset. A pod also stays that long in a Service with session affinity. At most 5m. Absent: 30s.
 	// Heartbeat servers: 0s.
 	After *v1.Duration `json:"after,omitempty"`
-	// The deadline for requests that the server has read, if it is longer than sever.after. At most 1h.
-	// Absent: 60s. Not for heartbeat servers.
+	// The deadline for requests that the server has read, if it is longer than sever.after. Such a request
+	// can still run after its reset, and overwrite newer data. At most 1h. Absent: a GET or a HEAD gets 60s,
+	// and all others stay open. Not for heartbeat servers.
 	RunningRequestsAfter *v1.Duration `json:"runningRequestsAfter,omitempty"`
 	// The most connections to close per second, if below the Failover's rate. Absent: that rate.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`

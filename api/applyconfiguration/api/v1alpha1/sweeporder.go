@@ -17,6 +17,10 @@ type SweepOrderApplyConfiguration struct {
 	Round *int32 `json:"round,omitempty"`
 	// The pods' IP addresses. For pods with hostNetwork: address:port.
 	Addresses []string `json:"addresses,omitempty"`
+	// Those of the addresses whose connections stay open if a client waits on them.
+	SparesWaiting []string `json:"sparesWaiting,omitempty"`
+	// Those of the addresses whose connections stay open if the pod has received a request, and not answered it.
+	SparesDelivered []string `json:"sparesDelivered,omitempty"`
 	// The cluster IPs of Services that still route to these pods. Connections through them
 	// stay open.
 	Except []string `json:"except,omitempty"`
@@ -58,6 +62,26 @@ func (b *SweepOrderApplyConfiguration) WithRound(value int32) *SweepOrderApplyCo
 func (b *SweepOrderApplyConfiguration) WithAddresses(values ...string) *SweepOrderApplyConfiguration {
 	for i := range values {
 		b.Addresses = append(b.Addresses, values[i])
+	}
+	return b
+}
+
+// WithSparesWaiting adds the given value to the SparesWaiting field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the SparesWaiting field.
+func (b *SweepOrderApplyConfiguration) WithSparesWaiting(values ...string) *SweepOrderApplyConfiguration {
+	for i := range values {
+		b.SparesWaiting = append(b.SparesWaiting, values[i])
+	}
+	return b
+}
+
+// WithSparesDelivered adds the given value to the SparesDelivered field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the SparesDelivered field.
+func (b *SweepOrderApplyConfiguration) WithSparesDelivered(values ...string) *SweepOrderApplyConfiguration {
+	for i := range values {
+		b.SparesDelivered = append(b.SparesDelivered, values[i])
 	}
 	return b
 }

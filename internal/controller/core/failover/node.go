@@ -13,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -58,9 +59,10 @@ type NodePod struct {
 	// Addresses are the pod's addresses, in the format of a v1alpha1.SweepOrder. The list is empty if the
 	// pod's connections stay open.
 	Addresses []string
-	// SeverAfter is how long the node must be unresponsive before Rollcall closes the connections to this
-	// pod.
-	SeverAfter time.Duration
+	// SeverAfter is how long the node must be unresponsive before Rollcall closes the idle connections to this
+	// pod. The others also wait for RequestDeadlines.
+	SeverAfter       time.Duration
+	RequestDeadlines policy.RequestDeadlines
 	// NoClientCanMove is true if every client of the pod would reconnect to the same pod, or find no pod at
 	// all. SomeClientsCannotMove is true if this applies to the clients of at least one Service.
 	NoClientCanMove, SomeClientsCannotMove bool
@@ -186,16 +188,19 @@ func (s *nodeStep) moveClients() {
 	node := s.failover.Status.Node
 	node.Pods = max(node.Pods, int32(len(s.Pods)))
 	severable, wait := s.severablePods()
+	spared := s.sparedRequests(severable)
 	s.sweep.setPods(s.Pods)
 	switch {
 	case s.Brake.FailoverStopped:
 		s.suspendSweep("Rollcall closes no connections now. " + StoppedProblem(s.Brake).Message())
 	case !s.Outage.Proven:
 		s.suspendSweep("Rollcall closes no connections, because the node may be back.")
-	case s.runSweep(severable):
+	case s.runSweep(severable, spared):
 		s.setState(v1alpha1.ReasonMoving, "The severers close the connections to the node's pods.")
 	case wait > 0:
 		s.suspendSweep(fmt.Sprintf("The node's pods leave their Services. Rollcall closes their connections if the node stays silent for %v.", wait))
+	case !spared.isEmpty():
+		s.suspendSweep(s.summary() + " " + s.describeSparedRequests())
 	case len(s.ServicesUnableToReroute) > 0:
 		s.suspendSweep(fmt.Sprintf("%s Connections to %s stay open until another pod takes over.", s.summary(), abbreviateList(s.ServicesUnableToReroute)))
 	case len(s.sweep.SweptPods) == 0:

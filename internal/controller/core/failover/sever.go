@@ -88,11 +88,15 @@ func SevererMessage(fo *v1alpha1.Failover) string {
 }
 
 func (s SeverInput) pod() policy.FailedPod {
-	limits := policy.Limits{Deadline: s.SeverAfter, Running: policy.DefaultRunningLimit}
-	if set := s.Policy.RunningRequestsAfter; set != nil {
-		limits.Running = set.Duration
+	return policy.FailedPod{Limits: LimitsOf(s.SeverAfter, s.Policy), StalledSince: s.StalledSince, MetricsShowStall: s.MetricsShowStall}
+}
+
+// LimitsOf returns the limits of a pod with the given deadline.
+func LimitsOf(deadline time.Duration, p v1alpha1.SeverPolicy) policy.Limits {
+	if p.RunningRequestsAfter == nil {
+		return policy.Limits{Deadline: deadline, Running: policy.DefaultRunningLimit}
 	}
-	return policy.FailedPod{Limits: limits, StalledSince: s.StalledSince, MetricsShowStall: s.MetricsShowStall}
+	return policy.Limits{Deadline: deadline, Running: p.RunningRequestsAfter.Duration, ResetsWrites: true}
 }
 
 // handoverOrder returns the order to hand unread requests over to the chosen receiver. The order is empty if there is

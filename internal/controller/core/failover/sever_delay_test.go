@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
@@ -35,7 +37,10 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 		{"a server that answers late keeps all connections", 50 * time.Second, func(s *SeverInput) { s.StalledSince = time.Time{} }, 0, 0, 0, true},
 		{"except those of a hung process", 0, func(s *SeverInput) { s.StalledSince, s.HasHungProcess = time.Time{}, true }, 0, 0, 400, true},
 		{"read requests get their time, whatever the metrics say", 2 * time.Second, func(s *SeverInput) { s.MetricsShowStall = true }, 400, 20, 0, true},
-		{"then the kernel can't overrule the metrics", 57 * time.Second, func(s *SeverInput) { s.MetricsShowStall = true }, 400, 20, 0, false},
+		{"by default, that time has no end", time.Minute, func(s *SeverInput) { s.MetricsShowStall = true }, 400, 20, 0, true},
+		{"after runningRequestsAfter, the kernel can't overrule the metrics", 57 * time.Second, func(s *SeverInput) {
+			s.MetricsShowStall, s.Policy.RunningRequestsAfter = true, &metav1.Duration{Duration: time.Minute}
+		}, 400, 20, 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fo, m, f := stalledServiceFailover()

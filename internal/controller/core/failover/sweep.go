@@ -41,11 +41,12 @@ type SevererReport struct {
 // sweepProgress is the leader's in-memory state of closing the connections to a failed node. It isn't
 // persisted, so a new leader starts a new round of closing connections.
 type sweepProgress struct {
-	// Round is the number of the latest round of closing connections. The next five fields describe that
+	// Round is the number of the latest round of closing connections. The next six fields describe that
 	// round. LastFlowFoundAt is when a severer last found a conntrack entry for the failed node's pods.
 	Round            int32
 	PodAddresses     []string
 	ExemptClusterIPs []string
+	Spared           sparedRequests
 	StartedAt        time.Time
 	LastFlowFoundAt  time.Time
 	RoundDone        bool
@@ -79,8 +80,9 @@ func (sp *sweepProgress) setPods(pods []NodePod) {
 // until the round is complete. It returns false if there is nothing more to close.
 //
 // A new round begins if there is more to close than in the last one: a pod address was added, or a cluster IP is no
-// longer exempt. A new round also begins if the last one was suspended before it was complete.
-func (s *nodeStep) runSweep(pods []NodePod) bool {
+// longer exempt. A new round also begins if other requests are spared, or the last one was suspended before it was
+// complete.
+func (s *nodeStep) runSweep(pods []NodePod, spared sparedRequests) bool {
 	sweep, status := s.sweep, s.failover.Status.Node
 	addresses, after := addressesOf(pods)
 	except := truncateAddresses(s.ExemptClusterIPs)
@@ -88,8 +90,8 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 	switch {
 	case len(addresses) == 0:
 		return false
-	case scopeGrew || !sweep.RoundDone && status.Sweep == nil:
-		sweep.Round = s.lastSweepRound() + 1
+	case scopeGrew || !spared.equal(sweep.Spared) || !sweep.RoundDone && status.Sweep == nil:
+		sweep.Round, sweep.Spared = s.lastSweepRound()+1, spared
 		sweep.PodAddresses, sweep.ExemptClusterIPs, sweep.StartedAt, sweep.LastFlowFoundAt, sweep.RoundDone = addresses, except, s.Now, s.Now, false
 		sweep.IsBatched, sweep.Batch, status.Sweep = s.FailedNodeCount > MaxUnbatchedNodes, 0, nil
 	case !sweep.RoundDone && (s.storedOrder == nil || s.storedOrder.Round != sweep.Round):
@@ -107,7 +109,7 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 	}
 	if sweep.RoundDone {
 		for _, p := range pods {
-			sweep.SweptPods[p.UID] = !p.SomeClientsCannotMove
+			sweep.SweptPods[p.UID] = !p.SomeClientsCannotMove && !s.sparesRequestsOf(p)
 		}
 		return false
 	}
@@ -120,6 +122,7 @@ func (s *nodeStep) updateOrder(addresses []string, fullSilence time.Duration) {
 	status, silence := s.failover.Status.Node, min(s.Now.Sub(s.Outage.Since), fullSilence)
 	last, order := status.Sweep, &v1alpha1.SweepOrder{
 		Round: s.sweep.Round, Addresses: addresses, Except: truncateAddresses(s.ExemptClusterIPs), Services: truncateAddresses(s.ReroutedClusterIPs),
+		SparesWaiting: s.sweep.Spared.Waiting, SparesDelivered: s.sweep.Spared.Delivered,
 		Frozen: s.Outage.Cause == verdict.OutageFrozen, Batched: s.sweep.IsBatched,
 		SilentFor: metav1.Duration{Duration: silence.Truncate(time.Millisecond)}, RenewedAt: cluster.APIMicroTime(s.Now),
 	}

@@ -123,7 +123,10 @@ func newSweptZone(t *testing.T, lost int) *sweptZone {
 		}
 		z.deliver(e.Failover)
 	})
+	toFail := z.lost
+	z.lost = nil // the controller reads the Leases only once the nodes have failed
 	z.run(settleTime)
+	z.lost = toFail
 	for _, node := range z.lost {
 		z.setNodeState(node, false, wire.NodeDead)
 	}

@@ -49,7 +49,7 @@ func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *
 	w.powerOff()
 	w.runFor(5 * tickInterval)
 	w.wantOutOfService("web/web-2")
-	w.runFor(8500 * time.Millisecond) // in a real cluster, the failure is proven after 1.5 s at the earliest
+	w.runFor(10500 * time.Millisecond) // in a real cluster, the failure is proven after 1.5 s at the earliest
 	w.wantSwept()
 	w.runFor(10 * tickInterval)
 	w.wantSwept("web-2")
@@ -309,7 +309,7 @@ func TestFailoverSaysWhichConnectionsItMayHaveMissed(t *testing.T) {
 			w := newShopCluster(t, v1alpha1.ModeAutomatic)
 			prepare(w)
 			w.powerOff()
-			w.runFor(40 * second)
+			w.runFor(42 * second)
 			w.wantStates("NotCounted", "closed 7 connections", phrases)
 			w.wantOutOfService("web/web-2")
 		})
@@ -363,7 +363,7 @@ func TestNodesThatStillAnswerSomething(t *testing.T) {
 			}
 			w.runFor(time.Minute)
 			w.wantOutOfService("web/web-2")
-			if fo := w.wantStates("Moved"); !strings.HasPrefix(fo.Spec.Evidence, "The node is "+c.cause) {
+			if fo := w.wantStates("Moving", "runningRequestsAfter"); !strings.HasPrefix(fo.Spec.Evidence, "The node is "+c.cause) {
 				t.Errorf("The evidence is: %s", fo.Spec.Evidence)
 			}
 			w.powerOn()

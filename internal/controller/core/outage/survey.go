@@ -228,6 +228,7 @@ func (n *failedNodeSurvey) addEndpoint(e podEndpoint) {
 
 func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
 	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
+	p.RequestDeadlines = n.requestDeadlines(entry)
 	if pod := cluster.PodOf(entry.pod); !in.HasEndpointSliceAdmission && !entry.deleted && pod.Ready && pod.AcceptingLabelValue != "false" {
 		// The controller doesn't watch EndpointSlices, so assume that Services still route to a ready pod.
 		p.NoClientCanMove = true
@@ -239,7 +240,7 @@ func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting,
 	n.Pods = append(n.Pods, p)
 }
 
-// severAfter returns how long the node must be silent before the connections of a pod are closed.
+// severAfter returns how long the node must be silent before the idle connections of a pod are closed.
 func (n *failedNodeSurvey) severAfter(entry *failedPod) time.Duration {
 	after := policy.NodeDeadline(entry.hasAutomaticFailover(), n.Outage.Cause == verdict.OutageFrozen)
 	if set := n.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
@@ -249,6 +250,23 @@ func (n *failedNodeSurvey) severAfter(entry *failedPod) time.Duration {
 		after = max(after, cmp.Or(entry.presence.Spec.Servers.Failover.Sever.After, &metav1.Duration{}).Duration)
 	}
 	return after
+}
+
+// requestDeadlines returns the same for the connections on which a client waits. If the user has set
+// nodes.failover.severAfter, they get no more time than the idle ones.
+func (n *failedNodeSurvey) requestDeadlines(entry *failedPod) policy.RequestDeadlines {
+	if n.presence.Spec.Nodes.Failover.SeverAfter != nil {
+		return policy.RequestDeadlines{}
+	}
+	var sever v1alpha1.SeverPolicy
+	if entry.presence != nil {
+		if entry.presence.Spec.Servers.Probe.Heartbeats() { // a heartbeat is no request
+			return policy.RequestDeadlines{}
+		}
+		sever = entry.presence.Spec.Servers.Failover.Sever
+	}
+	deadline := cmp.Or(sever.After, &metav1.Duration{Duration: policy.DefaultDeadline}).Duration
+	return failover.LimitsOf(deadline, sever).OnFailedNode(n.Outage.Cause != verdict.OutageDead)
 }
 
 // sweepAddresses returns the addresses of a pod to which connections should be closed. A pod with hostNetwork
