@@ -79,8 +79,7 @@ verify-chart: $(TOOLS)/helm ## Check that `make chart` changes nothing.
 	HELM=$(TOOLS)/helm go run ./hack/chart -check
 
 .PHONY: verify-api
-verify-api: $(TOOLS)/apidiff ## Check that the Go API, CRD fields, chart values, flags and metrics of all releases still exist, and that no new internals are exposed.
-	go test -C hack/tools ./apidiff
+verify-api: $(TOOLS)/apidiff ## Check that the Go packages, documented names and stored names of the last release still exist.
 	go run ./hack/released
 
 .PHONY: page
@@ -218,8 +217,8 @@ clean-all: ## Remove bin/ and dist/.
 $(TOOLS)/controller-gen: hack/tools/go.mod hack/tools/go.sum
 	@hack/install-tool $@ hack/tools sigs.k8s.io/controller-tools/cmd/controller-gen
 
-$(TOOLS)/apidiff: hack/tools/go.mod hack/tools/go.sum $(wildcard hack/tools/apidiff/*.go)
-	@hack/build apidiff -C hack/tools -o "$(CURDIR)/$@" ./apidiff
+$(TOOLS)/apidiff: hack/tools/go.mod hack/tools/go.sum
+	@hack/install-tool $@ hack/tools golang.org/x/exp/cmd/apidiff
 
 $(TOOLS)/helm: hack/helm/go.mod hack/helm/go.sum
 	@hack/install-tool $@ hack/helm helm.sh/helm/v4/cmd/helm

@@ -7,7 +7,6 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -25,42 +24,23 @@ var (
 	flagNamePattern   = regexp.MustCompile(`^[a-z][a-z0-9-]+$`)
 )
 
-// removedNames returns a line for each name that the old directory has and the current one doesn't.
-func removedNames(oldDir, currentDir string) ([]string, error) {
-	old, err := releasedNames(os.DirFS(oldDir))
-	if err != nil {
-		return nil, err
-	}
-	current, err := releasedNames(os.DirFS(currentDir))
-	if err != nil {
-		return nil, err
-	}
-	var removed []string
-	for _, name := range difference(old, current) {
-		removed = append(removed, name+": removed")
-	}
-	return removed, nil
-}
-
-// releasedNames returns the names in a tree that users' manifests, scripts, dashboards and recordings contain:
-// the fields, enum values, columns and short names of the CRDs, the chart's values, commands, flags, metrics, and
-// the names in recordings.
-func releasedNames(tree fs.FS) (names []string, err error) {
+// readNames returns the names in a tree that users' manifests, scripts and dashboards can contain: the fields, enum
+// values, columns and short names of the CRDs, the chart's values, commands, flags and metrics. Each begins with its
+// kind.
+func readNames(tree fs.FS) (names []string, err error) {
 	err = fs.WalkDir(tree, ".", func(file string, entry fs.DirEntry, err error) error {
-		var readNames func(file string, text []byte) ([]string, error)
+		var parse func(file string, text []byte) ([]string, error)
 		switch {
 		case err != nil:
 			return err
 		case entry.IsDir() && (slices.Contains([]string{".git", "bin", "dist", "docs", "hack", "test"}, file) || entry.Name() == "node_modules"):
 			return fs.SkipDir
 		case path.Dir(file) == "config/crd/bases":
-			readNames = crdNames
+			parse = crdNames
 		case file == "charts/rollcall/values.yaml":
-			readNames = chartValueNames
-		case entry.Name() == "stored_names.txt":
-			readNames = storedNames
+			parse = chartValueNames
 		case path.Ext(file) == ".go" && !strings.HasSuffix(file, "_test.go"):
-			readNames = sourceNames
+			parse = sourceNames
 		default:
 			return nil
 		}
@@ -68,7 +48,7 @@ func releasedNames(tree fs.FS) (names []string, err error) {
 		if err != nil {
 			return err
 		}
-		found, err := readNames(file, text)
+		found, err := parse(file, text)
 		if err != nil {
 			return fmt.Errorf("reading %s: %w", file, err)
 		}
@@ -92,7 +72,7 @@ func crdNames(_ string, text []byte) (names []string, err error) {
 			names = append(names, "column "+kind+" "+column.Name)
 		}
 		for _, field := range version.SelectableFields {
-			names = append(names, "field selector "+kind+" "+field.JSONPath)
+			names = append(names, "selector "+kind+" "+strings.TrimPrefix(field.JSONPath, "."))
 		}
 		names = append(names, schemaNames("field "+version.Name+"."+kind, version.Schema.OpenAPIV3Schema)...)
 	}
@@ -130,16 +110,7 @@ func keyPaths(prefix string, values map[string]any) (paths []string) {
 	return paths
 }
 
-// storedNames reads the list that TestStoredNamesNeverChange compares with the code. That test can't notice a
-// line that is deleted together with its field.
-func storedNames(_ string, text []byte) (names []string, _ error) {
-	for line := range strings.Lines(string(text)) {
-		names = append(names, "stored name "+strings.ToLower(strings.TrimSpace(line))) // readers ignore the case of fields
-	}
-	return names, nil
-}
-
-// sourceNames finds metrics, commands and flags by their string literals, because building the programs of each
+// sourceNames finds metrics, commands and flags by their string literals, because building the programs of the
 // release would take minutes. It knows the program of a flag, but not the subcommand.
 func sourceNames(file string, text []byte) (names []string, err error) {
 	syntax, err := parser.ParseFile(token.NewFileSet(), file, text, parser.SkipObjectResolution)

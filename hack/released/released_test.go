@@ -3,163 +3,107 @@ package main
 import (
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/rollcall-dev/rollcall/test/released"
 )
 
-func TestListsExcuseOnlyTheirOwnChanges(t *testing.T) {
-	releases := []release{{version: "0.2.0"}, {version: "0.3.0"}, {version: "0.4.0"}, {version: "0.5.0"}}
-	for _, tt := range []struct {
-		name     string
-		versions string // the versions that have the name x, which the working tree lacks
-		breaks   []string
-		harmless []string
-		want     string // empty: no error
-	}{
-		{
-			name:     "a shipped break needs one line, with the newest release that it affects",
-			versions: "0.2.0 0.3.0",
-			breaks:   []string{"0.3.0 x"},
-		},
-		{
-			name:     "a shipped, harmless change passes",
-			versions: "0.3.0",
-			harmless: []string{"0.3.0 x"},
-		},
-		{
-			name:     "a new, harmless change passes",
-			versions: "0.4.0 0.5.0",
-			harmless: []string{"0.5.0 x"},
-		},
-		{
-			name:     "a new break fails",
-			versions: "0.5.0",
-			want:     "with the reason:\n0.5.0 x",
-		},
-		{
-			name:     "the breaks don't take a new break",
-			versions: "0.5.0",
-			breaks:   []string{"0.5.0 x"},
-			want:     "Remove these lines:\n0.5.0 x",
-		},
-		{
-			name:     "the breaks don't take a new break under an old version",
-			versions: "0.3.0 0.4.0 0.5.0",
-			breaks:   []string{"0.3.0 x"},
-			want:     "Remove these lines:\n0.3.0 x",
-		},
-		{
-			name:     "releasing a break doesn't excuse it",
-			versions: "0.4.0",
-			breaks:   []string{"0.4.0 x"},
-			want:     "with the reason:\n0.4.0 x",
-		},
-		{
-			name:     "a shipped break excuses nothing against a later release",
-			versions: "0.3.0 0.5.0",
-			breaks:   []string{"0.3.0 x"},
-			want:     "with the reason:\n0.5.0 x",
-		},
-		{
-			name:     "a harmless change excuses nothing against a later release",
-			versions: "0.4.0 0.5.0",
-			harmless: []string{"0.4.0 x"},
-			want:     "with the reason:\n0.5.0 x",
-		},
-		{
-			name:     "a shipped change must stay listed",
-			versions: "0.2.0",
-			want:     "Restore their lines:\n0.2.0 x",
-		},
-		{
-			name:     "a stale line fails",
-			harmless: []string{"0.4.0 x"},
-			want:     harmlessPath + ":\n0.4.0 x",
-		},
-		{
-			name:     "a change can't be in both lists",
-			versions: "0.3.0",
-			breaks:   []string{"0.3.0 x"},
-			harmless: []string{"0.3.0 x"},
-			want:     harmlessPath + ":\n0.3.0 x",
-		},
+// treeWith returns a tree with some files, and with empty user docs.
+func treeWith(files map[string]string) fstest.MapFS {
+	tree := fstest.MapFS{}
+	for _, file := range []string{"README.md", "SECURITY.md", "charts/rollcall/README.md", "client/README.md", "config/samples/a.yaml", "docs/a.md"} {
+		tree[file] = &fstest.MapFile{}
+	}
+	for file, text := range files {
+		tree[file] = &fstest.MapFile{Data: []byte(text)}
+	}
+	return tree
+}
+
+func spellings(breaks []apiBreak) (all []string) {
+	for _, b := range breaks {
+		all = append(all, b.spelling)
+	}
+	return all
+}
+
+func TestOnlyDocumentedNamesArePromised(t *testing.T) {
+	const values = "charts/rollcall/values.yaml"
+	old := treeWith(map[string]string{
+		"docs/a.md":       "`--shown`, `ROLLCALL_BY_VARIABLE`, `rollcall_wait_seconds_bucket`, `section.child`, `kept.gone`, `kept.stays`",
+		"CONTRIBUTING.md": "`--hidden`, `rollcall_hidden`",
+		values:            "{section: {child: 1}, kept: {gone: 1, stays: 1, hidden: 1}}",
+		"cmd/rollcall/main.go": `package main
+			var _ = []any{f.Bool("shown", false, ""), f.Bool("hidden", false, ""), f.Bool("by-variable", false, "")}
+			var _ = []string{"rollcall_wait_seconds", "rollcall_hidden"}`,
+	})
+	breaks, err := findNameBreaks(old, treeWith(map[string]string{values: "{kept: {stays: 1}}"}))
+	want := []string{"kept.gone", "section", "--by-variable", "--shown", "rollcall_wait_seconds"}
+	if got := spellings(breaks); err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q and the error %v, want %q", got, err, want)
+	}
+}
+
+func TestNamesAreSpelledAsInTheDocs(t *testing.T) {
+	for name, want := range map[string]string{
+		"field v1alpha1.Presence.spec.servers.port":                     "servers.port",
+		"field v1alpha1.Presence.status.hangs[].outcome":                "status.hangs[].outcome",
+		`field v1alpha1.Presence.spec.servers.probe.tcp.preset="redis"`: "redis",
+		"column Presence Age":                                           "AGE",
+		"command kubectl-presence adopt":                                "adopt",
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			found, err := findChanges(releases, func(old, current string) ([]string, error) {
-				if strings.Contains(tt.versions, old) && !strings.Contains(tt.versions, current) {
-					return []string{"x"}, nil
-				}
-				return nil, nil
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			err = found.check(tt.breaks, tt.harmless)
-			if (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
-				t.Errorf("got %v, want %q", err, tt.want)
-			}
-		})
+		if got := spell(name); got != want {
+			t.Errorf("%s is spelled %q, want %q", name, got, want)
+		}
 	}
 }
 
-func TestTheListHasExactlyTheAdditions(t *testing.T) {
-	for _, tt := range []struct {
-		name           string
-		added, allowed []string
-		want           string // the end of the error. Empty: no error
-	}{
-		{name: "an empty list passes without additions"},
-		{name: "a listed addition passes", added: []string{"a"}, allowed: []string{"a"}},
-		{name: "an unlisted addition fails", added: []string{"a", "b"}, allowed: []string{"a"}, want: "add it to " + additionsPath + " with the reason:\nb"},
-		{name: "a stale line fails", added: []string{"a"}, allowed: []string{"a", "b"}, want: "Remove them from " + additionsPath + ":\nb"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			err := changes{additions: tt.added}.checkAdditions(tt.allowed)
-			if (err == nil) != (tt.want == "") || !strings.HasSuffix(fmt.Sprint(err), tt.want) {
-				t.Errorf("got %v, want %q", err, tt.want)
-			}
-		})
-	}
-}
-
-// A later baseline would open breaks.txt for new breaks.
-func TestBaselineNeverMoves(t *testing.T) {
-	want := release{baseline, "ff3efd5943c5447a12122e586f0b3c5c93449a07"}
-	if !slices.Contains(releasedCommits, want) {
-		t.Errorf("the baseline must stay at commit %s", want.commit)
-	}
-}
-
-func TestReasonEndsWithItsParagraph(t *testing.T) {
-	tree := fstest.MapFS{"list": {Data: []byte("# why\na\nb\n\nc\n")}}
-	listed, err := readList(tree, "list")
-	if !slices.Equal(listed, []string{"a", "b"}) || !strings.HasSuffix(fmt.Sprint(err), "with the reason:\nc") {
-		t.Errorf("got %q and the error %v", listed, err)
-	}
-}
-
-// A heading gets its commit only after the release, because a commit can't contain its own hash.
-func TestChangelogHasTheSameReleases(t *testing.T) {
-	text, err := os.ReadFile("../../CHANGELOG.md")
+func TestOnlyAnnouncedBreaksPass(t *testing.T) {
+	notes, err := released.ReadUpgradeNotes(treeWith(map[string]string{
+		"CHANGELOG.md": "## Unreleased\n### Upgrade notes\n`client.Client.Close` is gone.\n" +
+			fmt.Sprintf("## %s (%.8s)\n", released.BaselineVersion, released.BaselineCommit),
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var want []string
-	for _, r := range slices.Backward(releasedCommits) {
-		want = append(want, fmt.Sprintf("## %s (%.8s)", r.version, r.commit))
+	breaks := parseAPIDiff("client", "- (*Client).Close: removed\n- Config.UDP: changed from bool to int\n")
+	if err := checkAnnounced(breaks[:1], notes); err != nil {
+		t.Error(err)
 	}
-	got := regexp.MustCompile(`(?m)^## \S+ \(\w+\)`).FindAllString(string(text), -1)
-	if !slices.Equal(got, want) {
-		t.Errorf("the changelog has the headings %q, want %q", got, want)
+	const want = "backticks:\n`Config.UDP` (package client: changed from bool to int)"
+	if err := checkAnnounced(breaks, notes); !strings.HasSuffix(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+func TestStoredNamesMayGoOnlyWithASkippedField(t *testing.T) {
+	old := treeWith(map[string]string{storedNamesList: "a Kept\na lost\nb skipped\n"})
+	current := treeWith(map[string]string{storedNamesList: "a kept\n", storedNamesSource: `// Relief had "b skipped".`})
+	const want = ":\n" + `"a lost"`
+	if err := checkStoredNames(old, current); !strings.HasSuffix(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+func TestAPIFieldsMayGoOnlyIfReadersSkipThem(t *testing.T) {
+	const types = "api/v1alpha1/types.go"
+	old := treeWith(map[string]string{types: "package v1alpha1; type Spec struct{ Kept, Lost int; Skipped Inner }; type Inner struct{ A int }"})
+	current := treeWith(map[string]string{
+		types:             "package v1alpha1; type Spec struct{ Kept int }",
+		storedNamesSource: `"v1alpha1.Spec": {"Skipped"}, "v1alpha1.Other": {"Lost"},`,
+	})
+	const want = ":\n" + `"v1alpha1.Spec": {"Lost"},`
+	if err := checkStoredAPIFields(old, current); !strings.HasSuffix(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want %q", err, want)
 	}
 }
 
 // If a kind of name weren't found in any tree, the comparison would pass.
 func TestEachKindOfNameIsFound(t *testing.T) {
-	names, err := releasedNames(os.DirFS("../.."))
+	names, err := readNames(os.DirFS("../.."))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +117,6 @@ func TestEachKindOfNameIsFound(t *testing.T) {
 		"flag rollcall --config",
 		"flag rollcall --log-level",
 		"metric rollcall_controller_leading",
-		"stored name (kind) createfailover",
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%q isn't found", want)

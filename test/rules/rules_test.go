@@ -50,7 +50,7 @@ func listGoFiles(t *testing.T) []goFile {
 	}
 	var all []goFile
 	for _, name := range strings.Fields(string(out)) {
-		if strings.HasPrefix(name, "hack/kube/") || strings.HasPrefix(name, "hack/tools/") {
+		if strings.HasPrefix(name, "hack/kube/") {
 			continue
 		}
 		source, err := os.ReadFile(filepath.Join(repoRoot, name))

@@ -37,7 +37,7 @@ var exceptions = []exception{
 	forNoStep(`^client/clienttest/|^internal/testsize/|^test/controlplane/[^/]+$|^test/e2e/(soak|programs/soak|steps)/`),
 
 	onlyFor(`^test/e2e/capture/`, "docs", "guides", "heartbeats"),
-	onlyFor(`^test/e2e/cases/|^hack/released/`, "cilium", "cases"),
+	onlyFor(`^test/e2e/cases/|^hack/released/|^test/released/`, "cilium", "cases"),
 }
 
 func isInput(file, step string) bool {
