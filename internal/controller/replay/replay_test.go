@@ -115,7 +115,7 @@ func TestReleasedRecordingsStayReadable(t *testing.T) {
 // replace them.
 func TestReleasedRecordingOfStoppedPodStaysReadable(t *testing.T) {
 	const clients = 25
-	for _, path := range []string{"testdata/0.4.0.jsonl.gz", "testdata/0.5.0.jsonl.gz", "testdata/0.6.0.jsonl.gz"} {
+	for _, path := range []string{"testdata/0.4.0.jsonl.gz", "testdata/0.5.0.jsonl.gz", "testdata/0.6.0.jsonl.gz", "testdata/0.7.0.jsonl.gz"} {
 		recording, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
