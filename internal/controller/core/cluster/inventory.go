@@ -90,7 +90,7 @@ func MemberKindOf(p *v1alpha1.Presence) string {
 func beyondLimit(p *v1alpha1.Presence) PresenceSelection {
 	return PresenceSelection{
 		Presence: p, MemberKind: v1alpha1.SubjectServers, RejectReason: v1alpha1.ReasonTooManyPresences,
-		RejectCause: fmt.Sprintf("An installation watches at most %d Presences of servers.", v1alpha1.MaxServerPresences),
+		RejectCause: fmt.Sprintf("An installation watches at most %d Presences of servers. Those in mode Automatic come first, and the namespace with the most loses places.", v1alpha1.MaxServerPresences),
 	}
 }
 

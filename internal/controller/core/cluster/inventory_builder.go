@@ -107,13 +107,15 @@ func (b *InventoryBuilder) sortPresences() {
 		b.ordered = slices.AppendSeq(b.ordered, maps.Values(byName))
 	}
 	slices.SortFunc(b.ordered, func(a, b *presenceEntry) int { return v1alpha1.ComparePrecedence(a.presence, b.presence) })
-	count := 0
+	var counted []*v1alpha1.Presence
 	for _, e := range b.ordered {
-		if e.presence.Spec.Servers == nil || !b.installation.Owns(e.presence) {
-			continue
+		if e.presence.Spec.Servers != nil && b.installation.Owns(e.presence) {
+			counted = append(counted, e.presence)
 		}
-		count++
-		if e.isBeyondLimit != (count > v1alpha1.MaxServerPresences) {
+	}
+	beyond := PresencesBeyondLimit(counted, b.installation.Namespace)
+	for _, e := range b.ordered {
+		if e.isBeyondLimit != beyond[KeyOf(e.presence)] {
 			e.isBeyondLimit, e.selector, e.podNames = !e.isBeyondLimit, nil, nil
 			delete(b.selectors, e.presence.Namespace)
 			b.markOutdated(e)

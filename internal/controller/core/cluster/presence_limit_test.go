@@ -51,3 +51,46 @@ func TestPresencesBeyondTheLimitAreRejected(t *testing.T) {
 		})
 	}
 }
+
+func TestNoNamespaceUsesUpAllPlaces(t *testing.T) {
+	type group struct {
+		namespace string
+		mode      v1alpha1.FailoverMode
+		count     int
+	}
+	const acts, advises = v1alpha1.ModeAutomatic, v1alpha1.ModeAdvise
+	for _, tt := range []struct {
+		name     string
+		groups   []group // the oldest first
+		rejected map[string]int
+	}{
+		{"the largest namespace loses places", []group{{"a", advises, 1000}, {"b", advises, 5}}, map[string]int{"a Advise": 5}},
+		{"also if all act", []group{{"a", acts, 800}, {"b", acts, 400}}, map[string]int{"a Automatic": 200}},
+		{"Automatic comes first", []group{{"a", advises, 600}, {"b", acts, 600}}, map[string]int{"a Advise": 200}},
+		{"also within a namespace", []group{{"a", advises, 1000}, {"a", acts, 1}}, map[string]int{"a Advise": 1}},
+		{"Automatic doesn't take all places", []group{{"a", acts, 1000}, {"b", advises, 5}}, map[string]int{"a Automatic": 5}},
+		{"Rollcall keeps its own Presence", []group{{"a", acts, 500}, {"b", acts, 500}, {"rc", advises, 1}}, map[string]int{"b Automatic": 1}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			objects, created := NewObjectCache(), int64(0)
+			for _, g := range tt.groups {
+				for range g.count {
+					created++
+					objects.Put(&v1alpha1.Presence{
+						ObjectMeta: metav1.ObjectMeta{Namespace: g.namespace, Name: fmt.Sprint("app-", created), CreationTimestamp: metav1.Unix(created, 0)},
+						Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: g.mode}}},
+					})
+				}
+			}
+			got := map[string]int{}
+			for _, s := range NewInventoryBuilder(objects, v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{}).Inventory().Presences {
+				if s.RejectReason == v1alpha1.ReasonTooManyPresences {
+					got[fmt.Sprint(s.Presence.Namespace, " ", s.Presence.Spec.Servers.Failover.Mode)]++
+				}
+			}
+			if !maps.Equal(got, tt.rejected) {
+				t.Errorf("rejected: %v, want %v", got, tt.rejected)
+			}
+		})
+	}
+}
