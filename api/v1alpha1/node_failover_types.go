@@ -11,7 +11,7 @@ import (
 const FailoverLabel = "rollcall.dev/failover"
 
 // OptsOut reports whether the labels opt out of node failover, by setting FailoverLabel to "Off" or "false".
-// The comparison ignores case.
+// The comparison ignores case. Rollcall itself also counts other spellings, and the modes Advise and Off.
 func OptsOut(labels map[string]string) bool {
 	value := labels[FailoverLabel]
 	return strings.EqualFold(value, string(ModeOff)) || strings.EqualFold(value, "false")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/affinity"
+	"github.com/rollcall-dev/rollcall/internal/optout"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
@@ -26,8 +27,9 @@ type ObjectCache struct {
 	services           map[string]map[string]*corev1.Service
 	ingresses          map[string]map[string]*affinity.Ingress
 	areIngressesDenied bool
-	optedOutNamespaces map[string]bool // namespaces that have opted out of node failover with a label
-	podIndex           *podIndex       `snapshot:"-"` // see indexedPods
+	optedOutNamespaces map[string]bool                  // namespaces that have opted out of node failover with a label
+	namespaceModes     map[string]v1alpha1.FailoverMode // those that have a mode
+	podIndex           *podIndex                        `snapshot:"-"` // see indexedPods
 }
 
 // NewObjectCache returns an empty ObjectCache.
@@ -61,13 +63,19 @@ func (o *ObjectCache) Put(object metav1.Object) bool {
 			!maps.Equal(old.Annotations, updated.Annotations) || !slices.Equal(old.Status.PodIPs, updated.Status.PodIPs) ||
 			pods.IsAgent(updated) && notRunningReason(old) != notRunningReason(updated)
 	case *corev1.Namespace:
-		delete(o.optedOutNamespaces, updated.Name)
-		if v1alpha1.OptsOut(updated.Labels) {
+		old, choice := o.NamespaceChoice(updated.Name), optout.Of(updated)
+		o.Delete(updated)
+		if choice.FailoverOff {
 			o.optedOutNamespaces = setEntry(o.optedOutNamespaces, updated.Name, true)
 		}
+		if choice.Mode != "" {
+			o.namespaceModes = setEntry(o.namespaceModes, updated.Name, choice.Mode)
+		}
+		return old != o.NamespaceChoice(updated.Name)
 	case *corev1.Service:
 		old := putNamespaced(o.services, updated.Namespace, updated.Name, updated)
-		return old == nil || !equality.Semantic.DeepEqual(old.Spec, updated.Spec) || !maps.Equal(old.Annotations, updated.Annotations)
+		return old == nil || !equality.Semantic.DeepEqual(old.Spec, updated.Spec) || !maps.Equal(old.Annotations, updated.Annotations) ||
+			optout.Of(old) != optout.Of(updated)
 	}
 	return false
 }
@@ -84,6 +92,7 @@ func (o *ObjectCache) Delete(object metav1.Object) {
 		delete(o.pods[deleted.Namespace], deleted.Name)
 	case *corev1.Namespace:
 		delete(o.optedOutNamespaces, deleted.Name)
+		delete(o.namespaceModes, deleted.Name)
 	case *corev1.Service:
 		delete(o.services[deleted.Namespace], deleted.Name)
 	}
@@ -104,9 +113,14 @@ func setEntry[V any](all map[string]V, key string, value V) map[string]V {
 	return all
 }
 
-// IsNamespaceOptedOut reports whether a namespace has opted out of the failover of nodes.
-func (o *ObjectCache) IsNamespaceOptedOut(namespace string) bool {
-	return o.optedOutNamespaces[namespace]
+// NamespaceChoice returns what the labels of a namespace say about moving clients.
+func (o *ObjectCache) NamespaceChoice(namespace string) optout.Choice {
+	return optout.Choice{Mode: o.namespaceModes[namespace], FailoverOff: o.optedOutNamespaces[namespace]}
+}
+
+// ServiceSelects reports whether a pod belongs to a Service, even while AcceptingLabel keeps it out.
+func ServiceSelects(s *corev1.Service, pod *corev1.Pod) bool {
+	return s.Spec.Type != corev1.ServiceTypeExternalName && selectorMatches(s.Spec.Selector, pod.Labels, true)
 }
 
 // Services iterates over the Services of a namespace, in no order.

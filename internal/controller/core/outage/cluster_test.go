@@ -175,13 +175,16 @@ func (w *testCluster) createAppPresence(app string, policy v1alpha1.FailoverPoli
 }
 
 // deriveWebPresence creates the derived Presence of the Service web, in mode Advise.
-func (w *testCluster) deriveWebPresence() {
+func (w *testCluster) deriveWebPresence(changes ...func(*v1alpha1.Presence)) {
 	p := &v1alpha1.Presence{ObjectMeta: objectMeta("shop", "web.derived"), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 		Service: "web", Overload: v1alpha1.OverloadSpec{Observers: 2}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise},
 	}}}
 	p.Labels = map[string]string{v1alpha1.DerivedLabel: "true"}
 	p.Status.FromService = &v1alpha1.ServiceSettings{
 		Service: "web", Selector: map[string]string{"app": "web"}, Port: intstr.FromInt32(8080), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
+	}
+	for _, change := range changes {
+		change(p)
 	}
 	w.apply(core.ObjectUpdate{Presence: p})
 }

@@ -32,7 +32,9 @@ type failedPod struct {
 	deleted bool
 	// presence is the last Presence of servers that selected the pod, or nil.
 	presence *v1alpha1.Presence
-	// serviceOptedOut is true if one of the pod's Services had the opt-out label when the pod last existed.
+	// serviceMode and serviceOptedOut are what the pod and its Services say: see choice. A deleted pod keeps its
+	// opt-outs, because its Services may be gone too.
+	serviceMode     v1alpha1.FailoverMode
 	serviceOptedOut bool
 }
 
@@ -46,6 +48,7 @@ func (rec *Reconciler) TrackPods(in Input) {
 			rec.index = nil
 		}
 	}
+	services := labelledServices{}
 	for node := range r.OutagesByNode {
 		if rec.podsByNode == nil {
 			rec.podsByNode = map[string]*failedNodePods{}
@@ -55,14 +58,14 @@ func (rec *Reconciler) TrackPods(in Input) {
 		}
 		all := rec.podsByNode[node]
 		if !r.Inventory.DiffersOnlyInStatuses(all.inventory) {
-			all.refresh(in, node, rec.indexedPods())
+			all.refresh(in, node, rec.indexedPods(), services)
 		}
 		all.inventory = r.Inventory // otherwise each node could keep another old inventory in memory
 	}
 }
 
-// refresh reads the pods of the node, and finds which of their addresses now belong to pods on other nodes.
-func (all *failedNodePods) refresh(in Input, node string, index *failedPodIndex) {
+// refresh reads the pods of the node and their opt-outs. It finds which of their addresses now belong to pods on other nodes.
+func (all *failedNodePods) refresh(in Input, node string, index *failedPodIndex, services labelledServices) {
 	if _, exists := in.Result.Inventory.Nodes[node]; exists || all.presence == nil {
 		all.presence = nodePresence(in, node)
 	}
@@ -80,6 +83,7 @@ func (all *failedNodePods) refresh(in Input, node string, index *failedPodIndex)
 	}
 	isElsewhere := func(p *corev1.Pod) bool { return p.Spec.NodeName != node && !cluster.IsPodFinished(p) }
 	for _, entry := range all.pods {
+		entry.addChoice(services.choiceFor(in, entry.pod))
 		for _, ip := range entry.pod.Status.PodIPs {
 			if slices.ContainsFunc(in.Objects.PodsWithIP(ip.IP), isElsewhere) {
 				all.reusedIPs[ip.IP] = true
@@ -89,13 +93,23 @@ func (all *failedNodePods) refresh(in Input, node string, index *failedPodIndex)
 	index.noteReusedIPs(all)
 }
 
-// NoteChange reports whether a changed or deleted object may concern a failed node. If the object is a pod, it also
-// marks the pod lists of those nodes as outdated.
+// NoteChange reports whether a changed or deleted object may concern a failed node. If the object is a pod or a
+// Service, it also marks the pod lists of those nodes as outdated.
 func (rec *Reconciler) NoteChange(object metav1.Object) (concernsOutage bool) {
-	pod, isPod := object.(*corev1.Pod)
-	if !isPod {
-		return rec.HasPodsIn(object.GetNamespace())
+	switch o := object.(type) {
+	case *corev1.Pod:
+		return rec.notePod(o)
+	case *corev1.Namespace:
+		return rec.HasPodsIn(o.Name)
+	case *corev1.Service:
+		for all := range rec.indexedPods().nodesByNamespace[o.Namespace] {
+			all.inventory = nil
+		}
 	}
+	return rec.HasPodsIn(object.GetNamespace())
+}
+
+func (rec *Reconciler) notePod(pod *corev1.Pod) (concernsOutage bool) {
 	if all := rec.podsByNode[pod.Spec.NodeName]; all != nil {
 		all.inventory, concernsOutage = nil, true
 	}
@@ -125,7 +139,7 @@ func (all *failedNodePods) sharesNameOrAddress(pod *corev1.Pod) bool {
 
 // HasPodsIn reports whether a failed node has had a pod in a namespace.
 func (rec *Reconciler) HasPodsIn(namespace string) bool {
-	return rec.indexedPods().namespaces[namespace]
+	return len(rec.indexedPods().nodesByNamespace[namespace]) > 0
 }
 
 // podPresence returns the Presence of this installation that selects a pod, or nil.

@@ -182,7 +182,7 @@ func TestWhichPodsAreMoved(t *testing.T) {
 		"a Service opts out": {prepare: func(w *testCluster) {
 			w.createService("web", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOutLabels })
 		}},
-		"one of two Services opts out": {wantOutOfService: []string{"web/web-2"}, prepare: func(w *testCluster) {
+		"one of two Services opts out": {prepare: func(w *testCluster) {
 			w.createService("admin", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOutLabels })
 		}},
 		"a label doesn't override a Presence": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
@@ -193,7 +193,7 @@ func TestWhichPodsAreMoved(t *testing.T) {
 			w.apply(core.ObjectUpdate{Presence: w.nodesPresence, Deleted: true})
 			w.createAppPresence("web", automaticPolicy)
 		}},
-		"a derived Presence that advises changes nothing": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: (*testCluster).deriveWebPresence},
+		"a derived Presence that advises changes nothing": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) { w.deriveWebPresence() }},
 		"a derived Presence that advises doesn't override a label": {prepare: func(w *testCluster) {
 			w.createService("web", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOutLabels })
 			w.deriveWebPresence()

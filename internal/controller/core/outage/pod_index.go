@@ -10,23 +10,22 @@ import (
 // thousands. Its pods only grow, so the Reconciler drops it when an outage ends.
 type failedPodIndex struct {
 	// nodesByKey has the nodes that have had a pod with this name or IP address.
-	nodesByKey map[string][]*failedNodePods
-	namespaces map[string]bool
+	nodesByKey       map[string][]*failedNodePods
+	nodesByNamespace map[string]map[*failedNodePods]bool
 	// withReusedIPs has exactly the nodes whose reusedIPs aren't empty.
 	withReusedIPs map[*failedNodePods]bool
-	// hasSeenOptOut is false only if no pod has failedPod.serviceOptedOut.
-	hasSeenOptOut bool
 }
 
 // indexedPods returns the index, and builds it on first use.
 func (rec *Reconciler) indexedPods() *failedPodIndex {
 	if rec.index == nil {
-		rec.index = &failedPodIndex{nodesByKey: map[string][]*failedNodePods{}, namespaces: map[string]bool{}, withReusedIPs: map[*failedNodePods]bool{}}
+		rec.index = &failedPodIndex{
+			nodesByKey: map[string][]*failedNodePods{}, nodesByNamespace: map[string]map[*failedNodePods]bool{}, withReusedIPs: map[*failedNodePods]bool{},
+		}
 		for _, all := range rec.podsByNode {
 			rec.index.noteReusedIPs(all)
 			for _, entry := range all.pods {
 				rec.index.add(all, entry.pod)
-				rec.index.hasSeenOptOut = rec.index.hasSeenOptOut || entry.serviceOptedOut
 			}
 		}
 	}
@@ -34,7 +33,10 @@ func (rec *Reconciler) indexedPods() *failedPodIndex {
 }
 
 func (idx *failedPodIndex) add(node *failedNodePods, pod *corev1.Pod) {
-	idx.namespaces[pod.Namespace] = true
+	if idx.nodesByNamespace[pod.Namespace] == nil {
+		idx.nodesByNamespace[pod.Namespace] = map[*failedNodePods]bool{}
+	}
+	idx.nodesByNamespace[pod.Namespace][node] = true
 	for _, key := range indexKeys(pod) {
 		if nodes := idx.nodesByKey[key]; !slices.Contains(nodes, node) {
 			idx.nodesByKey[key] = append(nodes, node)
@@ -56,13 +58,4 @@ func indexKeys(pod *corev1.Pod) []string {
 		keys = append(keys, ip.IP)
 	}
 	return keys
-}
-
-// mayHaveOptOuts reports whether optOutIndex.needsSurvey can be true for any node. Call it before the surveys of each
-// decision, so that it sees each label that they see.
-func (idx *failedPodIndex) mayHaveOptOuts(in Input, optOuts optOutIndex) bool {
-	for namespace := range idx.namespaces {
-		idx.hasSeenOptOut = idx.hasSeenOptOut || optOuts.hasOptOut(in, namespace)
-	}
-	return idx.hasSeenOptOut
 }

@@ -77,11 +77,10 @@ func (rec *Reconciler) Decide(in Input) Decision {
 			open[fo.Spec.Server] = append(open[fo.Spec.Server], fo)
 		}
 	}
-	services, optOuts, listed := serviceIndex{}, optOutIndex{}, findListedPods(in)
-	mayHaveOptOuts := rec.indexedPods().mayHaveOptOuts(in, optOuts)
+	services, listed := serviceIndex{}, findListedPods(in)
 	for node, failovers := range open {
 		canCreate := d.canCreateFailover(in, node)
-		if len(failovers) == 0 && !canCreate && !listed.hasPodOf(rec.podsByNode[node]) && (!mayHaveOptOuts || !optOuts.needsSurvey(in, rec.podsByNode[node])) {
+		if len(failovers) == 0 && !canCreate && !listed.hasPodOf(rec.podsByNode[node]) {
 			// Don't examine the node's pods and Services, because nothing would use the result. A failed zone can have
 			// thousands of such nodes.
 			continue

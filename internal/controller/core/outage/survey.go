@@ -67,8 +67,6 @@ func (rec *Reconciler) surveyNode(in Input, node string, services serviceIndex) 
 			for _, e := range services.of(in, entry.pod) {
 				affected[e.service] = append(affected[e.service], e)
 			}
-			// A deleted pod keeps its last known value. For any other pod, addService computes the value again.
-			entry.serviceOptedOut = entry.serviceOptedOut && entry.deleted
 		case v1alpha1.ModeAdvise:
 			survey.AdviseModePodCount++
 		}
@@ -91,43 +89,13 @@ func (rec *Reconciler) surveyNode(in Input, node string, services serviceIndex) 
 	return survey
 }
 
-// optOutIndex caches, for each namespace, whether one of its Services has the opt-out label. Each decision uses a
-// new one.
-type optOutIndex map[string]bool
-
-// needsSurvey reports whether a survey may change failedPod.serviceOptedOut for the pods of a node. The survey must
-// then run even if the node has no Failover yet. The pods may be deleted before a Failover begins, and the
-// EndpointSlices then no longer show which Services they belonged to.
-func (idx optOutIndex) needsSurvey(in Input, all *failedNodePods) bool {
-	if all == nil {
-		return false
-	}
-	for _, entry := range all.pods {
-		if idx.hasOptOut(in, entry.pod.Namespace) || entry.serviceOptedOut {
-			return true
-		}
-	}
-	return false
-}
-
-func (idx optOutIndex) hasOptOut(in Input, namespace string) bool {
-	found, known := idx[namespace]
-	if !known {
-		for service := range in.Objects.Services(namespace) {
-			found = found || v1alpha1.OptsOut(service.Labels)
-		}
-		idx[namespace] = found
-	}
-	return found
-}
-
 func isPaused(o metav1.Object) bool {
 	_, paused := o.GetAnnotations()[v1alpha1.PausedAnnotation]
 	return paused
 }
 
-// hasAutomaticFailover reports whether a Presence in Automatic mode selects the pod. Opt-out labels on
-// Namespaces and Services don't apply to such a pod.
+// hasAutomaticFailover reports whether a Presence in Automatic mode selects the pod. Labels then don't matter here:
+// those that apply to a Presence have already changed its mode.
 func (p *failedPod) hasAutomaticFailover() bool {
 	return p.presence != nil && p.presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic
 }
@@ -147,6 +115,7 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 			return v1alpha1.ModeOff
 		}
 	}
+	mode, choice := presence.Spec.Nodes.FailoverMode(), entry.choice().Within(in.Objects.NamespaceChoice(entry.pod.Namespace))
 	switch {
 	case isPaused(entry.pod):
 		return v1alpha1.ModeOff
@@ -154,10 +123,12 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 		// Include a heartbeat server only if severers run in the cluster. Without severers, the node's
 		// Failover could add nothing to the server's own Failover.
 		return v1alpha1.ModeAutomatic
-	case !in.HasEndpointSliceAdmission || in.Objects.IsNamespaceOptedOut(entry.pod.Namespace):
+	case !in.HasEndpointSliceAdmission || choice.FailoverOff || choice.Mode == v1alpha1.ModeOff:
 		return v1alpha1.ModeOff
+	case mode == v1alpha1.ModeAutomatic && choice.KeepsClients():
+		return v1alpha1.ModeAdvise
 	}
-	return presence.Spec.Nodes.FailoverMode()
+	return mode
 }
 
 // addService records which of the chosen pods are endpoints of a Service, and whether the Service can route their
@@ -181,8 +152,6 @@ func (n *failedNodeSurvey) addService(endpoints []podEndpoint, chosen map[types.
 	stillRoutes, hasOthers, headless := false, service.readyEndpoints > readyCount, service.Spec.ClusterIP == corev1.ClusterIPNone
 	for _, e := range endpoints {
 		switch entry := chosen[e.pod]; {
-		case v1alpha1.OptsOut(service.Labels) && !entry.hasAutomaticFailover():
-			entry.serviceOptedOut = true
 		case service.Spec.PublishNotReadyAddresses && headless:
 			// Skip the Service, because peers use it to find each other by DNS.
 		case service.Spec.PublishNotReadyAddresses:
@@ -234,7 +203,7 @@ func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting,
 		p.NoClientCanMove = true
 		n.ServicesUnableToReroute = append(n.ServicesUnableToReroute, "pod "+pod.Name)
 	}
-	if !entry.serviceOptedOut && (entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs()) {
+	if entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs() {
 		p.Addresses = sweepAddresses(entry.pod, reused)
 	}
 	n.Pods = append(n.Pods, p)
