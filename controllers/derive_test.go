@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -160,6 +161,44 @@ func TestServicesAreWatchedWithoutAPresence(t *testing.T) {
 	if env.getPresence("web").UID != own.UID {
 		t.Error("the user's Presence is gone")
 	}
+}
+
+func TestAnotherServiceOverrulesAPresence(t *testing.T) {
+	env := newTestEnv(t, 0)
+	namespace, service := env.createWatchedService()
+	waitFor := func(presence, mode, reason, kind, phrase string) {
+		t.Helper()
+		env.eventually(presence+" has the mode "+mode+", and a "+kind+" has the Event "+reason, func() bool {
+			var events eventsv1.EventList
+			return env.api.List(t.Context(), &events, client.InNamespace(env.namespace)) == nil && env.getPresence(presence).Status.Mode == mode &&
+				slices.ContainsFunc(events.Items, func(e eventsv1.Event) bool {
+					return e.Reason == reason && e.Regarding.Kind == kind && strings.Contains(e.Note, phrase)
+				})
+		})
+	}
+	env.setLabel(service, v1alpha1.ModeLabel, "Automatic")
+	env.setLabel(namespace, "rollcall.dev/Mode", "Automatic")
+	primary := &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "primary", Annotations: map[string]string{v1alpha1.ModeLabel: "Advise"}},
+		Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "web", "role": "primary"}, Ports: service.Spec.Ports},
+	}
+	env.create(primary)
+	pod := env.createProbedPod("web-0", "/ready", "secret")
+	env.startController("first")
+	waitFor("web.derived", "Automatic", "UnknownSpelling", "Namespace", "rollcall.dev/Mode")
+
+	t.Log("A pod becomes the primary")
+	env.setLabel(pod, "role", "primary")
+	waitFor("web.derived", "Advise", "ModeOverruled", "Service", "on the Service primary overrules the mode Automatic of the Service web")
+
+	t.Log("A user's Presence is overruled too, until the other Service is gone")
+	env.create(&v1alpha1.Presence{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
+		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web", Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}}},
+	})
+	waitFor("web", "Advise", "ModeOverruled", "Presence", "on the Service primary")
+	env.mustDelete(primary)
+	env.eventually("the mode is Automatic", func() bool { return env.getPresence("web").Status.Mode == "Automatic" })
 }
 
 func (env *testEnv) patchPresence(name, spec string) {

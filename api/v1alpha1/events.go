@@ -43,13 +43,23 @@ const (
 	// EventDuplicateClientID (Warning on a Presence): several devices use the same MQTT client ID, and disconnect
 	// each other. Give each device its own ID.
 	EventDuplicateClientID = "DuplicateClientID"
-	// EventUnknownMode (Warning on a Service): Rollcall only advises, because the label rollcall.dev/mode has an
-	// unknown value. Set it to Automatic, Advise or Off.
+	// EventUnknownMode (Warning on a Service): the label rollcall.dev/mode has an unknown value, which counts as Advise.
+	// Set it to Automatic, Advise or Off. A namespace with such a label gets this Event too.
 	EventUnknownMode = "UnknownMode"
+	// EventUnknownSpelling (Warning on a Service): a key for mode, failover or prestop has an unknown value, another
+	// spelling, or the wrong place. It can still opt out, but never in. The namespace or one pod with that key gets this
+	// Event too.
+	EventUnknownSpelling = "UnknownSpelling"
+	// EventUnknownInstallation (Warning on a Service): the label rollcall.dev/installation names a namespace in which
+	// Rollcall doesn't run. A namespace with such a label gets this Event instead.
+	EventUnknownInstallation = "UnknownInstallation"
+	// EventModeOverruled (Warning on a Service): another mode applies to the pods, because of another Service or of your
+	// own Presence. The message names both. If a Service overrules your Presence, the Presence gets this Event.
+	EventModeOverruled = "ModeOverruled"
 	// EventFailoverOff (Warning on a Service): Rollcall only advises, because the label rollcall.dev/failover is Off
 	// on the namespace, or on a Service of the same pods.
 	EventFailoverOff = "FailoverOff"
 	// EventTooManyPresences (Warning on a Service): the Service gets no derived Presence, because the installation
-	// has reached its limit of Presences.
+	// has reached its limit of Presences. One Service of each namespace gets this Event.
 	EventTooManyPresences = "TooManyPresences"
 )

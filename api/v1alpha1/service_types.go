@@ -15,7 +15,8 @@ const (
 	// With it, Rollcall can remove them again, and keep the fields that a user has added.
 	DerivedSettingsAnnotation = "rollcall.dev/derived-settings"
 	// ModeLabel on a Service or its namespace sets the mode of the Service's derived Presence: Automatic or
-	// Advise. With Off, the Service gets no Presence. The label of the Service wins.
+	// Advise. With Off, the Service gets no Presence. The label of the Service wins over that of its namespace.
+	// Advise or Off on any Service of a pod holds for that pod, also when its node fails.
 	ModeLabel = "rollcall.dev/mode"
 	// MaxServerPresences is the maximum number of Presences of servers in one installation.
 	MaxServerPresences = 1000
@@ -44,6 +45,11 @@ type ServiceSettings struct {
 	// +kubebuilder:validation:MaxLength=63
 	// +optional
 	PreStop PreStopEligibility `json:"preStop,omitempty"`
+	// Another Service of these pods that has the mode Advise or Off in its label. While it is set, the Presence only
+	// advises.
+	// +kubebuilder:validation:MaxLength=63
+	// +optional
+	OverruledBy string `json:"overruledBy,omitempty"`
 	// Why Rollcall can't use the Service, or the readiness probe.
 	// +kubebuilder:validation:MaxLength=1024
 	// +optional
@@ -81,8 +87,8 @@ func (p *Presence) ServiceProblem() string {
 }
 
 // Resolved returns the Presence with the settings that are in effect. For servers.service, that is a copy
-// with the selector, the port and the probe of status.fromService. Otherwise it is p. Don't write the result
-// to the API server.
+// with the selector, the port and the probe of status.fromService. If another Service overrules the Presence,
+// the copy only advises. Without servers.service, the result is p. Don't write it to the API server.
 //
 // The selector stays empty while there is a ServiceProblem. The Presence then selects no pods.
 func (p *Presence) Resolved() *Presence {
@@ -101,5 +107,19 @@ func (p *Presence) Resolved() *Presence {
 		servers.Probe = from.Probe
 		servers.Overload.AnswerTime.Duration = max(servers.Overload.AnswerTime.Duration, from.Timeout.Duration)
 	}
+	if from.OverruledBy != "" {
+		servers.adviseOnly()
+	}
 	return &resolved
+}
+
+// adviseOnly turns each mode Automatic into Advise. It changes nothing that s shares with its original.
+func (s *ServersSpec) adviseOnly() {
+	if s.Failover.Mode == ModeAutomatic {
+		s.Failover.Mode = ModeAdvise
+	}
+	if s.Rebalance != nil && s.Rebalance.Mode == ModeAutomatic {
+		s.Rebalance = s.Rebalance.DeepCopy()
+		s.Rebalance.Mode = ModeAdvise
+	}
 }

@@ -68,10 +68,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer d.queue.ShutDown()
 	defer context.AfterFunc(ctx, d.queue.ShutDown)()
-	kinds := []client.Object{&v1alpha1.Presence{}, &corev1.Service{}, &corev1.Pod{}}
-	if cfg.WatchServices {
-		kinds = append(kinds, &corev1.Namespace{})
-	}
+	kinds := []client.Object{&v1alpha1.Presence{}, &corev1.Service{}, &corev1.Pod{}, &corev1.Namespace{}}
 	if cfg.AddsPreStop {
 		kinds = append(kinds, &appsv1.Deployment{}, &appsv1.StatefulSet{})
 	}

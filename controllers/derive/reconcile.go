@@ -5,12 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -28,6 +30,8 @@ const (
 	fieldOwner = client.FieldOwner("rollcall-derive")
 	// requestTimeout keeps one request from holding up all namespaces.
 	requestTimeout = 10 * time.Second
+	// maxNoteBytes is the API server's limit for the message of an Event.
+	maxNoteBytes = 1024
 )
 
 // errPodsUnread means that pods came or went during a reconciliation. That is normal in a rollout.
@@ -56,15 +60,25 @@ func (d *deriver) reconcile(ctx context.Context, namespace string) error {
 	return err
 }
 
-// plan returns the plan for a namespace. It also logs each of the plan's notices, and records it as an Event of the
-// Service.
+// plan returns the plan for a namespace, and reports its notices.
 func (d *deriver) plan(namespace string) (plan derivation.Plan) {
 	d.withPlanner(func(p *derivation.Planner) { plan = p.Plan(namespace) })
 	for _, n := range plan.Notices {
-		d.Logger.Warn("A Service isn't watched as its labels ask", "service", namespace+"/"+n.Service.Name, "reason", n.Reason, "message", n.Message)
-		d.Recorder.Eventf(n.Service, nil, corev1.EventTypeWarning, n.Reason, "Derive", "%s", n.Message)
+		d.report(namespace, n)
 	}
 	return plan
+}
+
+// report logs a notice, and records it as an Event.
+func (d *deriver) report(namespace string, n derivation.Notice) {
+	d.Logger.Warn("Rollcall doesn't do what the labels of an object ask for", "namespace", namespace, "name", n.Object.GetName(), "reason", n.Reason, "message", n.Message)
+	var regarding runtime.Object = n.Object
+	if ns, isNamespace := n.Object.(*corev1.Namespace); isNamespace {
+		// The Event would otherwise be in the namespace default, where the owner doesn't look.
+		regarding = &corev1.ObjectReference{APIVersion: "v1", Kind: "Namespace", Namespace: ns.Name, Name: ns.Name, UID: ns.UID, ResourceVersion: ns.ResourceVersion}
+	}
+	note := strings.ToValidUTF8(n.Message[:min(len(n.Message), maxNoteBytes)], "")
+	d.Recorder.Eventf(regarding, n.Related, corev1.EventTypeWarning, n.Reason, "Derive", "%s", note)
 }
 
 // forEach sends a request for each item. It returns the first error, because the others usually have the same

@@ -27,6 +27,7 @@ type fakeCluster struct {
 	objects   map[string]metav1.Object // by kind, namespace and name
 	lastUID   int64
 	performed []string
+	messages  []string // of all notices
 }
 
 var watching = Config{Installation: v1alpha1.Installation{Namespace: "rc"}, WatchServices: true}
@@ -117,7 +118,8 @@ func (c *fakeCluster) perform(namespace string, plan Plan) (hasRead bool) {
 		c.put(updated)
 	}
 	for _, n := range plan.Notices {
-		note(n.Reason, n.Service.Name)
+		note(n.Reason, n.Object.GetName())
+		c.messages = append(c.messages, n.Message)
 	}
 	for _, name := range plan.Read {
 		note("read")

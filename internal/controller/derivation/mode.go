@@ -1,92 +1,131 @@
 package derivation
 
 import (
-	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/optout"
 )
 
-// Notice tells the owner of a Service why Rollcall doesn't do what the labels ask for.
-type Notice struct {
-	Service         *corev1.Service
-	Reason, Message string
+// objection is an opt-out that holds for some pods, whichever other Services select them.
+type objection struct {
+	optout.Choice
+	service *corev1.Service // nil if the pods themselves opt out
 }
 
-type noticeKey struct {
-	service types.UID
-	message string
-}
-
-// parseMode reads a value of ModeLabel. An empty or unknown value means Advise. YAML reads Off as false, so
-// it accepts that too.
-func parseMode(value string) (mode v1alpha1.FailoverMode, known bool) {
-	switch strings.ToLower(value) {
-	case "automatic":
-		return v1alpha1.ModeAutomatic, true
-	case "off", "false":
-		return v1alpha1.ModeOff, true
-	}
-	return v1alpha1.ModeAdvise, value == "" || strings.EqualFold(value, string(v1alpha1.ModeAdvise))
-}
-
-// labelledMode returns the mode that ModeLabel asks for. If it doesn't know the label's value, it returns
-// that as unknown.
-func labelledMode(s *corev1.Service, ns *corev1.Namespace) (mode v1alpha1.FailoverMode, unknown string) {
-	value := cmp.Or(s.Labels[v1alpha1.ModeLabel], ns.Labels[v1alpha1.ModeLabel])
-	mode, known := parseMode(value)
-	if known {
-		return mode, ""
-	}
-	return mode, value
-}
-
-// modeOf returns the mode of a candidate's Presence, with a notice if the labels ask for another one.
-func (claims podClaims) modeOf(c candidate, ns *corev1.Namespace) (v1alpha1.FailoverMode, []Notice) {
-	mode, unknown := labelledMode(c.Service, ns)
-	switch {
-	case unknown != "":
-		return mode, []Notice{{c.Service, v1alpha1.EventUnknownMode, fmt.Sprintf(
-			"Rollcall only advises, because it doesn't know the mode %q. Set the label %s of the Service or its namespace to Automatic, Advise or Off.", unknown, v1alpha1.ModeLabel)}}
-	case mode == v1alpha1.ModeAutomatic && (v1alpha1.OptsOut(ns.Labels) || c.overlaps(claims.optedOut)):
-		// In mode Automatic, a Presence would move the clients of a failed node in spite of the label.
-		return v1alpha1.ModeAdvise, []Notice{{c.Service, v1alpha1.EventFailoverOff, fmt.Sprintf(
-			"Rollcall only advises, because the namespace or a Service of these pods has the label %s=Off. To have clients moved, remove that label.", v1alpha1.FailoverLabel)}}
-	}
-	return mode, nil
-}
-
-// unreported returns the notices that the last plan didn't find.
-func (ns *namespace) unreported(notices []Notice) (fresh []Notice) {
-	reported := map[noticeKey]bool{}
-	for _, n := range notices {
-		key := noticeKey{n.Service.UID, n.Message}
-		reported[key] = true
-		if !ns.reported[key] {
-			fresh = append(fresh, n)
+// objections returns the opt-outs of the pods and of their Services. Only a Service's own labels count: a Service
+// without labels must not undo that another one overrides the namespace.
+func (ns *namespace) objections(cohorts []*cohort) (all []objection) {
+	add := func(o objection) {
+		if o.KeepsClients() && !slices.Contains(all, o) {
+			all = append(all, o)
 		}
 	}
-	ns.reported = reported
-	return fresh
+	for _, c := range cohorts {
+		for _, selector := range c.selectors {
+			if name, isService := strings.CutPrefix(selector, serviceSelector("")); isService {
+				add(objection{optout.Of(ns.services[name]), ns.services[name]})
+			}
+		}
+		add(objection{Choice: optout.Of(c.anyPod())})
+	}
+	return all
 }
 
-// limitNotice returns one notice for the whole installation when Services begin to wait for a place. waiting
-// is a Service of the namespace that waits, or nil.
-func (p *Planner) limitNotice(namespace string, waiting *corev1.Service) []Notice {
-	if waiting == nil {
-		delete(p.waitingForPlace, namespace)
+// choice returns what the labels of the namespace say.
+func (ns *namespace) choice() optout.Choice {
+	if ns.object == nil {
+		return optout.Choice{}
+	}
+	return optout.Of(ns.object)
+}
+
+// decideMode sets the mode of a candidate's Presence. A Presence has one mode for all its pods, so an opt-out for one
+// of them is enough.
+func (c *candidate) decideMode(ns *namespace) {
+	c.objections = ns.objections(c.cohorts)
+	choice := c.asked
+	for _, o := range c.objections {
+		choice = choice.And(o.Choice)
+	}
+	c.mode = v1alpha1.ModeAdvise
+	if choice.IsAutomatic() || choice.Mode == v1alpha1.ModeOff {
+		c.mode = choice.Mode
+	}
+}
+
+// reportOverruling says why a Service that asks for the mode Automatic doesn't get it.
+func (c *candidate) reportOverruling(ns *namespace, notices *noticeList) {
+	if c.asked.Mode != v1alpha1.ModeAutomatic {
+		return
+	}
+	if ns.choice().FailoverOff {
+		notices.add(Notice{Object: c.Service, Reason: v1alpha1.EventFailoverOff, Message: fmt.Sprintf(
+			"Rollcall moves no clients of this Service, because its namespace opts out with %s. To have them moved, remove that key.", v1alpha1.FailoverLabel)})
+	}
+	for _, o := range c.objections {
+		notices.add(o.notice(c.Service, "the Service "+c.Name))
+	}
+}
+
+// notice reports the objection on the object that it overrules.
+func (o objection) notice(overruled Object, name string) Notice {
+	n, source := Notice{Object: overruled, Reason: v1alpha1.EventModeOverruled}, "some of its pods"
+	if o.service != nil {
+		n.Related, source = o.service, "the Service "+o.service.Name
+	}
+	key := v1alpha1.ModeLabel + "=" + string(o.Mode)
+	if o.Mode != v1alpha1.ModeAdvise && o.Mode != v1alpha1.ModeOff {
+		n.Reason, key = v1alpha1.EventFailoverOff, v1alpha1.FailoverLabel+"=Off"
+	}
+	n.Message = fmt.Sprintf("%s on %s overrules the mode Automatic of %s, so Rollcall moves no clients. An opt-out holds for a pod in all its Services. "+
+		"Remove it, or use a Service that selects none of these pods.", key, source, name)
+	return n
+}
+
+// overrulingService returns the name of a Service whose mode keeps a user's Presence from acting, or "". The Presence
+// replaces the labels of the Service that it names, but not those of the other Services of its pods.
+func (ns *namespace) overrulingService(p *v1alpha1.Presence, cohorts []*cohort) string {
+	for _, o := range ns.objectionsToOwn(p, cohorts) {
+		if overrules(o, p) {
+			return o.service.Name
+		}
+	}
+	return ""
+}
+
+// objectionsToOwn returns the Services with the mode Advise or Off whose pods a user's Presence would act on.
+// FailoverLabel never applies to such a Presence.
+func (ns *namespace) objectionsToOwn(p *v1alpha1.Presence, cohorts []*cohort) []objection {
+	s := p.Spec.Servers
+	if IsManaged(p) || s.Failover.Mode != v1alpha1.ModeAutomatic && (s.Rebalance == nil || s.Rebalance.Mode != v1alpha1.ModeAutomatic) {
 		return nil
 	}
-	isFirst := len(p.waitingForPlace) == 0
-	p.waitingForPlace[namespace] = true
-	if !isFirst {
-		return nil
+	return slices.DeleteFunc(ns.objections(cohorts), func(o objection) bool {
+		return o.service == nil || o.Mode != v1alpha1.ModeAdvise && o.Mode != v1alpha1.ModeOff
+	})
+}
+
+// overrules is false for a Presence with a selector, which replaces the labels of all Services of its pods.
+func overrules(o objection, p *v1alpha1.Presence) bool {
+	return p.Spec.Servers.Service != "" && p.Spec.Servers.Service != o.service.Name
+}
+
+// reportOwnPresence says which one wins where a user's Presence and the label of a Service disagree.
+func (ns *namespace) reportOwnPresence(p *v1alpha1.Presence, cohorts []*cohort, notices *noticeList) {
+	all, isOverruled := ns.objectionsToOwn(p, cohorts), ns.overrulingService(p, cohorts) != ""
+	for _, o := range all {
+		switch {
+		case overrules(o, p):
+			notices.add(o.notice(p, "the Presence "+p.Name))
+		case !isOverruled:
+			notices.add(Notice{Object: o.service, Related: p, Reason: v1alpha1.EventModeOverruled, Message: fmt.Sprintf(
+				"The Presence %s overrules the mode %s of the Service %s, so Rollcall can move its clients. To stop that, delete the Presence or change its mode.",
+				p.Name, o.Mode, o.service.Name)})
+		}
 	}
-	return []Notice{{waiting, v1alpha1.EventTooManyPresences, fmt.Sprintf(
-		"Rollcall doesn't watch this Service and maybe others, because an installation has at most %d Presences of servers. Label unimportant Services or namespaces with %s=Off.",
-		v1alpha1.MaxServerPresences, v1alpha1.ModeLabel)}}
 }

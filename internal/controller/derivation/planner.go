@@ -36,11 +36,7 @@ type Planner struct {
 	cfg        Config
 	namespaces map[string]*namespace
 	changed    map[string]bool // the namespaces that need a new plan
-	// counted are the Presences that count toward v1alpha1.MaxServerPresences.
-	counted   map[types.NamespacedName]*v1alpha1.Presence
-	countGrew bool // since the last TakeChanged
-	// waitingForPlace are the namespaces in which the limit leaves a Service without a Presence.
-	waitingForPlace map[string]bool
+	places     places
 }
 
 // namespace holds the objects of one namespace, by name.
@@ -60,7 +56,7 @@ type namespace struct {
 func NewPlanner(cfg Config) *Planner {
 	return &Planner{
 		cfg: cfg, namespaces: map[string]*namespace{}, changed: map[string]bool{},
-		counted: map[types.NamespacedName]*v1alpha1.Presence{}, waitingForPlace: map[string]bool{},
+		places: places{claims: map[string][]*v1alpha1.Presence{}, stale: map[string]bool{}},
 	}
 }
 
@@ -89,7 +85,7 @@ func (p *Planner) Put(o metav1.Object) {
 		w := prestop.WorkloadOf(o)
 		changed, ns.workloads[w.WorkloadRef] = ns.workloads[w.WorkloadRef] != w, w
 	case *corev1.Namespace:
-		changed, ns.object = ns.object == nil || !maps.Equal(ns.object.Labels, o.Labels), o
+		changed, ns.object = ns.object == nil || !sameMetadata(ns.object, o), o
 	case *corev1.Service:
 		old := ns.services[o.Name]
 		ns.services[o.Name] = o
@@ -101,12 +97,10 @@ func (p *Planner) Put(o metav1.Object) {
 		}
 		old := ns.presences[o.Name]
 		ns.presences[o.Name] = o
-		p.count(o, p.cfg.Installation.Owns(o))
-		changed = old == nil || !sameMetadata(old, o) || !maps.Equal(old.Annotations, o.Annotations) ||
-			!equality.Semantic.DeepEqual(old.Status.FromService, o.Status.FromService)
+		changed = old == nil || !sameMetadata(old, o) || !equality.Semantic.DeepEqual(old.Status.FromService, o.Status.FromService)
 	}
 	if changed {
-		p.changed[name] = true
+		p.changed[name], p.places.stale[name] = true, true
 	}
 }
 
@@ -126,53 +120,27 @@ func (p *Planner) Delete(o metav1.Object) {
 	case *v1alpha1.Presence:
 		changed = ns.presences[o.Name] != nil
 		delete(ns.presences, o.Name)
-		p.count(o, false)
 	}
 	if ns.object == nil && len(ns.services)+len(ns.presences)+len(ns.workloads)+len(ns.pods.all) == 0 {
 		delete(p.namespaces, name)
-		delete(p.waitingForPlace, name)
+		if p.places.claims[name] != nil {
+			p.places.stale[name] = true
+			p.sharePlaces() // no plan follows for this namespace
+		}
 	} else if changed {
-		p.changed[name] = true
+		p.changed[name], p.places.stale[name] = true, true
 	}
 }
 
 func sameMetadata(a, b metav1.Object) bool {
 	return a.GetUID() == b.GetUID() && a.GetGeneration() == b.GetGeneration() && maps.Equal(a.GetLabels(), b.GetLabels()) &&
+		maps.Equal(a.GetAnnotations(), b.GetAnnotations()) &&
 		a.GetDeletionTimestamp().Equal(b.GetDeletionTimestamp()) && equality.Semantic.DeepEqual(a.GetOwnerReferences(), b.GetOwnerReferences())
-}
-
-// count records whether a Presence counts toward the limit.
-func (p *Planner) count(presence *v1alpha1.Presence, counts bool) {
-	key := types.NamespacedName{Namespace: presence.Namespace, Name: presence.Name}
-	if counts {
-		p.countGrew = p.countGrew || p.counted[key] == nil
-		p.counted[key] = presence
-		return
-	}
-	delete(p.counted, key)
-	if len(p.counted) < v1alpha1.MaxServerPresences {
-		maps.Copy(p.changed, p.waitingForPlace)
-	}
-}
-
-// beyondLimit returns the derived Presences that must make room for users' Presences.
-func (p *Planner) beyondLimit() []*v1alpha1.Presence {
-	if len(p.counted) <= v1alpha1.MaxServerPresences {
-		return nil
-	}
-	last := slices.SortedFunc(maps.Values(p.counted), v1alpha1.ComparePrecedence)[v1alpha1.MaxServerPresences:]
-	return slices.DeleteFunc(last, func(presence *v1alpha1.Presence) bool { return !IsManaged(presence) })
 }
 
 // TakeChanged returns the sorted namespaces that need a new plan, and forgets them. A pod changes its
 // namespace only if it is the first or the last of its revision that a selector matches.
 func (p *Planner) TakeChanged() []string {
-	if p.countGrew {
-		p.countGrew = false
-		for _, presence := range p.beyondLimit() {
-			p.changed[presence.Namespace] = true
-		}
-	}
 	names := slices.Sorted(maps.Keys(p.changed))
 	clear(p.changed)
 	return names

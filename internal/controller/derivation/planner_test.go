@@ -21,6 +21,8 @@ func TestWhichServicesGetAPresence(t *testing.T) {
 	byExpression.Spec.Servers.Selector.MatchExpressions = []metav1.LabelSelectorRequirement{{Key: "app", Operator: metav1.LabelSelectorOpExists}}
 	deleting := web("")
 	deleting.DeletionTimestamp = new(metav1.Unix(1, 0))
+	other := barePod("server-0", "app.kubernetes.io/name=rollcall", "/")
+	other.Namespace = "other"
 	const advises, acts = "create web.derived Advise", "create web.derived Automatic"
 	for _, tt := range []struct {
 		name    string
@@ -52,8 +54,23 @@ func TestWhichServicesGetAPresence(t *testing.T) {
 		{"a Service for clients wins over one for metrics", objects{service("metrics", "app=web", ""), peers("")}, "create peers.derived Advise"},
 		{"a labelled Service wins", objects{web(""), peers("/mode=Automatic")}, "create peers.derived Automatic"},
 		{"the wider selector wins", objects{service("canary", "app=web,pod-template-hash=a", ""), web("")}, advises},
-		{"a Service of another installation", objects{web("/installation=other"), peers("")}, ""},
-		{"a namespace of another installation", objects{shop("/installation=other"), web("")}, ""},
+		{"a Service of another installation", objects{other, web("/installation=other"), peers("")}, ""},
+		{"a namespace of another installation", objects{other, shop("/installation=other"), web("")}, ""},
+		{"a Service names no installation", objects{web("/mode=Automatic,/installation=rollcall")}, "UnknownInstallation web"},
+		{"a namespace names no installation", objects{shop("/installation=rollcall"), web("")}, "UnknownInstallation shop"},
+		{"Advise on a newer Service holds", objects{web("/mode=Automatic"), peers("/mode=Advise")}, advises + ", ModeOverruled web"},
+		{"Advise on a Service of some pods holds", objects{web("/mode=Automatic"), service("a", "app=web,pod-template-hash=a", "/mode=Advise")}, advises + ", ModeOverruled web"},
+		{"Advise on a Service of other pods doesn't matter", objects{web("/mode=Automatic"), service("db", "app=db", "/mode=Advise")}, acts},
+		{"Off on another Service is reported", objects{shop("/mode=Automatic"), web(""), peers("/mode=Off")}, "ModeOverruled web"},
+		{"an unlabelled Service is no Advise", objects{shop("/mode=Advise"), web("/mode=Automatic"), peers("")}, acts},
+		{"an unknown mode of another Service holds", objects{web("/mode=Automatic"), peers("/mode=no")}, advises + ", UnknownMode peers, ModeOverruled web"},
+		{"an unknown mode of the namespace", objects{shop("/mode=no"), web("")}, advises + ", UnknownMode shop, UnknownMode web"},
+		{"an unknown value of failover opts out", objects{web("/mode=Automatic,/failover=no")}, advises + ", UnknownSpelling web, FailoverOff web"},
+		{"a key in another case opts out", objects{shop("/mode=Automatic"), web("/Mode=Off")}, "UnknownSpelling web"},
+		{"also on the namespace", objects{shop("/mode=Automatic,/Mode=Off"), web("")}, "UnknownSpelling shop"},
+		{"a key in another case doesn't opt in", objects{web("/Mode=Automatic")}, advises + ", UnknownSpelling web"},
+		{"an annotation opts out", objects{shop("/mode=Automatic"), annotated(web(""), "/mode=Off")}, "UnknownSpelling web"},
+		{"also of the namespace", objects{annotated(shop(""), "/failover=Off"), web("/mode=Automatic")}, advises + ", UnknownSpelling shop, FailoverOff web"},
 		{"another installation has derived one", objects{web(""), peers(""), byService("peers.derived", "peers", "/derived=true,/installation=other")}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -152,26 +169,6 @@ func TestMostChangesNeedNoPlan(t *testing.T) {
 			t.Errorf("with WatchServices %v, %v need a plan", cfg.WatchServices, changed)
 		}
 	}
-}
-
-func TestLimitIsKeptAndReportedOnce(t *testing.T) {
-	c := newFakeCluster(t, watching)
-	elsewhere := func(i int) *v1alpha1.Presence {
-		p := bySelector(fmt.Sprint("own-", i), "a=b", "")
-		p.Namespace = "elsewhere"
-		return p
-	}
-	for i := range v1alpha1.MaxServerPresences - 1 {
-		c.put(elsewhere(i))
-	}
-	for _, name := range []string{"a", "b", "c"} {
-		c.put(service(name, "app="+name, ""), barePod(name, "app="+name, "/"+name))
-	}
-	c.expect("one place is free", "create a.derived Advise, TooManyPresences b, read, status a.derived /a")
-	c.put(elsewhere(-1))
-	c.expect("a user needs the place", "delete a.derived")
-	c.delete(elsewhere(0), elsewhere(1))
-	c.expect("two places are free", "create a.derived Advise, create b.derived Advise, status a.derived /a, read, status b.derived /b")
 }
 
 func TestPresenceNamesAreValidAndDistinct(t *testing.T) {

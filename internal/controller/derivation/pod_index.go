@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/rollcall-dev/rollcall/internal/optout"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
@@ -33,8 +34,8 @@ type namedSelector struct {
 	name string
 }
 
-// cohort is a set of pods that have the same revision, and that the same selectors match. It is never empty,
-// and has at least one selector.
+// cohort is a set of pods that have the same revision and opt-outs, and that the same selectors match. It is never
+// empty, and has at least one selector.
 type cohort struct {
 	selectors []string // sorted
 	pods      map[string]*corev1.Pod
@@ -42,7 +43,7 @@ type cohort struct {
 	spec *podSpec
 }
 
-type cohortKey struct{ revision, selectors string }
+type cohortKey struct{ revision, selectors, optOuts string }
 
 // revisionLabels hold a hash of the pod's template. The last one is that of Argo Rollouts.
 var revisionLabels = []string{appsv1.DefaultDeploymentUniqueLabelKey, appsv1.ControllerRevisionHashLabelKey, "rollouts-pod-template-hash"}
@@ -111,7 +112,17 @@ func (x *podIndex) cohortOf(pod *corev1.Pod) (key cohortKey, selectors []string)
 		return key, nil
 	}
 	slices.Sort(selectors)
-	return cohortKey{revisionOf(pod), strings.Join(selectors, " ")}, selectors
+	return cohortKey{revisionOf(pod), strings.Join(selectors, " "), optOutsOf(pod)}, selectors
+}
+
+// optOutsOf returns a text that differs for pods that need different plans. Any opt-out of a pod that matters to a plan
+// is a mistake, because only PreStopAnnotation belongs on a pod.
+func optOutsOf(pod *corev1.Pod) string {
+	var text strings.Builder
+	for _, m := range optout.Mistakes(pod) {
+		text.WriteString(m.Message)
+	}
+	return text.String()
 }
 
 func (x *podIndex) join(key cohortKey, selectors []string, pod *corev1.Pod) (began bool) {
@@ -157,7 +168,7 @@ func (x *podIndex) selectCohorts(selectors map[string]metav1.LabelSelector) map[
 	}
 	selected := map[string][]*cohort{}
 	for _, key := range slices.SortedFunc(maps.Keys(x.cohorts), func(a, b cohortKey) int {
-		return cmp.Or(strings.Compare(a.revision, b.revision), strings.Compare(a.selectors, b.selectors))
+		return cmp.Or(strings.Compare(a.revision, b.revision), strings.Compare(a.selectors, b.selectors), strings.Compare(a.optOuts, b.optOuts))
 	}) {
 		for _, name := range x.cohorts[key].selectors {
 			selected[name] = append(selected[name], x.cohorts[key])

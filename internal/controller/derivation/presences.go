@@ -13,6 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/optout"
 )
 
 // nameSuffix ends the name of each derived Presence. The name of a Service has no dot, so a Presence that a
@@ -37,11 +39,18 @@ func IsDerivedName(name string) bool { return strings.HasSuffix(name, nameSuffix
 // user's copy of a derived Presence has it too.
 func IsManaged(p *v1alpha1.Presence) bool { return p.IsDerived() && IsDerivedName(p.Name) }
 
-// candidate is a Service that gets a derived Presence, unless its pods or the last place are taken.
+// candidate is a Service that gets a derived Presence, unless its pods opt out or are taken, or no place is left.
 type candidate struct {
 	*corev1.Service
+	asked    optout.Choice      // what the Service and its namespace say
 	existing *v1alpha1.Presence // its derived Presence, or nil
 	cohorts  []*cohort
+
+	objections []objection
+	mode       v1alpha1.FailoverMode // with the objections
+	// belongsToOthers is true if a user's Presence or another installation decides about some of the pods.
+	belongsToOthers bool
+	getsPresence    bool // if it has a place
 }
 
 // candidates returns the Services of this installation that Rollcall can use, and that no label turns off.
@@ -49,61 +58,78 @@ func (p *Planner) candidates(ns *namespace) (all []candidate) {
 	if !p.cfg.WatchServices || ns.object == nil {
 		return nil
 	}
+	ofNamespace := ns.choice()
 	for _, s := range ns.services {
-		mode, _ := labelledMode(s, ns.object)
-		if mode != v1alpha1.ModeOff && s.DeletionTimestamp == nil && serviceProblem(s.Name, s) == "" && p.cfg.Installation.OwnsName(installationOf(s, ns.object)) {
-			all = append(all, candidate{Service: s})
+		asked := optout.Of(s).Within(ofNamespace)
+		if asked.Mode != v1alpha1.ModeOff && s.DeletionTimestamp == nil && serviceProblem(s.Name, s) == "" && p.cfg.Installation.OwnsName(ns.installationOf(s)) {
+			all = append(all, candidate{Service: s, asked: asked})
 		}
 	}
 	return all
 }
 
 // installationOf returns the value of InstallationLabel that applies to a Service.
-func installationOf(s *corev1.Service, ns *corev1.Namespace) string {
-	return cmp.Or(v1alpha1.InstallationOf(s), v1alpha1.InstallationOf(ns))
+func (ns *namespace) installationOf(s *corev1.Service) string {
+	if own := v1alpha1.InstallationOf(s); own != "" || ns.object == nil {
+		return own
+	}
+	return v1alpha1.InstallationOf(ns.object)
 }
 
-// planPresences adds the changes of derived Presences to a plan. selected are the cohorts by selector.
+// waitsForLabels reports whether the labels of the namespace decide, and haven't arrived yet.
+func (p *Planner) waitsForLabels(ns *namespace) bool { return p.cfg.WatchServices && ns.object == nil }
+
+// planPresences adds the changes of derived Presences and the notices to a plan. selected are the cohorts by selector.
 func (p *Planner) planPresences(plan *Plan, name string, selected map[string][]*cohort) {
+	p.sharePlaces()
 	ns := p.namespaces[name]
-	if p.cfg.WatchServices && ns.object == nil {
-		return // the labels of the namespace decide, and haven't arrived yet
+	if p.waitsForLabels(ns) {
+		return
 	}
-	unwanted := map[string]*v1alpha1.Presence{} // by name
-	for _, presence := range ns.presences {
-		if IsManaged(presence) && p.cfg.Installation.Owns(presence) {
-			unwanted[presence.Name] = presence
-		}
-	}
-	claims, beyondLimit := p.claimsOfOthers(ns, selected), p.beyondLimit()
-	var notices []Notice
+	unwanted, notices := p.derivedPresences(ns), &noticeList{found: map[noticeKey]bool{}, reported: ns.reported}
+	p.reportLabels(ns, selected, notices)
 	var waiting *corev1.Service
-	for _, c := range p.rankedCandidates(ns, selected, unwanted) {
-		if !claims.tryClaim(c) {
+	for _, c := range p.rankedCandidates(ns, selected) {
+		if !c.belongsToOthers {
+			c.reportOverruling(ns, notices)
+		}
+		if !c.getsPresence {
 			continue
 		}
-		mode, notice := claims.modeOf(c, ns.object)
-		wanted := newPresence(c.Service, installationOf(c.Service, ns.object), mode)
-		template := p.templateFor(mode)
+		wanted, template := newPresence(c.Service, ns.installationOf(c.Service), c.mode), p.templateFor(c.mode)
 		template.applyToNew(wanted)
 		switch {
-		case c.existing != nil && !slices.Contains(beyondLimit, c.existing):
+		case p.places.beyond[cluster.KeyOf(wanted)]:
+			waiting = cmp.Or(waiting, c.Service)
+		case c.existing == nil:
+			plan.Create = append(plan.Create, wanted)
+		default:
 			delete(unwanted, wanted.Name)
 			if !hasModeAndOwner(c.existing, wanted) || !template.isAppliedTo(c.existing) {
 				plan.Update = append(plan.Update, Update{wanted, mergePatch(c.existing, wanted)})
 			}
-		case c.existing != nil || len(p.counted)+len(plan.Create) >= v1alpha1.MaxServerPresences:
-			waiting = cmp.Or(waiting, c.Service)
-			continue
-		case ns.presences[wanted.Name] == nil:
-			plan.Create = append(plan.Create, wanted)
 		}
-		notices = append(notices, notice...)
 	}
 	for _, key := range slices.Sorted(maps.Keys(unwanted)) {
 		plan.Delete = append(plan.Delete, unwanted[key])
 	}
-	plan.Notices = append(ns.unreported(notices), p.limitNotice(name, waiting)...)
+	if waiting != nil {
+		notices.add(Notice{Object: waiting, Reason: v1alpha1.EventTooManyPresences, Message: fmt.Sprintf(
+			"Rollcall doesn't watch this Service and maybe others of its namespace, because an installation has at most %d Presences of servers. "+
+				"Label unimportant Services or namespaces with %s=Off.", v1alpha1.MaxServerPresences, v1alpha1.ModeLabel)})
+	}
+	plan.Notices, ns.reported = notices.fresh, notices.found
+}
+
+// derivedPresences returns those of this installation, by name.
+func (p *Planner) derivedPresences(ns *namespace) map[string]*v1alpha1.Presence {
+	all := map[string]*v1alpha1.Presence{}
+	for name, presence := range ns.presences {
+		if IsManaged(presence) && p.cfg.Installation.Owns(presence) {
+			all[name] = presence
+		}
+	}
+	return all
 }
 
 // templateFor returns no settings for a Presence that only advises, because some of them apply in any mode. With
@@ -115,28 +141,41 @@ func (p *Planner) templateFor(mode v1alpha1.FailoverMode) Template {
 	return p.cfg.Template
 }
 
-// rankedCandidates returns the candidates in the order of their claim to pods that several of them select.
+// rankedCandidates returns the candidates in the order of their claim to pods that several of them select, and
+// decides which of them get a Presence.
+//
 // A Service gets its Presence with its first pod, and keeps it without pods. Otherwise a second Service for
 // the same pods would get a Presence each time that they are scaled to zero.
-func (p *Planner) rankedCandidates(ns *namespace, selected map[string][]*cohort, derived map[string]*v1alpha1.Presence) []candidate {
-	all := p.candidates(ns)
+func (p *Planner) rankedCandidates(ns *namespace, selected map[string][]*cohort) []candidate {
+	all, derived := p.candidates(ns), p.derivedPresences(ns)
 	for i := range all {
 		c := &all[i]
 		c.cohorts = selected[serviceSelector(c.Name)]
 		if existing := derived[PresenceName(c.Name)]; existing != nil && existing.Spec.Servers.Service == c.Name {
 			c.existing = existing
 		}
+		c.decideMode(ns)
 	}
 	all = slices.DeleteFunc(all, func(c candidate) bool { return c.existing == nil && len(c.cohorts) == 0 })
 	slices.SortFunc(all, func(a, b candidate) int {
 		return cmp.Or(
-			trueFirst(a.Labels[v1alpha1.ModeLabel] != "", b.Labels[v1alpha1.ModeLabel] != ""),
+			trueFirst(a.mode == v1alpha1.ModeAutomatic, b.mode == v1alpha1.ModeAutomatic),
+			trueFirst(optout.Of(a.Service).Mode != "", optout.Of(b.Service).Mode != ""),
 			trueFirst(servesClients(a.Service), servesClients(b.Service)),
 			trueFirst(a.Spec.ClusterIP != corev1.ClusterIPNone, b.Spec.ClusterIP != corev1.ClusterIPNone),
 			trueFirst(a.existing != nil, b.existing != nil),
 			cmp.Compare(len(podLabels(a.Service)), len(podLabels(b.Service))), // the wider selector covers more pods
 			a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 	})
+	others, taken := p.claimsOfOthers(ns, selected), map[string]bool{}
+	for i := range all {
+		c := &all[i]
+		c.belongsToOthers = c.overlaps(others.taken) || c.existing == nil && c.overlaps(others.takenElsewhere)
+		if c.mode != v1alpha1.ModeOff && !c.belongsToOthers && !c.overlaps(taken) {
+			taken[serviceSelector(c.Name)] = true
+			c.getsPresence = c.existing != nil || ns.presences[PresenceName(c.Name)] == nil // or another Presence has the name
+		}
+	}
 	return all
 }
 
@@ -156,11 +195,10 @@ type podClaims struct {
 	// takenElsewhere are the derived Presences of other installations. They only prevent new Presences. If
 	// they also ended existing ones, two installations could delete and create theirs in turn.
 	takenElsewhere map[string]bool
-	optedOut       map[string]bool // Services that opt out of node failover
 }
 
 func (p *Planner) claimsOfOthers(ns *namespace, selected map[string][]*cohort) podClaims {
-	claims := podClaims{taken: map[string]bool{}, takenElsewhere: map[string]bool{}, optedOut: map[string]bool{}}
+	claims := podClaims{taken: map[string]bool{}, takenElsewhere: map[string]bool{}}
 	for _, presence := range ns.presences {
 		if !IsManaged(presence) {
 			claims.taken[presenceSelector(presence)] = true
@@ -170,31 +208,19 @@ func (p *Planner) claimsOfOthers(ns *namespace, selected map[string][]*cohort) p
 	}
 	for _, s := range ns.services {
 		name := serviceSelector(s.Name)
-		claims.optedOut[name] = v1alpha1.OptsOut(s.Labels)
-		// The labels of one Service speak for its pods, whichever other Services select them.
-		mode, _ := parseMode(s.Labels[v1alpha1.ModeLabel])
 		isForeign := v1alpha1.InstallationOf(s) != "" && !p.cfg.Installation.Owns(s)
-		if mode == v1alpha1.ModeOff || isForeign || slices.ContainsFunc(selected[name], isRollcall) {
+		if isForeign || slices.ContainsFunc(selected[name], func(c *cohort) bool { return isRollcall(c.anyPod()) }) {
 			claims.taken[name] = true
 		}
 	}
 	return claims
 }
 
-// isRollcall reports whether the pods are a part of any installation of Rollcall.
-func isRollcall(c *cohort) bool { return c.anyPod().Labels["app.kubernetes.io/name"] == "rollcall" }
-
-// tryClaim gives a candidate its pods, unless one of them is taken.
-func (claims podClaims) tryClaim(c candidate) bool {
-	if c.overlaps(claims.taken) || c.existing == nil && c.overlaps(claims.takenElsewhere) {
-		return false
-	}
-	claims.taken[serviceSelector(c.Name)] = true
-	return true
-}
+// isRollcall reports whether a pod is a part of any installation of Rollcall.
+func isRollcall(pod *corev1.Pod) bool { return pod.Labels["app.kubernetes.io/name"] == "rollcall" }
 
 // overlaps reports whether one of the selectors is the candidate's own, or matches one of its pods.
-func (c candidate) overlaps(selectors map[string]bool) bool {
+func (c *candidate) overlaps(selectors map[string]bool) bool {
 	return selectors[serviceSelector(c.Name)] || slices.ContainsFunc(c.cohorts, func(pods *cohort) bool {
 		return slices.ContainsFunc(pods.selectors, func(name string) bool { return selectors[name] })
 	})
