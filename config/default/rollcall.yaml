@@ -2616,6 +2616,12 @@ spec:
                       probe.
                     maxLength: 1024
                     type: string
+                  overruledBy:
+                    description: |-
+                      Another Service of these pods that has the mode Advise or Off in its label. While it is set, the Presence only
+                      advises.
+                    maxLength: 63
+                    type: string
                   port:
                     anyOf:
                     - type: integer

@@ -1010,6 +1010,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: message
       type:
         scalar: string
+    - name: overruledBy
+      type:
+        scalar: string
     - name: port
       type:
         namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString

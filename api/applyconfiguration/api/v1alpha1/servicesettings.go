@@ -26,6 +26,9 @@ type ServiceSettingsApplyConfiguration struct {
 	// Whether new pods get Rollcall's preStop hook while the Service has the mode Automatic by a label: Eligible, or why
 	// they don't. Absent: the installation adds no hooks, or the Service has no pods.
 	PreStop *apiv1alpha1.PreStopEligibility `json:"preStop,omitempty"`
+	// Another Service of these pods that has the mode Advise or Off in its label. While it is set, the Presence only
+	// advises.
+	OverruledBy *string `json:"overruledBy,omitempty"`
 	// Why Rollcall can't use the Service, or the readiness probe.
 	Message *string `json:"message,omitempty"`
 }
@@ -87,6 +90,14 @@ func (b *ServiceSettingsApplyConfiguration) WithTimeout(value v1.Duration) *Serv
 // If called multiple times, the PreStop field is set to the value of the last call.
 func (b *ServiceSettingsApplyConfiguration) WithPreStop(value apiv1alpha1.PreStopEligibility) *ServiceSettingsApplyConfiguration {
 	b.PreStop = &value
+	return b
+}
+
+// WithOverruledBy sets the OverruledBy field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the OverruledBy field is set to the value of the last call.
+func (b *ServiceSettingsApplyConfiguration) WithOverruledBy(value string) *ServiceSettingsApplyConfiguration {
+	b.OverruledBy = &value
 	return b
 }
 
