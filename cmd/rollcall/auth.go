@@ -18,7 +18,6 @@ type authOptions struct {
 	serviceAccountAudience string
 	jwtIssuer              access.Issuer
 	jwtIssuerNames         []string // the values of --jwt-issuer: the issuer's name, then its aliases
-	allowClientIDSuffixes  bool
 
 	tokensFileWarnings []string // possible mistakes in the tokens file, logged once there is a logger
 }
@@ -34,8 +33,6 @@ func (o *authOptions) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.jwtIssuer.Keys, "jwt-keys", "", "`file` or https URL with the public keys of --jwt-issuer, as JWKS or PEM; empty: use the URL in the issuer's discovery document")
 	f.StringVar(&o.jwtIssuer.Claim, "jwt-claim", "sub", "`claim` with the client's name. A dot separates the names of nested claims")
 	f.StringVar(&o.jwtIssuer.Groups, "jwt-groups-claim", "", "`claim` with the client's groups. In RBAC, they are the Groups jwt:GROUP; empty: no groups")
-	f.BoolVar(&o.allowClientIDSuffixes, "id-suffixes", true, "also accept client IDs that consist of the name in the certificate or token, one of - . : and more text, such as car-1:gps. "+
-		"Set it to false if one client's name can begin with another client's name, such as alice.smith and alice")
 }
 
 // usesRBAC reports whether RBAC authorizes any clients.
@@ -91,7 +88,7 @@ func (o *authOptions) rbacAuthenticator(hasClientCA bool, c access.Config) (*acc
 	if !o.usesRBAC(hasClientCA) {
 		return nil, nil
 	}
-	c.ServiceAccounts, c.Audience, c.Suffixes = o.allowServiceAccounts, o.serviceAccountAudience, o.allowClientIDSuffixes
+	c.ServiceAccounts, c.Audience = o.allowServiceAccounts, o.serviceAccountAudience
 	if len(o.jwtIssuerNames) > 0 {
 		o.jwtIssuer.Name, o.jwtIssuer.Also = o.jwtIssuerNames[0], o.jwtIssuerNames[1:]
 		c.Outside = &o.jwtIssuer

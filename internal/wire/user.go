@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"iter"
 	"strings"
 )
@@ -16,8 +17,22 @@ const (
 	ServiceAccountPrincipalPrefix = "system:serviceaccount:" // followed by "namespace:name"
 )
 
-// SuffixSeparators are the bytes that can follow a user's name in the ID of one of its devices.
+// SuffixSeparators are the bytes that can follow a user's name in the ID of one of its devices. A client can only
+// choose ':'. The others occur in the names of pods, and in stored sessions.
 const SuffixSeparators = "-.:"
+
+// A qualified name is "QUALIFIER/NAME". The qualifier of a ServiceAccount or a pod is its namespace. These are the
+// others. They have capitals, so no namespace has their names.
+const (
+	CertificateQualifier = "Certificate"
+	JWTQualifier         = "JWT"
+)
+
+var nameEscaper = strings.NewReplacer("%", "%25", "/", "%2F", ":", "%3A")
+
+// EscapeName returns the name in a credential as it appears in a client ID. The result has no qualifier and no suffix,
+// and different names have different results.
+func EscapeName(name string) string { return nameEscaper.Replace(name) }
 
 // MaxListedDevices limits UserState.Clients, so that every state fits into a packet of 64 KiB.
 const MaxListedDevices = 16
@@ -35,26 +50,40 @@ type UserState struct {
 	LastSeen int64 `json:"lastSeen,omitempty"`
 }
 
-// UserOf returns the user that a client is a device of. That is the name in the credential, if the client ID is this
-// name or has a suffix after it. Other clients, such as those of a gateway, have no user, and the result is "".
+// UserOf returns the user that a client is a device of. That is the name in the credential, with or without its
+// qualifier, if the client ID is this name or has a suffix after it. Other clients, such as those of a gateway, have no
+// user, and the result is "".
 func UserOf(client, principal string) string {
-	name := nameInPrincipal(principal)
-	suffix, ok := strings.CutPrefix(client, name)
+	qualifier, name := splitPrincipal(principal)
+	if before, _, found := strings.Cut(client, "/"); found && qualifier != "" && before == qualifier {
+		return userIfNamed(client, qualifier+"/"+EscapeName(name))
+	}
+	// The name isn't escaped in stored sessions of 0.7.0, or for a token from a file.
+	return cmp.Or(userIfNamed(client, EscapeName(name)), userIfNamed(client, name))
+}
+
+// userIfNamed returns user if a client ID is that name with an optional suffix, and otherwise "".
+func userIfNamed(client, user string) string {
+	suffix, ok := strings.CutPrefix(client, user)
 	if !ok || suffix != "" && strings.IndexByte(SuffixSeparators, suffix[0]) < 0 {
 		return ""
 	}
-	return name
+	return user
 }
 
-func nameInPrincipal(principal string) string {
+// splitPrincipal returns the qualifier and the name of a principal. A token from a file has no qualifier.
+func splitPrincipal(principal string) (qualifier, name string) {
 	if account, ok := strings.CutPrefix(principal, ServiceAccountPrincipalPrefix); ok {
-		_, name, _ := strings.Cut(account, ":")
-		return name
+		qualifier, name, _ = strings.Cut(account, ":")
+		return qualifier, name
 	}
 	if name, ok := strings.CutPrefix(principal, JWTPrincipalPrefix); ok {
-		return name
+		return JWTQualifier, name
 	}
-	return strings.TrimPrefix(principal, CertificatePrincipalPrefix)
+	if name, ok := strings.CutPrefix(principal, CertificatePrincipalPrefix); ok {
+		return CertificateQualifier, name
+	}
+	return "", principal
 }
 
 // PossibleUsers yields every user that UserOf can return for a client ID.

@@ -43,11 +43,6 @@ type Config struct {
 	Audience        string
 	// Outside configures an optional token issuer outside the cluster.
 	Outside *Issuer
-	// Suffixes lets a client that authenticates with a certificate or an external token append a suffix to
-	// its name to form its client ID. A suffix begins with '-', '.' or ':' and consists of A-Z a-z 0-9 . _ :
-	// -. After a name with other characters, it begins with ':'.
-	// Enable this only if no user's name equals another user's name plus such a suffix.
-	Suffixes bool
 	// Others is an optional fallback authenticator. It gets the credentials that are neither a certificate
 	// nor a token from a known issuer. If it is nil, such credentials are refused.
 	Others auth.Authenticator
@@ -162,8 +157,7 @@ func (a *Access) Authenticate(ctx context.Context, c auth.Credentials) (auth.Pri
 		return auth.Principal{}, errRBACNotSynced
 	}
 	granted := a.effectiveRights(rightsQuery{id.subject, c.Namespace, c.Presence})
-	id.requiresExactClientID = id.requiresExactClientID && (!a.cfg.Suffixes || !id.hasPlainSuffix(c.ClientID))
-	rights := id.rightsForClientID(c, granted, a.cfg.Namespace)
+	rights := id.rightsForClientID(c, granted, a.cfg.Namespace, a.policy)
 	if !rights.Has(auth.Connect) {
 		a.cfg.Logger.Debug("Client has no right to connect with this ID", "user", id.subject.user,
 			"presence", c.Namespace+"/"+c.Presence, "client", c.ClientID, "connect", granted.Has(auth.Connect), "report", granted.Has(auth.Report))

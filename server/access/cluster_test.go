@@ -158,12 +158,12 @@ func TestServiceAccountAccessFollowsRBAC(t *testing.T) {
 		p, err := cluster.authenticate(client, token)
 		return err == nil && p.Rights.Has(auth.Connect)
 	}
-	cluster.eventually("the grant is known", func() bool { return may("app-1", app) })
+	cluster.eventually("the grant is known", func() bool { return may("app:1", app) })
 
 	if may("other", other) {
 		t.Error("a ServiceAccount without a grant may connect")
 	}
-	if _, err := cluster.authenticate("app-1", elsewhere); !errors.Is(err, auth.ErrCredentials) {
+	if _, err := cluster.authenticate("app:1", elsewhere); !errors.Is(err, auth.ErrCredentials) {
 		t.Errorf("a token for another audience: got error %v, want ErrCredentials", err)
 	}
 	node := func(client, token string) auth.Rights {
@@ -186,7 +186,7 @@ func TestServiceAccountAccessFollowsRBAC(t *testing.T) {
 	}
 
 	cluster.controlPlane.APIServer.Kill()
-	p, err := cluster.authenticate("app-2", app)
+	p, err := cluster.authenticate("app:2", app)
 	if err != nil || !p.Rights.Has(auth.Connect) {
 		t.Errorf("while the API server is down: got rights %v and error %v, want connect", p.Rights, err)
 	}
@@ -197,7 +197,7 @@ func TestServiceAccountAccessFollowsRBAC(t *testing.T) {
 
 	cluster.mustSucceed(cluster.client.RbacV1().RoleBindings("im").Delete(t.Context(), "rollcall-client", metav1.DeleteOptions{}))
 	cluster.eventually("the right is lost", func() bool { return !cluster.Revalidate("im", "android", p.Name).Has(auth.Connect) })
-	if may("app-1", app) {
+	if may("app:1", app) {
 		t.Error("a client may connect after its RoleBinding was deleted")
 	}
 }

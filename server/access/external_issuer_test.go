@@ -19,6 +19,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
@@ -70,7 +71,7 @@ func TestClientIDMustMatchExternalToken(t *testing.T) {
 	}
 	cluster.eventually("the grant is known", func() bool { return connect("alice", "alice") == nil })
 	for _, sub := range realisticSubjects {
-		if err := connect(sub, sub); err != nil {
+		if err := connect(wire.EscapeName(sub)+":tab", sub); err != nil {
 			t.Errorf("%q: %v", sub, err)
 		}
 	}

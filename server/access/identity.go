@@ -54,25 +54,31 @@ func (s rbacSubject) groupList() []string {
 // clientIdentity is the result of verifying a credential.
 type clientIdentity struct {
 	subject rbacSubject
-	// allowedClientIDs are the client IDs that the credential allows.
-	allowedClientIDs []string
-	// requiresExactClientID forbids adding a suffix to one of allowedClientIDs. It is needed for users
-	// outside the cluster, where "alice.smith" may be a different user from "alice".
-	requiresExactClientID bool
-	// nodeName is the node that runs the pod to which the token is bound. It is empty if the node is unknown.
-	nodeName string
+	kind    credentialKind
+	// qualifier and name are the parts of the credential's qualified name (see wire.EscapeName). name isn't escaped.
+	qualifier, name string
+	// podName and nodeName name the pod to which a token is bound, and its node. They are empty if they are unknown.
+	podName, nodeName string
 }
 
+type credentialKind int
+
+const (
+	kindServiceAccount credentialKind = iota + 1
+	kindCertificate
+	kindJWT
+)
+
 func serviceAccountIdentity(namespace, name, pod, node string) clientIdentity {
-	i := clientIdentity{
-		subject: newSubject(serviceAccountPrefix+namespace+":"+name,
+	return clientIdentity{
+		subject: newSubject(serviceAccountUser(namespace, name),
 			[]string{"system:serviceaccounts", "system:serviceaccounts:" + namespace, "system:authenticated"}),
-		allowedClientIDs: []string{name}, nodeName: node,
+		kind: kindServiceAccount, qualifier: namespace, name: name, podName: pod, nodeName: node,
 	}
-	if pod != "" {
-		i.allowedClientIDs = append(i.allowedClientIDs, pod)
-	}
-	return i
+}
+
+func serviceAccountUser(namespace, name string) string {
+	return serviceAccountPrefix + namespace + ":" + name
 }
 
 // certificateIdentity returns the identity in a client certificate that TLS has already verified.
@@ -85,31 +91,11 @@ func certificateIdentity(c *x509.Certificate) (clientIdentity, error) {
 	for _, o := range c.Subject.Organization {
 		groups = append(groups, certificateUserPrefix+o)
 	}
-	return clientIdentity{subject: newSubject(certificateUserPrefix+name, groups), allowedClientIDs: []string{name}, requiresExactClientID: true}, nil
+	return clientIdentity{subject: newSubject(certificateUserPrefix+name, groups), kind: kindCertificate, qualifier: wire.CertificateQualifier, name: name}, nil
 }
 
-// allowsClientID reports whether the credential allows a client ID. The ID must be one of allowedClientIDs. Unless
-// requiresExactClientID is set, it may also have a suffix that begins with '-', '.' or ':'.
-func (i clientIdentity) allowsClientID(client string) bool {
-	return slices.ContainsFunc(i.allowedClientIDs, func(name string) bool {
-		return name != "" && (client == name || !i.requiresExactClientID && isNameWithSuffix(client, name))
-	})
-}
-
-// isNameWithSuffix reports whether a client ID is name plus a suffix that begins with '-', '.' or ':'.
-func isNameWithSuffix(client, name string) bool {
-	rest, ok := strings.CutPrefix(client, name)
-	return ok && rest != "" && strings.IndexByte(wire.SuffixSeparators, rest[0]) >= 0
-}
-
-// hasPlainSuffix reports whether a suffix in a client ID can't be mistaken for the rest of an email address or a URL.
-// After such a name, only ':' begins a suffix, because alice@example.com.au isn't a device of alice@example.com.
-func (i clientIdentity) hasPlainSuffix(client string) bool {
-	isPlain := func(s string) bool { return wire.EscapeClientID(s) == s }
-	return isPlain(client) || slices.ContainsFunc(i.allowedClientIDs, func(name string) bool {
-		device, ok := strings.CutPrefix(client, name+":")
-		return ok && isPlain(device)
-	})
+func jwtIdentity(name string, groups []string) clientIdentity {
+	return clientIdentity{subject: newSubject(jwtUserPrefix+name, groups), kind: kindJWT, qualifier: wire.JWTQualifier, name: name}
 }
 
 // isAgentOnOwnNode reports whether a client ID is one of the IDs that Rollcall's node agent and severer use
@@ -126,7 +112,7 @@ func (i clientIdentity) isAgentOnOwnNode(client string) bool {
 // rightsForClientID narrows the rights granted by RBAC to those that the client has with its client ID. The
 // right to report is kept only for a node agent that uses an ID of its own node. The right to impersonate
 // doesn't lift this restriction.
-func (i clientIdentity) rightsForClientID(c auth.Credentials, granted auth.Rights, installNamespace string) auth.Rights {
+func (i clientIdentity) rightsForClientID(c auth.Credentials, granted auth.Rights, installNamespace string, policy *rbacPolicy) auth.Rights {
 	if c.Kind == presences.Nodes {
 		const needed = auth.Connect | auth.Report
 		if c.Namespace == installNamespace && i.isAgentOnOwnNode(c.ClientID) && granted.Has(needed) {
@@ -136,7 +122,7 @@ func (i clientIdentity) rightsForClientID(c auth.Credentials, granted auth.Right
 	}
 	rights := granted &^ (auth.Report | auth.Impersonate)
 	switch {
-	case i.allowsClientID(c.ClientID):
+	case i.provesClientID(c.ClientID, presenceNames{policy, c.Namespace, c.Presence}):
 	case granted.Has(auth.Impersonate):
 		rights |= auth.Impersonate // the credential doesn't allow this client ID by itself, so the session must end if impersonation is revoked
 	default:

@@ -31,8 +31,9 @@ func TestCredentialLimitsClientIDs(t *testing.T) {
 		want   auth.Rights
 	}{
 		{"the name of its ServiceAccount", app, members, "app", connect | watch, connect | watch},
-		{"the name of its ServiceAccount with a dash and a suffix", app, members, "app-1", connect, connect},
-		{"the name of its ServiceAccount with a dot and a suffix", app, members, "app.1", connect, connect},
+		{"the name of its ServiceAccount with a dash and a suffix", app, members, "app-1", connect, 0},
+		{"the name of its ServiceAccount with a dot and a suffix", app, members, "app.1", connect, 0},
+		{"the name of its ServiceAccount with a colon and a suffix", app, members, "app:1", connect, connect},
 		{"the name of its pod", app, members, "web-7d4f-x2x", connect, connect},
 		{"the name of its pod with the number of a worker", app, members, "web-7d4f-x2x:3", connect, connect},
 		{"the name of another pod of the same Deployment", app, members, "web-7d4f-y3y", connect, 0},
@@ -63,7 +64,7 @@ func TestCredentialLimitsClientIDs(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := tt.where
 			c.ClientID = tt.client
-			if got := tt.who.rightsForClientID(c, tt.has, "rollcall-system"); got != tt.want {
+			if got := tt.who.rightsForClientID(c, tt.has, "rollcall-system", newRBACPolicy()); got != tt.want {
 				t.Errorf("got rights %q, want %q", formatRights(got), formatRights(tt.want))
 			}
 		})

@@ -202,7 +202,7 @@ func (i *Issuer) identityFromClaims(p verifiedClaims) (clientIdentity, error) {
 			}
 		}
 	}
-	return clientIdentity{subject: newSubject(jwtUserPrefix+name, groups), allowedClientIDs: []string{name}, requiresExactClientID: true}, nil
+	return jwtIdentity(name, groups), nil
 }
 
 // lookUpClaim returns the claim with exactly this name, or else treats the name as a dot-separated path into

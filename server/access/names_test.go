@@ -7,6 +7,10 @@ import (
 	"testing"
 	"time"
 
+	rbacv1 "k8s.io/api/rbac/v1"
+	"pgregory.net/rapid"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
@@ -35,49 +39,123 @@ func TestTokenAllowsItsSubjectAsClientID(t *testing.T) {
 			t.Errorf("%q: %v", sub, err)
 			continue
 		}
-		c := auth.Credentials{Namespace: "im", Presence: "phone", Kind: presences.Clients, ClientID: sub}
-		if got := id.rightsForClientID(c, auth.Connect, "rollcall-system"); got != auth.Connect || id.subject.user != "jwt:"+sub {
+		c := auth.Credentials{Namespace: "im", Presence: "phone", Kind: presences.Clients, ClientID: wire.EscapeName(sub)}
+		if got := id.rightsForClientID(c, auth.Connect, "rollcall-system", newRBACPolicy()); got != auth.Connect || id.subject.user != "jwt:"+sub {
 			t.Errorf("sub %q has the rights %q as %q, want connect with the prefix jwt:", sub, formatRights(got), id.subject.user)
 		}
 	}
 }
 
-func TestExternalCredentialAllowsOnlyItsOwnClientID(t *testing.T) {
-	token, err := (&Issuer{Claim: "sub"}).identityFromClaims(verifiedClaims{allClaims: map[string]any{"sub": "alice"}})
-	if err != nil {
-		t.Fatal(err)
+func certificateOf(name string, groups ...string) clientIdentity {
+	id, _ := certificateIdentity(&x509.Certificate{Subject: pkix.Name{CommonName: name, Organization: groups}})
+	return id
+}
+
+func jwtOf(name string) clientIdentity {
+	return jwtIdentity(name, []string{jwtUsersGroup, "jwt:staff"})
+}
+
+func userSubject(name string) rbacv1.Subject {
+	return rbacv1.Subject{Kind: rbacv1.UserKind, Name: name}
+}
+
+func groupSubject(name string) rbacv1.Subject {
+	return rbacv1.Subject{Kind: rbacv1.GroupKind, Name: name}
+}
+
+// namesWith returns the names of Presence im/fleet, to which these subjects may connect.
+func namesWith(subjects ...rbacv1.Subject) presenceNames {
+	policy := newRBACPolicy()
+	policy.putRole(roleKey{"im", "client"}, []rbacv1.PolicyRule{{
+		APIGroups: []string{apiGroup}, Resources: []string{"presences/clients"}, ResourceNames: []string{"fleet"}, Verbs: []string{"connect"},
+	}})
+	policy.putBinding("im", "clients", rbacv1.RoleRef{Kind: "Role", Name: "client"}, subjects)
+	return presenceNames{policy, "im", "fleet"}
+}
+
+func TestCredentialProvesOnlyItsOwnIDs(t *testing.T) {
+	worker, gpu := userSubject("system:serviceaccount:im:worker"), userSubject("system:serviceaccount:im:worker-gpu")
+	jwts, certificates := groupSubject(jwtUsersGroup), groupSubject(certificateUsersGroup)
+	podOf := func(namespace, pod string) clientIdentity {
+		return serviceAccountIdentity(namespace, "worker", pod, "n1")
 	}
-	shown, err := certificateIdentity(&x509.Certificate{Subject: pkix.Name{CommonName: "alice"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for kind, id := range map[string]clientIdentity{"token": token, "certificate": shown} {
-		if !id.allowsClientID("alice") {
-			t.Errorf("a %s doesn't prove its own name", kind)
-		}
-		for _, other := range []string{"alice.smith", "alice-1", "alice:phone", "Alice", "alice ", ""} {
-			if id.allowsClientID(other) {
-				t.Errorf("the %s of alice proves the client ID %q", kind, other)
+	otherPresence := namesWith(jwts)
+	otherPresence.presence = "other"
+	for _, tt := range []struct {
+		name            string
+		who             clientIdentity
+		names           presenceNames
+		proves, refused string // IDs, separated by spaces
+	}{
+		{"a ServiceAccount", podOf("im", "web-0"), namesWith(worker, gpu), "worker worker:1 worker:a:b web-0 web-0:1 im/worker im/web-0:1", "worker-gpu worker.gpu web-0-1 batch/worker /worker :1"},
+		{"a ServiceAccount of another namespace", podOf("batch", "web-0"), namesWith(worker), "batch/worker batch/worker:1 batch/web-0", "worker web-0 im/worker"},
+		{"a token without a pod", podOf("im", ""), namesWith(worker), "worker", ":1 im/ im/:1"},
+		{"a pod with the name of another ServiceAccount", podOf("im", "worker-gpu"), namesWith(worker, gpu), "worker", "worker-gpu im/worker-gpu"},
+		{"a JWT", jwtOf("alice"), namesWith(jwts), "alice alice:web JWT/alice:web", "alice.smith alice-1 Alice Certificate/alice im/alice"},
+		{"a certificate", certificateOf("car-1"), namesWith(certificates), "car-1 car-1:gps Certificate/car-1", "car-1-gps car-10 JWT/car-1"},
+		{"a name with a colon", jwtOf("alice:web"), namesWith(jwts), "alice%3Aweb alice%3Aweb:tab", "alice:web alice"},
+		{"a name that looks escaped", jwtOf("alice%3Aweb"), namesWith(jwts), "alice%253Aweb", "alice%3Aweb"},
+		{"a name that looks qualified", jwtOf("batch/worker"), namesWith(jwts), "batch%2Fworker", "batch/worker"},
+		{"a JWT with the name of a ServiceAccount", jwtOf("worker"), namesWith(jwts, worker), "JWT/worker", "worker worker:1"},
+		{"a JWT with the name of its pod", jwtOf("worker-7d4f-x2x"), namesWith(jwts, worker), "JWT/worker-7d4f-x2x", "worker-7d4f-x2x"},
+		{"a pod with its ServiceAccount's name beside JWTs", podOf("im", "worker-7d4f-x2x"), namesWith(jwts, worker), "worker worker-7d4f-x2x", ""},
+		{"a pod with a name that a JWT can have", podOf("im", "alice"), namesWith(groupSubject("jwt:staff"), worker), "im/alice", "alice"},
+		{"a pod of a Presence that admits no JWTs", podOf("im", "alice"), otherPresence, "alice", ""},
+		{"a certificate with a name that a JWT can have", certificateOf("alice"), namesWith(jwts, certificates), "Certificate/alice", "alice"},
+		{"a certificate that a binding names", certificateOf("car-1"), namesWith(jwts, userSubject("certificate:car-1")), "car-1", ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			for want, ids := range map[bool]string{true: tt.proves, false: tt.refused} {
+				for id := range strings.FieldsSeq(ids) {
+					if got := tt.who.provesClientID(id, tt.names); got != want {
+						t.Errorf("proves %q: got %v, want %v", id, got, want)
+					}
+				}
 			}
-		}
-		id.requiresExactClientID = false // as with --id-suffixes
-		if !id.allowsClientID("alice:phone") || id.allowsClientID("alicesmith") {
-			t.Errorf("with --id-suffixes, a %s must prove alice:phone, and not alicesmith", kind)
-		}
+		})
 	}
 }
 
-func TestEveryNameCanHaveDevices(t *testing.T) {
-	for _, name := range realisticSubjects {
-		if !(clientIdentity{allowedClientIDs: []string{name}}).hasPlainSuffix(name + ":tab-1") {
-			t.Errorf("%q can't have a device", name)
+func TestNoTwoCredentialsShareAnIDOrAUser(t *testing.T) {
+	accounts := []string{"a", "a-b", "a.b", "b"}
+	external := append([]string{"a:b", "a%3Ab", "im/a", "im", "JWT/a", "a-1"}, accounts...)
+	var all []clientIdentity
+	subjects := []rbacv1.Subject{groupSubject(jwtUsersGroup), groupSubject("jwt:staff"), groupSubject(certificateUsersGroup), groupSubject("certificate:cars"), groupSubject("system:serviceaccounts")}
+	for _, name := range accounts {
+		all = append(all, serviceAccountIdentity("im", name, name+"-1", ""), serviceAccountIdentity("a", name, name+"-1", ""))
+	}
+	for _, name := range external {
+		all = append(all, jwtOf(name), certificateOf(name, "cars"))
+	}
+	var ids []string
+	for _, id := range all {
+		subjects = append(subjects, userSubject(id.subject.user))
+		for _, name := range []string{id.name, wire.EscapeName(id.name), id.name + "-1"} {
+			ids = append(ids, name, name+":b", id.qualifier+"/"+name)
 		}
 	}
-	for name, other := range map[string]string{
-		"alice": "alice.smith@example.com", "alice@example.com": "alice@example.com.au", "auth0|5f": "auth0|5f-7c", "repo:example/app": "repo:example/app:ref:refs/heads/main",
-	} {
-		if (clientIdentity{allowedClientIDs: []string{name}}).hasPlainSuffix(other) {
-			t.Errorf("%q can use the client ID %q", name, other)
+	rapid.Check(t, func(t *rapid.T) {
+		names := namesWith(rapid.SliceOf(rapid.SampledFrom(subjects)).Draw(t, "subjects")...)
+		owners := map[string]string{}
+		claim := func(what string, id clientIdentity) {
+			if other := owners[what]; other != "" && other != id.subject.user {
+				t.Fatalf("%s and %s share the %s", other, id.subject.user, what)
+			}
+			owners[what] = id.subject.user
 		}
-	}
+		for _, id := range all {
+			if !names.policy.evaluate(rightsQuery{id.subject, names.namespace, names.presence}).Has(auth.Connect) {
+				continue
+			}
+			if own := id.qualifier + "/" + wire.EscapeName(id.name); !id.provesClientID(own, names) {
+				t.Fatalf("%s can't use %s", id.subject.user, own)
+			}
+			for _, client := range ids {
+				if id.provesClientID(client, names) {
+					claim("ID "+client, id)
+					claim("user "+wire.UserOf(client, id.subject.user), id)
+				}
+			}
+		}
+	})
 }

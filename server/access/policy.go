@@ -45,6 +45,13 @@ type grantee struct {
 	isGroup         bool
 }
 
+// These stand for any group of certificates, and any group of JWTs. They are no names of groups, because those have no
+// newline (see newSubject).
+const (
+	anyCertificateGroup = "\n" + certificateUserPrefix
+	anyJWTGroup         = "\n" + jwtUserPrefix
+)
+
 // roleKey identifies a Role, or a ClusterRole if the namespace is empty.
 type roleKey struct{ namespace, name string }
 
@@ -125,8 +132,13 @@ func (p *rbacPolicy) putBinding(namespace, name string, ref rbacv1.RoleRef, subj
 	for _, s := range subjects {
 		if g, ok := granteeOf(s, namespace); ok {
 			b.grantees = append(b.grantees, g)
-			p.rolesByGrantee[g] = append(p.rolesByGrantee[g], role)
+			if all := anyGroupLike(g); all != "" {
+				b.grantees = append(b.grantees, grantee{namespace, all, true})
+			}
 		}
+	}
+	for _, g := range b.grantees {
+		p.rolesByGrantee[g] = append(p.rolesByGrantee[g], role)
 	}
 	p.bindings[key] = b
 }
@@ -165,6 +177,26 @@ func (p *rbacPolicy) evaluate(q rightsQuery) auth.Rights {
 	return rights
 }
 
+// mayConnect reports whether a binding that names this user or group lets it connect to a Presence.
+func (p *rbacPolicy) mayConnect(g grantee, presence string) bool {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	inAllNamespaces := grantee{"", g.name, g.isGroup}
+	return (p.rightsOfGranteeLocked(g, presence) | p.rightsOfGranteeLocked(inAllNamespaces, presence)).Has(auth.Connect)
+}
+
+// anyGroupLike returns anyCertificateGroup or anyJWTGroup for such a group, and otherwise "".
+func anyGroupLike(g grantee) string {
+	switch {
+	case !g.isGroup:
+	case g.name == certificateUsersGroup, strings.HasPrefix(g.name, certificateUserPrefix):
+		return anyCertificateGroup
+	case g.name == jwtUsersGroup, strings.HasPrefix(g.name, jwtUserPrefix):
+		return anyJWTGroup
+	}
+	return ""
+}
+
 func (p *rbacPolicy) rightsOfGranteeLocked(g grantee, presence string) auth.Rights {
 	var rights auth.Rights
 	for _, role := range p.rolesByGrantee[g] {
@@ -185,7 +217,7 @@ func granteeOf(s rbacv1.Subject, namespace string) (grantee, bool) {
 		return grantee{namespace, s.Name, s.Kind == rbacv1.GroupKind}, true
 	case rbacv1.ServiceAccountKind:
 		accountNamespace := cmp.Or(s.Namespace, namespace)
-		return grantee{namespace, serviceAccountPrefix + accountNamespace + ":" + s.Name, false}, accountNamespace != ""
+		return grantee{namespace, serviceAccountUser(accountNamespace, s.Name), false}, accountNamespace != ""
 	}
 	return grantee{}, false
 }

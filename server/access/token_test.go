@@ -178,7 +178,7 @@ func TestTokensAreVerified(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if id.subject.user != "system:serviceaccount:im:app" || id.nodeName != "n1" || !id.allowsClientID("app-7d4f-x2x") {
+			if id.subject.user != "system:serviceaccount:im:app" || id.nodeName != "n1" || id.podName != "app-7d4f-x2x" {
 				t.Errorf("got identity %+v, want ServiceAccount im/app in pod app-7d4f-x2x on node n1", id)
 			}
 		})
@@ -214,7 +214,7 @@ func TestExternalIssuerSetsPrincipalAndGroups(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := id.subject
-	if got.user != "jwt:car-1" || strings.Join(got.groupList(), " ") != "jwt:cars rollcall:jwts" || !id.allowsClientID("car-1") {
+	if got.user != "jwt:car-1" || strings.Join(got.groupList(), " ") != "jwt:cars rollcall:jwts" || id.name != "car-1" {
 		t.Errorf("got identity %+v, want jwt:car-1 in groups jwt:cars and rollcall:jwts", got)
 	}
 	nameless := s.sign(t, claims{"iss": "https://login.example.org", "aud": "fleet", "exp": testUnixTime + 60, "sub": "car-1"})

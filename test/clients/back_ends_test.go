@@ -77,7 +77,7 @@ func (c *testCluster) followGuide(t *testing.T, edit *strings.Replacer) map[stri
 			programs["worker-js"] = []string{"node", writeNodeScript(t, edit.Replace(b.Code))}
 		}
 	}
-	c.waitUntilAuthorized(t, "workers", "worker", "worker-1")
+	c.waitUntilAuthorized(t, "workers", "worker")
 	if len(programs) != 2 {
 		t.Fatalf("the guide has %d back ends, want one in Python and one in JavaScript", len(programs))
 	}

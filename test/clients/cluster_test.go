@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"fmt"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -133,17 +134,25 @@ func (c *testCluster) runShell(t *testing.T, commands string) {
 	}
 }
 
-func (c *testCluster) createToken(t *testing.T, account string) string {
+func (c *testCluster) createToken(t *testing.T, account string, flags ...string) string {
 	t.Helper()
-	return c.kubectl(t, "", "create", "token", account, "-n", "im", "--audience", "rollcall")
+	return c.kubectl(t, "", append([]string{"create", "token", account, "-n", "im", "--audience", "rollcall"}, flags...)...)
+}
+
+// createPodToken returns a token that proves the name of a pod, like the one that the kubelet mounts.
+func (c *testCluster) createPodToken(t *testing.T, account, pod string) string {
+	t.Helper()
+	const format = `{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: im}, spec: {serviceAccountName: %s, containers: [{name: main, image: none}]}}`
+	c.kubectl(t, "---\n"+fmt.Sprintf(format, pod, account), "apply", "-f", "-")
+	return c.createToken(t, account, "--bound-object-kind", "Pod", "--bound-object-name", pod)
 }
 
 // waitUntilAuthorized waits until the server knows that a ServiceAccount may connect.
-func (c *testCluster) waitUntilAuthorized(t *testing.T, presence, account, client string) {
+func (c *testCluster) waitUntilAuthorized(t *testing.T, presence, account string) {
 	t.Helper()
 	password := []byte(c.createToken(t, account))
 	eventually(t, account+" may connect", func() bool {
-		p, err := c.access.Authenticate(t.Context(), auth.Credentials{Namespace: "im", Presence: presence, Kind: presences.Clients, ClientID: client, Password: password})
+		p, err := c.access.Authenticate(t.Context(), auth.Credentials{Namespace: "im", Presence: presence, Kind: presences.Clients, ClientID: account, Password: password})
 		return err == nil && p.Rights.Has(auth.Connect)
 	})
 }
@@ -154,7 +163,7 @@ func (c *testCluster) newPodSandbox(t *testing.T, account, pod string) podSandbo
 	w := podSandbox{filesDir: t.TempDir()}
 	w.env = []string{"ROLLCALL_FILES=" + w.filesDir, "HOSTNAME=" + pod}
 	for name, text := range map[string]string{
-		"token": c.createToken(t, account) + "\n", "ca.crt": string(c.caCert),
+		"token": c.createPodToken(t, account, pod) + "\n", "ca.crt": string(c.caCert),
 		"hosts": "127.0.0.1 localhost\n" + c.address + " " + strings.Join(serviceDNSNames, " ") + "\n",
 	} {
 		if err := os.WriteFile(filepath.Join(w.filesDir, name), []byte(text), 0o600); err != nil {

@@ -55,8 +55,8 @@ func TestClientExamplesInDocsWork(t *testing.T) {
 			c.runShell(t, b.Code)
 		}
 	}
-	c.waitUntilAuthorized(t, "workers", "worker", "worker-1")
-	c.waitUntilAuthorized(t, "android", "app", "app-1")
+	c.waitUntilAuthorized(t, "workers", "worker")
+	c.waitUntilAuthorized(t, "android", "app")
 
 	goProgram := ""
 	for _, x := range []struct {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/access"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -103,7 +104,7 @@ func TestIdentityProviderTokensWorkAsPasswords(t *testing.T) {
 		token := issuer.signToken(t, x.subject, x.groups)
 		for _, version := range []string{"311", "5"} {
 			t.Run(x.name+", MQTT "+version, func(t *testing.T) {
-				startProgram(t, nil, "mosquitto_pub", append(startCountingProxy(t, c.Addr()).clientFlags("im/android", token), "-V", version, "-i", x.subject, "-t", heartbeatTopic, "-q", "1", "-n")...).waitForLine("^it ended well")
+				startProgram(t, nil, "mosquitto_pub", append(startCountingProxy(t, c.Addr()).clientFlags("im/android", token), "-V", version, "-i", wire.EscapeName(x.subject), "-t", heartbeatTopic, "-q", "1", "-n")...).waitForLine("^it ended well")
 			})
 		}
 	}
@@ -140,7 +141,7 @@ subjects: [{kind: ServiceAccount, name: unproven, namespace: im}]
 func TestClientWithUnprovenIDWatchesAndLearnsWhyItIsNotOnline(t *testing.T) {
 	c := newTestCluster(t, nil)
 	c.kubectl(t, unprovenAccount, "apply", "-f", "-")
-	c.waitUntilAuthorized(t, "workers", "unproven", "unproven-1")
+	c.waitUntilAuthorized(t, "workers", "unproven")
 
 	o := startNodeJS(t, nil, `
 import mqtt from 'mqtt'
