@@ -123,17 +123,18 @@ func (p *Planner) planStatus(plan *Plan, presence *v1alpha1.Presence, cohorts []
 	}
 }
 
-// isWritten reports whether a Presence has the settings. It can't see the values of headers, so it reports
-// false for settings with headers until this Planner has had them written.
+// isWritten reports whether a Presence has the settings. A cached Presence lacks what its probe sends. So if the
+// probe sends any text, isWritten reports false until this Planner has had the settings written.
 func (ns *namespace) isWritten(presence *v1alpha1.Presence, wanted *v1alpha1.ServiceSettings) bool {
 	written, hasWritten := ns.written[presence.UID]
 	if hasWritten && !equality.Semantic.DeepEqual(written, wanted) {
 		return false // the cached Presence may be older than that write
 	}
-	if wanted == nil || wanted.Probe.HTTP == nil || len(wanted.Probe.HTTP.Headers) == 0 {
-		return equality.Semantic.DeepEqual(presence.Status.FromService, wanted)
+	if wanted == nil {
+		return presence.Status.FromService == nil
 	}
 	hidden := *wanted
 	hidden.Probe = cluster.WithoutPasswords(wanted.Probe)
-	return hasWritten && equality.Semantic.DeepEqual(presence.Status.FromService, &hidden)
+	isKnown := hasWritten || equality.Semantic.DeepEqual(hidden.Probe, wanted.Probe)
+	return isKnown && equality.Semantic.DeepEqual(presence.Status.FromService, &hidden)
 }

@@ -125,7 +125,7 @@ func (g *GRPCProbe) classifyResponse(resp *http.Response, body []byte) error {
 	case codes.Unimplemented:
 		return rejected("it has no health service: register grpc.health.v1.Health in the server, or use another kind of servers.probe")
 	case codes.NotFound:
-		return rejected("its health service doesn't know service %q: set servers.probe.grpc.service to one that it reports", g.Service)
+		return rejected("its health service doesn't know the probe's service: set servers.probe.grpc.service to one that it reports")
 	case codes.ResourceExhausted:
 		return rejected("it limits the rate of requests (status %v): exempt grpc.health.v1.Health from the limit", code)
 	default:

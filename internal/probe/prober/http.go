@@ -43,6 +43,9 @@ const (
 	methodAlwaysGET
 )
 
+// invalidPathAdvice replaces the error of net/url, which quotes the path.
+const invalidPathAdvice = "two hexadecimal digits must follow each %, and control characters aren't allowed"
+
 // Multiplexes returns false: many servers use one thread per connection.
 func (h *HTTPProbe) Multiplexes() bool { return false }
 
@@ -71,7 +74,7 @@ func (h *HTTPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 		if _, isServerErr := errors.AsType[*ServerError](err); isServerErr {
 			return err
 		}
-		return classifyConnError(conn, err)
+		return classifyConnError(conn, withoutEcho(err, req))
 	}, nil
 }
 
@@ -82,7 +85,7 @@ func (h *HTTPProbe) newRequest(ctx context.Context) (*http.Request, error) {
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+h.Address+h.Path, nil)
 	if err != nil {
-		return nil, &probe.InconclusiveError{Reason: fmt.Sprintf("servers.probe.http.path is invalid: %v", err)}
+		return nil, &probe.InconclusiveError{Reason: "servers.probe.http.path is invalid: " + invalidPathAdvice}
 	}
 	req.Host, req.Close = h.Host, true
 	req.Header.Set("User-Agent", userAgent)
@@ -202,14 +205,14 @@ func (h *HTTPProbe) adviceForStatusCode(resp *http.Response, body []byte) string
 }
 
 // describeRedirect returns the target of a redirect as " to URL", for use in an error message. It omits the
-// URL's query, which may differ with each request.
+// URL's query, which may differ with each request, and what it repeats of the request.
 func describeRedirect(resp *http.Response) string {
 	location, err := url.Parse(resp.Header.Get("Location"))
 	if err != nil || location.String() == "" {
 		return ""
 	}
 	location.RawQuery, location.Fragment, location.User = "", "", nil
-	return " to " + quotePrintable([]byte(location.String()))
+	return " to " + quotePrintable([]byte(hideEcho(location.String(), secretsOf(resp.Request))))
 }
 
 // StatusCodes are ranges of status codes. Both ends are included.

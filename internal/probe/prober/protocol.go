@@ -94,11 +94,17 @@ func startTLS(ctx context.Context, conn net.Conn, config *tls.Config, protocols 
 	return s, nil
 }
 
-// classifyConnError turns the error of a connection into an InconclusiveError with advice. If err is nil,
-// errRetryLater, a ServerError or already an InconclusiveError, it is returned unchanged.
-func classifyConnError(conn net.Conn, err error) error {
+// isClassified reports whether err is nil, errRetryLater, a ServerError or an InconclusiveError.
+func isClassified(err error) bool {
 	_, isServerErr := errors.AsType[*ServerError](err)
-	if _, known := errors.AsType[*probe.InconclusiveError](err); known || isServerErr || err == nil || errors.Is(err, errRetryLater) {
+	_, isInconclusive := errors.AsType[*probe.InconclusiveError](err)
+	return isInconclusive || isServerErr || err == nil || errors.Is(err, errRetryLater)
+}
+
+// classifyConnError turns the error of a connection into an InconclusiveError with advice, unless it is already
+// classified.
+func classifyConnError(conn net.Conn, err error) error {
+	if isClassified(err) {
 		return err
 	}
 	s, isTLS := conn.(*tlsConn)
@@ -151,6 +157,7 @@ func quotePrintable(b []byte) string {
 }
 
 // Unescape decodes the escape sequences \r, \n, \t, \\ and \xNN in the fields "send" and "expect" of a TCP probe.
+// Its errors don't quote the field, because it may hold a password.
 func Unescape(s string) ([]byte, error) {
 	out := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
@@ -160,7 +167,7 @@ func Unescape(s string) ([]byte, error) {
 		}
 		i++
 		if i == len(s) {
-			return nil, fmt.Errorf("%q ends with a backslash: write \\\\ for one", s)
+			return nil, errors.New("it ends with a backslash: write \\\\ for one")
 		}
 		switch s[i] {
 		case 'r':
@@ -173,16 +180,16 @@ func Unescape(s string) ([]byte, error) {
 			out = append(out, '\\')
 		case 'x':
 			if i+2 >= len(s) {
-				return nil, fmt.Errorf("%q: after \\x come two hexadecimal digits", s)
+				return nil, errors.New("after \\x come two hexadecimal digits")
 			}
 			b, err := strconv.ParseUint(s[i+1:i+3], 16, 8)
 			if err != nil {
-				return nil, fmt.Errorf("%q: after \\x come two hexadecimal digits", s)
+				return nil, errors.New("after \\x come two hexadecimal digits")
 			}
 			out = append(out, byte(b))
 			i += 2
 		default:
-			return nil, fmt.Errorf("%q: \\%c is not known: after a backslash comes one of r, n, t, \\ and xNN", s, s[i])
+			return nil, fmt.Errorf("\\%c is not known: after a backslash comes one of r, n, t, \\ and xNN", s[i])
 		}
 	}
 	return out, nil

@@ -49,7 +49,7 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 	return func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.Address+s.Path, http.NoBody)
 		if err != nil {
-			return &probe.InconclusiveError{Reason: fmt.Sprintf("servers.probe.progress.path is invalid: %v", err)}
+			return &probe.InconclusiveError{Reason: "servers.probe.progress.path is invalid: " + invalidPathAdvice}
 		}
 		req.Close = true
 		req.Header = http.Header{"User-Agent": {userAgent}, "Accept": {scrapeAcceptHeader}, "Accept-Encoding": {"gzip"}}
@@ -73,7 +73,7 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 		if p, ok := errors.AsType[progress.MetricsError](err); ok {
 			return &probe.InconclusiveError{ServerAnswered: true, Reason: string(p)}
 		}
-		return rewriteAdviceForScrape(classifyConnError(conn, errors.Join(err, writeErr)))
+		return rewriteAdviceForScrape(classifyConnError(conn, withoutEcho(errors.Join(err, writeErr), req)))
 	}, nil
 }
 

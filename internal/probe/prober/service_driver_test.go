@@ -333,7 +333,7 @@ func TestGRPCServiceReportsHealthStatus(t *testing.T) {
 	w.waitForResult(wire.ProbeOK)
 
 	other := startServiceProber(t, l.Addr().String(), &GRPCProbe{Address: l.Addr().String(), Service: "voice"}, 3)
-	if o := other.waitForResult(wire.ProbeMisconfigured); !strings.Contains(o.Detail, `doesn't know service "voice"`) {
+	if o := other.waitForResult(wire.ProbeMisconfigured); !strings.Contains(o.Detail, "doesn't know the probe's service") {
 		t.Errorf("detail %q", o.Detail)
 	}
 }

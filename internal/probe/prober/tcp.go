@@ -122,6 +122,7 @@ func (t *TCPProbe) errorForUnexpectedAnswer(answer []byte) error {
 	if t.ExplainUnexpectedAnswer != nil {
 		return t.ExplainUnexpectedAnswer(answer)
 	}
+	answer = []byte(hideEcho(string(answer), string(t.Send)))
 	return unexpectedAnswerError(answer, ", which doesn't contain expect of servers.probe.tcp: do what the answer says, or change send and expect")
 }
 

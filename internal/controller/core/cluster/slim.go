@@ -67,23 +67,35 @@ func slimPresence(p *v1alpha1.Presence) *v1alpha1.Presence {
 // redactedValue is the placeholder for probe fields that may contain a password.
 const redactedValue = "(hidden)"
 
-// WithoutPasswords redacts the fields of a probe that may contain credentials. The controller doesn't need
-// them, and users share recordings.
-func WithoutPasswords(probe v1alpha1.ProbeSpec) v1alpha1.ProbeSpec {
-	if probe.HTTP != nil && len(probe.HTTP.Headers) > 0 {
-		http := *probe.HTTP
-		http.Headers = slices.Clone(http.Headers)
+// WithoutPasswords redacts all text that a probe sends or expects, because any of it may be a credential. The
+// controller doesn't need it, and users share recordings.
+func WithoutPasswords(original v1alpha1.ProbeSpec) v1alpha1.ProbeSpec {
+	probe := original.DeepCopy()
+	if http := probe.HTTP; http != nil {
+		redact(&http.Path, &http.Host)
 		for i := range http.Headers {
 			http.Headers[i].Value = redactedValue
 		}
-		probe.HTTP = &http
 	}
-	if probe.TCP != nil && probe.TCP.Send != "" {
-		tcp := *probe.TCP
-		tcp.Send = redactedValue
-		probe.TCP = &tcp
+	if probe.GRPC != nil {
+		redact(&probe.GRPC.Service)
 	}
-	return probe
+	if probe.TCP != nil {
+		redact(&probe.TCP.Send, &probe.TCP.Expect)
+	}
+	if probe.Progress != nil {
+		redact(&probe.Progress.Path)
+	}
+	return *probe
+}
+
+// redact replaces each field that holds more than a default.
+func redact(fields ...*string) {
+	for _, field := range fields {
+		if *field != "" && *field != "/" {
+			*field = redactedValue
+		}
+	}
 }
 
 // slimManagedFields returns a copy of managedFields with only the manager, the subresource and the time of
