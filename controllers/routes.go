@@ -12,6 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/internal/guard"
+	"github.com/rollcall-dev/rollcall/controllers/internal/relay"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/controller/readers"
 )
@@ -24,6 +25,18 @@ func (c *Controllers) Handle(mux *http.ServeMux) {
 	c.explainHandler.Register(routes)
 	(&recording.Handler{Recording: c.loop.recording, ID: c.cfg.ID, Leading: c.Leading}).Register(routes)
 	c.routeGuard.Register(mux, routes, explain.JudgementPath, explain.SessionsPath, explain.OverviewPath, recording.Path, recording.StatePath)
+}
+
+// HandleRelay adds the route of package relay, for the same callers as Handle. It needs Handle on the same mux.
+func (c *Controllers) HandleRelay(mux *http.ServeMux, tokenFile string) {
+	findPod := func(name string) *corev1.Pod { return c.cachedPods.find(c.cfg.Namespace, name) }
+	mux.Handle("GET "+relay.Pattern, c.routeGuard.Protect(relay.New(relay.Config{FindPod: findPod, TokenFile: tokenFile})))
+}
+
+// SplitCallers passes the requests of the callers that Handle answers on to admitted, and direct requests of
+// strangers on to others.
+func (c *Controllers) SplitCallers(admitted, others http.Handler) http.Handler {
+	return c.routeGuard.Split(admitted, others)
 }
 
 func (c *Controllers) newRouteGuard() (*guard.Guard, error) {
@@ -53,6 +66,17 @@ func (s *podStore) attach(ctx context.Context, objects cache.Cache) error {
 	}
 	s.store.Store(new(shared.GetStore()))
 	return nil
+}
+
+// find returns a pod, or nil.
+func (s *podStore) find(namespace, name string) *corev1.Pod {
+	store := s.store.Load()
+	if store == nil {
+		return nil
+	}
+	found, _, _ := (*store).GetByKey(namespace + "/" + name) // a store in memory has no errors
+	pod, _ := found.(*corev1.Pod)
+	return pod
 }
 
 // All iterates over the pods of all namespaces.

@@ -22,6 +22,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
+	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/severer/traffic"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -29,6 +31,7 @@ import (
 
 var allRoutes = []string{
 	recording.Path, recording.StatePath, explain.OverviewPath, explain.SessionsPath + "?client=phone-1", explain.JudgementPath + "?server=shop/web-0",
+	traffic.RelayPath("severer"), "/metrics",
 }
 
 // proxyHeaders are those that the API server adds.
@@ -37,6 +40,11 @@ var proxyHeaders = http.Header{"X-Forwarded-Uri": {"/api/v1/namespaces/rollcall/
 func serveRoutes(t *testing.T, c *Controllers) *httptest.Server {
 	mux := http.NewServeMux()
 	c.Handle(mux)
+	c.HandleRelay(mux, "")
+	mux.Handle("/metrics", c.SplitCallers(
+		http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "up 1") }),
+		http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }),
+	))
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	return server
@@ -83,6 +91,23 @@ func (env *testEnv) addRunningPod(namespace, name string, addresses ...string) *
 		env.t.Fatal(err)
 	}
 	return pod
+}
+
+// addSevererAt creates the pod of a severer whose routes a handler serves.
+func (env *testEnv) addSevererAt(name string, routes http.HandlerFunc) {
+	env.t.Helper()
+	server := httptest.NewServer(routes)
+	env.t.Cleanup(server.Close)
+	port := corev1.ContainerPort{Name: "http", ContainerPort: int32(server.Listener.Addr().(*net.TCPAddr).Port)}
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: map[string]string{pods.NameLabel: pods.RollcallName, pods.ComponentLabel: pods.SevererComponent}},
+		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none", Ports: []corev1.ContainerPort{port}}}},
+	}
+	env.create(pod)
+	pod.Status.Phase, pod.Status.PodIP = corev1.PodRunning, "127.0.0.1"
+	if err := env.api.Status().Update(env.t.Context(), pod); err != nil {
+		env.t.Fatal(err)
+	}
 }
 
 // tunnel stands for the network between the API server and the pods. The API server uses it as it uses
@@ -184,7 +209,9 @@ func (c routedController) expectRefusal(t *testing.T, source, fix string) {
 	t.Helper()
 	for _, route := range allRoutes {
 		for _, header := range []http.Header{nil, proxyHeaders} {
-			if status, body := getFrom(t, source, c.url+route, header); status != http.StatusForbidden || !strings.Contains(body, fix) {
+			status, body := getFrom(t, source, c.url+route, header)
+			needsToken := route == "/metrics" && header == nil && status == http.StatusUnauthorized
+			if !needsToken && (status != http.StatusForbidden || !strings.Contains(body, fix)) {
 				t.Errorf("%s with the headers %v: got %d %.300s, want a refusal with %q", route, header, status, body, fix)
 			}
 		}
@@ -215,6 +242,21 @@ func TestRoutesAnswerOnlyAPIServerAndReaders(t *testing.T) {
 		env.waitUntilReady(started.Controllers)
 	}
 
+	t.Run("the API server's address reads the metrics without a token", func(t *testing.T) {
+		if status, _ := getFrom(t, "127.1.0.1", c.url+"/metrics", nil); status != http.StatusOK {
+			t.Errorf("a direct request gets %d", status)
+		}
+		if body, err := c.askAPIServer(t, "/metrics", nil); err != nil || body != "up 1" {
+			t.Errorf("%v: %.300s", err, body)
+		}
+	})
+	t.Run("the API server gets a severer's report from the controller", func(t *testing.T) {
+		env.addSevererAt("severer", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "the answer to ", r.URL.Path) })
+		env.eventually("the controller passes the request on", func() bool {
+			body, err := c.askAPIServer(t, traffic.RelayPath("severer"), nil)
+			return err == nil && body == "the answer to "+traffic.Path
+		})
+	})
 	t.Run("a pod of another namespace is refused", func(t *testing.T) {
 		c.expectRefusal(t, "127.2.0.1", "add default to the Helm value controller.readers")
 	})

@@ -73,16 +73,19 @@ func startFakeSeverers(t *testing.T) string {
 	api.Handle("GET /apis/rollcall.dev/v1alpha1/namespaces/shop/presences", serveJSON(v1alpha1.PresenceList{Items: presences[1:]}))
 	api.HandleFunc("GET /api/v1/namespaces/{namespace}/pods", serveRollcallPods)
 	api.Handle(pods+"controller:8080/proxy"+explain.OverviewPath, serveJSON(overview))
-	api.Handle(pods+"good:8080/proxy"+traffic.Path, serveJSON(traffic.Report{Servers: map[string]traffic.Summary{
+	api.Handle(pods+"controller:8080/proxy"+traffic.RelayPath("good"), serveJSON(traffic.Report{Servers: map[string]traffic.Summary{
 		"shop/web-0": {PerSecond: 1200.4, Ended: 12004, Failed: 1, Errors: 1, Waiting: 2, P50Millis: 0.6, P90Millis: 24.3},
 		"shop/web-1": {PerSecond: 4.4, Ended: 44, Failed: 11, Abandoned: 8, Dropped: 2, Shed: 1, Waiting: 9, P50Millis: 1536},
 		"shop/web-2": {PerSecond: 3, Ended: 30, Failed: 30, Abandoned: 30},
 		"shop/web-3": {Waiting: 20},
 		"shop/web-4": {},
 	}}))
-	for node, status := range map[string]int{"forbidden": http.StatusForbidden, "dead": http.StatusServiceUnavailable, "garbled": http.StatusOK} {
-		api.HandleFunc(pods+node+":8080/proxy"+traffic.Path, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, node, status) })
+	for node, status := range map[string]int{"forbidden": http.StatusForbidden, "garbled": http.StatusOK} {
+		api.HandleFunc(pods+"controller:8080/proxy"+traffic.RelayPath(node), func(w http.ResponseWriter, _ *http.Request) { http.Error(w, node, status) })
 	}
+	api.HandleFunc(pods+"controller:8080/proxy"+traffic.RelayPath("dead"), func(w http.ResponseWriter, _ *http.Request) {
+		explain.Refuse(w, http.StatusBadGateway, "the severer doesn't answer the controller")
+	})
 	return startFakeAPI(t, api)
 }
 

@@ -79,6 +79,9 @@ func agentCommand() *cobra.Command {
 			idle.LimitToOneProcessor()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
+				if err := httpServer.reviewTokens(config, log); err != nil {
+					return err
+				}
 				cluster, err := agent.NewCluster(config, o.installation(), log)
 				if err != nil {
 					return err

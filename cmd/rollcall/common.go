@@ -35,7 +35,7 @@ type commonOptions struct {
 func (o *commonOptions) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.logLevel, "log-level", "info", "log level: debug, info, warn or error")
 	f.StringVar(&o.logFormat, "log-format", "json", "log format: json or text")
-	f.StringVar(&o.httpAddress, "http", "", "`address` for /metrics, /healthz and /readyz; empty: off")
+	f.StringVar(&o.httpAddress, "http", "", "`address` for /metrics, /healthz and /readyz. Except on localhost, /metrics needs a token that RBAC allows; empty: off")
 }
 
 func (o *commonOptions) validate(c *flagValidator) {

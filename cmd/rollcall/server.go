@@ -142,6 +142,9 @@ func (o *serverOptions) run(ctx context.Context) error {
 	}
 	return runComponent(ctx, func(ctx context.Context, group *errgroup.Group) error {
 		httpServer := o.startStatusServer(ctx, group, metrics)
+		if err := httpServer.reviewTokens(config, log); err != nil {
+			return err
+		}
 		etcdStore, err := o.openStore(ctx, log, metrics)
 		if err != nil {
 			return err
@@ -179,7 +182,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 		}
 		if o.allowFaultInjection {
 			c.Faults = transport.NewFaults()
-			registerFaultInjectionRoutes(httpServer.ServeMux, c.Faults)
+			httpServer.handleProtected("PUT /debug/answer-delay", answerDelayHandler(c.Faults))
 		}
 		s, err := server.New(c)
 		if err != nil {
@@ -196,7 +199,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 		}
 		group.Go(func() error { return s.Run(ctx) })
 		group.Go(func() error { return idle.Run(ctx, 400*time.Millisecond, log) }) // clients can come in a wave
-		httpServer.Handle("GET /sessions", s.SessionsHandler())
+		httpServer.Handle("GET /sessions", s.SessionsHandler())                    // it checks the permission to watch itself
 		httpServer.setReadyCheck(ready)
 		return nil
 	})
@@ -210,9 +213,9 @@ func newIncarnationID(podUID string) string {
 	return fmt.Sprintf("%s.%d", podUID, time.Now().UnixNano())
 }
 
-// registerFaultInjectionRoutes adds the debug route that injects a delay into the server's answers.
-func registerFaultInjectionRoutes(mux *http.ServeMux, faults *transport.Faults) {
-	mux.HandleFunc("PUT /debug/answer-delay", func(w http.ResponseWriter, r *http.Request) {
+// answerDelayHandler returns the debug route that injects a delay into the server's answers.
+func answerDelayHandler(faults *transport.Faults) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		delay, err := time.ParseDuration(r.FormValue("delay"))
 		if err != nil || delay < 0 || delay > time.Minute {
 			http.Error(w, fmt.Sprintf("delay=%q is not a duration from 0s to 1m", r.FormValue("delay")), http.StatusBadRequest)

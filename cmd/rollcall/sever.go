@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -93,6 +94,9 @@ func severCommand() *cobra.Command {
 			idle.LimitToOneProcessor()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
+				if err := httpServer.reviewTokens(config, log); err != nil {
+					return err
+				}
 				sweepConfig := sweep.Config{
 					Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, NodeNetnsPath: o.nodeNetnsFile, Logger: log, Registerer: metrics,
 				}
@@ -138,7 +142,7 @@ func severCommand() *cobra.Command {
 					}
 					group.Go(func() error { return cluster.Run(ctx) })
 					group.Go(func() error { return kernel.Run(ctx) })
-					httpServer.HandleFunc("GET "+traffic.Path, kernel.ServeTraffic)
+					httpServer.handleProtected("GET "+traffic.Path, http.HandlerFunc(kernel.ServeTraffic))
 					sweepConfig.Reporter, sweepConfig.ObserverAddresses, history = kernel, cluster.Observers, sampler.HistoryOf(kernel)
 					followed = sampler.FollowedOf(cluster)
 				}

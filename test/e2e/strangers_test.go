@@ -10,19 +10,26 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	rollcallpods "github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// strangerScript asks the controller at the address $1, and prints the last HTTP status of each request. It runs as soon
+// strangerScript asks the controller at the address $1 and the agent at $2, and prints the last HTTP status of each request. It runs as soon
 // as its pod starts, so the pod's status may still lack its address.
 const strangerScript = `get() { timeout 10 wget -S -O /dev/null "$@" 2>&1 | awk '$1 ~ /^HTTP/ { status = $2 } END { printf "%s ", status }'; }
 get "http://$1/recording"
 get --header 'X-Forwarded-Uri: /recording' "http://$1/recording?repeats=99"
 get "http://$1/overview"
 get "http://$1/metrics"
-get "http://$1/healthz"`
+get "http://$1/healthz"
+get --header "Authorization: Bearer $(cat /var/run/secrets/kubernetes.io/serviceaccount/token)" "http://$1/metrics"
+get "http://$1/pods/any/requests"
+get "http://$2/metrics"
+get "http://$2/healthz"`
 
-// testStrangersReadNothing checks that a pod of the namespace default gets only metrics and health checks from a
-// controller, while the plugin gets the recording from each of them.
+// testStrangersReadNothing checks that a pod of the namespace default gets only health checks from a controller and
+// an agent, while the plugin gets the recording from each controller.
 func (env *testEnv) testStrangersReadNothing(t *testing.T) {
 	ctx, pods := t.Context(), env.kube.CoreV1().Pods(metav1.NamespaceDefault)
 	controllers, err := env.componentPods(ctx, "controller")
@@ -35,10 +42,15 @@ func (env *testEnv) testStrangersReadNothing(t *testing.T) {
 			t.Errorf("the plugin gets no recording from %s: %v", controllers[i].Name, err)
 		}
 	}
+	agents, err := env.componentPods(ctx, "agent")
+	if err != nil || len(agents) == 0 {
+		t.Fatalf("found %d agents: %v", len(agents), err)
+	}
+	agent, _ := rollcallpods.AddressOf(&agents[0], intstr.FromString("http"))
 	stranger, err := pods.Create(ctx, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "stranger-"},
 		Spec: corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{
-			Name: "wget", Image: "busybox:stable", Command: []string{"sh", "-c", strangerScript, "sh", net.JoinHostPort(controllers[0].Status.PodIP, "8080")},
+			Name: "wget", Image: "busybox:stable", Command: []string{"sh", "-c", strangerScript, "sh", net.JoinHostPort(controllers[0].Status.PodIP, "8080"), agent},
 		}}},
 	}, metav1.CreateOptions{})
 	if err != nil {
@@ -60,7 +72,7 @@ func (env *testEnv) testStrangersReadNothing(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	const want = "403 403 403 200 200"
+	const want = "403 403 403 401 200 403 403 401 200"
 	if got, err := pods.GetLogs(stranger.Name, &corev1.PodLogOptions{}).DoRaw(ctx); err != nil || strings.TrimSpace(string(got)) != want {
 		t.Errorf("the stranger gets the statuses %q, want %q: %v", got, want, err)
 	}

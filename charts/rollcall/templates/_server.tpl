@@ -24,13 +24,15 @@ certificates. So they expect the name of the Service. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* rollcall.tokenVolume: a token that identifies this pod and its node, only for heartbeat servers. */}}
+{{/* rollcall.tokenVolume: a token that identifies this pod and its node, only for heartbeat servers. With
+the second token, a controller reads the routes of the other parts (route-access.yaml). */}}
 {{- define "rollcall.tokenVolume" -}}
 - name: token
   projected:
     defaultMode: 0440
     sources:
       - serviceAccountToken: {audience: {{ .Values.access.audience }}, expirationSeconds: 3600, path: token}
+      - serviceAccountToken: {audience: rollcall-routes, expirationSeconds: 3600, path: relay-token}
 {{- end -}}
 
 {{- define "rollcall.accessFlags" -}}
@@ -39,9 +41,6 @@ certificates. So they expect the name of the Service. */}}
 - --audience={{ .audience }}
 {{- if .anonymous }}
 - --anonymous
-{{- end }}
-{{- if not .idSuffixes }}
-- --id-suffixes=false
 {{- end }}
 {{- if .jwt.issuer }}
 - --jwt-issuer={{ .jwt.issuer }}

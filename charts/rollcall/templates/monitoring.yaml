@@ -19,6 +19,8 @@ spec:
     - port: {{ if eq $name "controller" }}{{ include "rollcall.controller.httpName" $ }}{{ else }}http{{ end }}
       path: /metrics
       interval: {{ $m.interval }}
+      authorization:
+        credentials: {name: {{ include "rollcall.name" (list $ "metrics") }}, key: token}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
 	corev1 "k8s.io/api/core/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
@@ -47,8 +48,10 @@ type Guard struct {
 	api *typedcorev1.CoreV1Client
 
 	searchMu sync.Mutex // held during a search
-	searches atomic.Pointer[readers.Searches]
-	barrier  atomic.Pointer[barrier] // that of the latest search
+	// unclaimedSearches limits the searches for requests that don't claim to come through the API server.
+	unclaimedSearches *rate.Limiter
+	searches          atomic.Pointer[readers.Searches]
+	barrier           atomic.Pointer[barrier] // that of the latest search
 }
 
 // New returns a Guard. It sends no requests.
@@ -57,7 +60,7 @@ func New(cfg Config) (*Guard, error) {
 	if err != nil {
 		return nil, fmt.Errorf("guard: %w", err)
 	}
-	g := &Guard{cfg: cfg, api: api}
+	g := &Guard{cfg: cfg, api: api, unclaimedSearches: rate.NewLimiter(1, 1)}
 	g.searches.Store(&readers.Searches{})
 	return g, nil
 }
@@ -67,29 +70,69 @@ func New(cfg Config) (*Guard, error) {
 func (g *Guard) Register(mux *http.ServeMux, routes http.Handler, paths ...string) {
 	mux.HandleFunc("GET "+callerPath, g.serveCaller)
 	for _, path := range paths {
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { g.serve(w, r, routes) })
+		mux.Handle("GET "+path, g.Protect(routes))
 	}
 }
 
-func (g *Guard) serve(w http.ResponseWriter, r *http.Request, routes http.Handler) {
+// Protect passes the admitted requests on to next, and refuses the others.
+func (g *Guard) Protect(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { g.serve(w, r, next) })
+}
+
+// Split is Protect for a route that a token can open too, such as /metrics. It passes a stranger's direct request on to
+// others. It also admits a direct request from the API server's address, whose owner could add the header anyway.
+func (g *Guard) Split(admitted, others http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch request, port, ok := g.readRequest(r); {
+		case request.ClaimsProxy:
+			g.serve(w, r, admitted)
+		case ok && g.knowsAddress(r.Context(), request, port):
+			admitted.ServeHTTP(w, r)
+		default:
+			others.ServeHTTP(w, r)
+		}
+	})
+}
+
+// knowsAddress is decide with at most a quick search, because a Prometheus without a token asks again and again.
+func (g *Guard) knowsAddress(ctx context.Context, r readers.Request, port int) bool {
+	r.ClaimsProxy = true
+	action, _ := readers.Decide(r, g.cfg.Readers, *g.searches.Load())
+	if action == readers.SearchFirst && g.unclaimedSearches.Allow() && g.searchMu.TryLock() {
+		defer g.searchMu.Unlock()
+		g.searches.Store(new(g.searches.Load().With(g.search(ctx, port, quickSearch))))
+		action, _ = readers.Decide(r, g.cfg.Readers, *g.searches.Load())
+	}
+	return action == readers.Answer
+}
+
+// readRequest returns the facts of a request, and the port at which it has arrived. ok is false if it has no IP address.
+func (g *Guard) readRequest(r *http.Request) (_ readers.Request, port int, ok bool) {
 	remote, err := netip.ParseAddrPort(r.RemoteAddr)
 	local, isTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if err != nil || !isTCP {
+		return readers.Request{}, 0, false
+	}
+	repeats, _ := strconv.Atoi(r.URL.Query().Get(repeatsParameter)) // 0 if it is missing
+	return readers.Request{
+		Caller: readers.Identify(remote.Addr(), g.cfg.Pods), ArrivedAt: time.Now(),
+		ClaimsProxy: r.Header.Get(proxyHeader) != "", Repeats: repeats,
+	}, local.Port, true
+}
+
+func (g *Guard) serve(w http.ResponseWriter, r *http.Request, routes http.Handler) {
+	request, port, ok := g.readRequest(r)
+	if !ok {
 		explain.Refuse(w, http.StatusForbidden, "this request has no IP address, so the controller can't tell who sent it: serve the routes over TCP")
 		return
 	}
-	query := r.URL.Query()
-	repeats, _ := strconv.Atoi(query.Get(repeatsParameter)) // 0 if it is missing
-	request := readers.Request{
-		Caller: readers.Identify(remote.Addr(), g.cfg.Pods), ArrivedAt: time.Now(),
-		ClaimsProxy: r.Header.Get(proxyHeader) != "", Repeats: repeats,
-	}
-	switch action, refusal := g.decide(r.Context(), request, local.Port); action {
+	switch action, refusal := g.decide(r.Context(), request, port); action {
 	case readers.Answer:
 		routes.ServeHTTP(w, r)
 	case readers.Repeat:
 		// Released plugins follow a redirect. The location is relative, because proxies put a prefix before the path.
-		query.Set(repeatsParameter, strconv.Itoa(repeats+1))
+		query := r.URL.Query()
+		query.Set(repeatsParameter, strconv.Itoa(request.Repeats+1))
 		w.Header().Set("Location", "?"+query.Encode())
 		w.Header().Set("Connection", "close") // or else the API server would use this connection again
 		w.WriteHeader(http.StatusTemporaryRedirect)

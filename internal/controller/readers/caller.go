@@ -58,10 +58,11 @@ func (c Caller) namespaces() (all []string) {
 	return slices.Compact(all)
 }
 
-// isLocalhost reports whether the caller is inside the controller's pod, like kubectl port-forward. The other
-// loopback addresses don't count, because Istio's sidecar forwards everybody's requests from 127.0.0.6.
-func (c Caller) isLocalhost() bool {
-	return c.address == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || c.address == netip.IPv6Loopback()
+// IsLocalhost reports whether a caller is inside this pod, like kubectl port-forward. The other loopback addresses
+// don't count, because Istio's sidecar forwards everybody's requests from 127.0.0.6.
+func IsLocalhost(address netip.Addr) bool {
+	address = normalize(address)
+	return address == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || address == netip.IPv6Loopback()
 }
 
 // equal reports whether two callers have the same address, and the address hasn't passed to another pod.

@@ -90,7 +90,7 @@ const (
 // Decide returns what to do with a request. With the action Refuse, it also returns the cause and the fix.
 func Decide(r Request, readers List, searches Searches) (action Action, refusal string) {
 	switch c := r.Caller; {
-	case c.isLocalhost(), readers.has(c):
+	case IsLocalhost(c.address), readers.has(c):
 		return Answer, ""
 	case !r.ClaimsProxy:
 		return Refuse, fmt.Sprintf("this request comes from %s and not through the API server: use kubectl presence without --controller, or %s", describe(c), howToAdmit(c))

@@ -1,13 +1,16 @@
 // Package traffic defines what a severer tells kubectl presence about the current requests of its node's pods.
 //
-// The plugin asks the severers themselves, because the counts in etcd change only when a decision needs them.
-// A Report is as open as the severer's metrics, so it adds no more to them than which pods call each other.
+// The figures come from the severers themselves, because the counts in etcd change only when a decision needs them.
+// They describe all namespaces. So a severer answers only a controller, which passes the plugin's request on.
 package traffic
 
 import "net/netip"
 
 // Path is the route of a Report, on the severer's port for metrics.
 const Path = "/requests"
+
+// RelayPath returns the route at which a controller serves the Report of a severer's pod.
+func RelayPath(pod string) string { return "/pods/" + pod + Path }
 
 // Report has the pods of one node whose requests are counted.
 type Report struct {

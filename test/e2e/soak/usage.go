@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+const controllerContainer = "controller"
+
 // usage is what one process of Rollcall uses while no program runs.
 type usage struct {
 	startedAt float64
@@ -21,13 +23,17 @@ type usage struct {
 
 // measureUsages returns the usage of each of Rollcall's containers on steadyNode, by its name.
 func measureUsages(ctx context.Context) (map[string]usage, error) {
+	controller, err := findController(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var list corev1.PodList
 	errs := []error{get(ctx, &list, "pods -n %s --field-selector spec.nodeName=%s,status.phase=Running", systemNamespace, steadyNode)}
 	usages := map[string]usage{}
 	for _, pod := range list.Items {
 		for _, c := range pod.Spec.Containers {
-			if i := slices.IndexFunc(c.Ports, func(p corev1.ContainerPort) bool { return strings.HasSuffix(p.Name, "http") }); i >= 0 {
-				u, err := measureUsage(ctx, pod.Name, c.Ports[i].ContainerPort)
+			if i := slices.IndexFunc(c.Ports, isHTTPPort); i >= 0 {
+				u, err := measureUsage(ctx, pod.Name, metricsURL(pod.Name, c, c.Ports[i], controller))
 				usages[c.Name], errs = u, append(errs, err)
 			}
 		}
@@ -35,8 +41,33 @@ func measureUsages(ctx context.Context) (map[string]usage, error) {
 	return usages, errors.Join(errs...)
 }
 
-func measureUsage(ctx context.Context, pod string, port int32) (usage, error) {
-	text, err := kubectlWithInput(ctx, "", fmt.Sprintf("get --raw /api/v1/namespaces/%s/pods/%s:%d/proxy/metrics", systemNamespace, pod, port))
+// findController returns "POD:PORT" of a running controller.
+func findController(ctx context.Context) (string, error) {
+	var list corev1.PodList
+	err := get(ctx, &list, "pods -n %s --field-selector status.phase=Running", systemNamespace)
+	for _, pod := range list.Items {
+		for _, c := range pod.Spec.Containers {
+			if i := slices.IndexFunc(c.Ports, isHTTPPort); i >= 0 && c.Name == controllerContainer && pod.DeletionTimestamp == nil {
+				return fmt.Sprintf("%s:%d", pod.Name, c.Ports[i].ContainerPort), nil
+			}
+		}
+	}
+	return "", errors.Join(err, errors.New("no controller runs"))
+}
+
+func isHTTPPort(p corev1.ContainerPort) bool { return strings.HasSuffix(p.Name, "http") }
+
+// metricsURL returns the path of a container's metrics in the API. Only a controller answers the API server's proxy, so
+// it passes the request on to the other parts.
+func metricsURL(pod string, c corev1.Container, port corev1.ContainerPort, controller string) string {
+	if c.Name == controllerContainer {
+		return fmt.Sprintf("/api/v1/namespaces/%s/pods/%s:%d/proxy/metrics", systemNamespace, pod, port.ContainerPort)
+	}
+	return fmt.Sprintf("/api/v1/namespaces/%s/pods/%s/proxy/pods/%s/metrics", systemNamespace, controller, pod)
+}
+
+func measureUsage(ctx context.Context, pod, url string) (usage, error) {
+	text, err := kubectlWithInput(ctx, "", "get --raw "+url)
 	if err != nil {
 		return usage{}, err
 	}

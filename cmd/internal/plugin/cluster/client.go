@@ -43,6 +43,7 @@ type Client struct {
 	DisplayName   string // the name of the kubeconfig's context, or else the API server's host
 	Namespace     string
 	namespaceFlag string // empty unless --namespace is set
+	controllers   controllerList
 }
 
 // NewClient returns a client for the cluster of the kubeconfig. It sends no requests yet.

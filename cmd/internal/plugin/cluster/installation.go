@@ -24,9 +24,9 @@ import (
 
 const (
 	controllerQueryTimeout = 5 * time.Second
-	// maxResponseBytes limits the size of a controller's or a severer's response.
+	// maxResponseBytes limits the size of a controller's response.
 	maxResponseBytes = 4 << 20
-	// httpPortName is the name of the container port of a controller's or a severer's HTTP server.
+	// httpPortName is the name of the container port of a controller's HTTP server.
 	httpPortName, defaultHTTPPort = "http", 8080
 	// colocatedControllerPortName is the name of the controller's HTTP port when the controller shares a pod
 	// with a heartbeat server.

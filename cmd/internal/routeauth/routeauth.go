@@ -1,0 +1,154 @@
+// Package routeauth guards the HTTP routes that describe other namespaces, such as /metrics. It admits a request from
+// inside the pod, and one with a token of a user whom RBAC allows the path as a nonResourceURL.
+//
+// It doesn't use the filters of k8s.io/apiserver, because their caches forget a decision while the API server is away.
+// That is when users need the metrics most.
+package routeauth
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"strings"
+	"time"
+
+	"golang.org/x/time/rate"
+	"k8s.io/utils/lru"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/readers"
+)
+
+const (
+	// reviewInterval is how long an admitted token needs no review. A cluster has two parts on each node, and each
+	// review takes two requests.
+	reviewInterval = 5 * time.Minute
+	// maxOutage is how long a token stays admitted after its last review, if no other review gets an answer.
+	maxOutage = time.Hour
+	// reviewTimeout leaves time for the answer within the 10 s that Prometheus waits.
+	reviewTimeout = 3 * time.Second
+	// Each address can have one unknown token reviewed per second, after a burst. So a stranger can't flood the API
+	// server, and doesn't use up the reviews of others.
+	reviewsPerSecond, reviewBurst = 1, 5
+	maxGrants, maxAddresses       = 256, 1024
+)
+
+var (
+	// ErrInvalidToken means that the API server doesn't accept a token.
+	ErrInvalidToken = errors.New("the token is invalid or has expired")
+	// ErrForbidden means that RBAC doesn't allow the request.
+	ErrForbidden = errors.New("RBAC doesn't allow this request")
+
+	errNoToken        = errors.New("the request has no bearer token")
+	errTooManyReviews = errors.New("this address has sent too many unknown tokens")
+)
+
+// ReviewFunc asks the API server whether a token allows a verb on a path. Any error except ErrInvalidToken and
+// ErrForbidden means that it has no answer.
+type ReviewFunc func(ctx context.Context, token, verb, path string) error
+
+// Gate decides about requests. It is safe for concurrent use.
+type Gate struct {
+	review ReviewFunc
+	log    *slog.Logger
+
+	grants   *lru.Cache // the time of the last review that allowed a grant
+	limiters *lru.Cache // a *rate.Limiter for each netip.Addr
+	warnings rate.Sometimes
+}
+
+// grant is a request that a token allows.
+type grant struct {
+	tokenHash  [sha256.Size]byte
+	verb, path string
+}
+
+// New returns a Gate.
+func New(review ReviewFunc, log *slog.Logger) *Gate {
+	return &Gate{review: review, log: log, grants: lru.New(maxGrants), limiters: lru.New(maxAddresses), warnings: rate.Sometimes{Interval: time.Minute}}
+}
+
+// Protect passes the admitted requests on to next, and refuses the others.
+func (g *Gate) Protect(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := g.check(r); err != nil {
+			refuse(w, r, err)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// Token returns the bearer token of a request, or "".
+func Token(r *http.Request) string {
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return ""
+	}
+	return strings.TrimSpace(token)
+}
+
+func (g *Gate) check(r *http.Request) error {
+	remote, _ := netip.ParseAddrPort(r.RemoteAddr) // callers without an address share a limiter
+	if readers.IsLocalhost(remote.Addr()) {
+		return nil
+	}
+	token := Token(r)
+	if token == "" {
+		return errNoToken
+	}
+	wanted := grant{sha256.Sum256([]byte(token)), strings.ToLower(r.Method), r.URL.Path}
+	age := maxOutage
+	if reviewedAt, ok := g.grants.Get(wanted); ok {
+		age = time.Since(reviewedAt.(time.Time))
+	}
+	switch {
+	case age < reviewInterval:
+		return nil
+	case age >= maxOutage && !g.limiterOf(remote.Addr()).Allow():
+		return errTooManyReviews
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), reviewTimeout)
+	defer cancel()
+	err := g.review(ctx, token, wanted.verb, wanted.path)
+	switch {
+	case err == nil:
+		g.grants.Add(wanted, time.Now())
+	case errors.Is(err, ErrInvalidToken), errors.Is(err, ErrForbidden):
+		g.grants.Remove(wanted)
+	default:
+		g.warnings.Do(func() { g.log.Warn("Can't review a token. Only known tokens can read the metrics", "error", err) })
+		if age < maxOutage {
+			return nil
+		}
+	}
+	return err
+}
+
+func (g *Gate) limiterOf(address netip.Addr) *rate.Limiter {
+	if known, ok := g.limiters.Get(address); ok {
+		return known.(*rate.Limiter)
+	}
+	limiter := rate.NewLimiter(reviewsPerSecond, reviewBurst)
+	g.limiters.Add(address, limiter)
+	return limiter
+}
+
+// refuse answers with a comment in Prometheus's format, so that no reader takes the text for a metric.
+func refuse(w http.ResponseWriter, r *http.Request, cause error) {
+	status, fix := http.StatusUnauthorized, fmt.Sprintf("send the token of a ServiceAccount that may %s the nonResourceURL %s", strings.ToLower(r.Method), r.URL.Path)
+	switch {
+	case errors.Is(cause, errNoToken), errors.Is(cause, ErrInvalidToken):
+		w.Header().Set("WWW-Authenticate", `Bearer realm="rollcall"`)
+	case errors.Is(cause, ErrForbidden):
+		status = http.StatusForbidden
+	case errors.Is(cause, errTooManyReviews):
+		status, fix = http.StatusTooManyRequests, "try again in a second"
+	default: // only the log has the details, because strangers can read the answer
+		status, cause, fix = http.StatusServiceUnavailable, errors.New("the API server hasn't reviewed the token"), "see this pod's log"
+	}
+	http.Error(w, fmt.Sprintf("# %v: %s", cause, fix), status)
+}
