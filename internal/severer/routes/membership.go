@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
 
 	"github.com/rollcall-dev/rollcall/internal/affinity"
 	"github.com/rollcall-dev/rollcall/internal/pods"
@@ -22,6 +23,8 @@ const (
 	MaxProxyDelay = flapWindow
 	// flapWindow is how long a pod must stay ready after a return, until its readiness counts as steady again.
 	flapWindow = 30 * time.Second
+	// startMargin is longer than the pause between two scans while nothing is urgent.
+	startMargin = 2 * time.Second
 )
 
 // Obstacle says why a connection stays, although its pod has left a Service.
@@ -110,13 +113,18 @@ func (m *membership) prepareScan(now time.Time, pod *corev1.Pod, settings Settin
 	if obstacle == "" && m.obstacle != "" {
 		m.clearedAt = now
 	}
-	m.obstacle, m.movesAt = obstacle, timing.Latest(m.leftAt.Add(m.delay(pod)), m.clearedAt.Add(m.proxyDelay))
+	m.obstacle, m.movesAt = obstacle, timing.Latest(m.leftAt.Add(m.delay(pod, settings)), m.clearedAt.Add(m.proxyDelay))
 }
 
 // mayStillBringClients reports whether proxies may route to a pod that has left. kube-proxy also falls back to a
 // terminating pod if there is no other.
 func (m *membership) mayStillBringClients(now time.Time) bool {
 	return m.cause == Terminating && m.obstacle == NoReadyPod || m.cause != "" && now.Before(m.lagEndsAt())
+}
+
+// beginsToMove reports whether the clients of a terminating pod are due about now.
+func (m *membership) beginsToMove(now time.Time) bool {
+	return m.cause == Terminating && now.Sub(m.movesAt).Abs() <= startMargin
 }
 
 // lagEndsAt returns when even a slow proxy has stopped routing to a pod that has left.
@@ -136,8 +144,13 @@ func (m *membership) closesAt(settings Settings) time.Time {
 //
 // An unready pod waits for one more round of probes. If its peers share the cause, they are unready by then, too. The
 // Service then refuses new connections, so clients are better off with the ones that they have.
-func (m *membership) delay(pod *corev1.Pod) time.Duration {
+//
+// A terminating pod keeps its clients for most of its own preStop hook, unless closeAfter is due earlier.
+func (m *membership) delay(pod *corev1.Pod, settings Settings) time.Duration {
 	switch {
+	case m.cause == Terminating:
+		hold := hookLength(pod, m.Port) - drainTime
+		return max(m.proxyDelay, min(hold, ptr.Deref(settings.CloseAfter, hold)))
 	case m.cause != Unready:
 		return m.proxyDelay
 	case m.leftAt.Before(m.returnedAt.Add(flapWindow)):

@@ -171,9 +171,10 @@ func (t *Tracker) HaveRoutesChanged() bool {
 	return slices.ContainsFunc(t.memberships, func(m *membership) bool { return m.isRouted != m.wasRouted })
 }
 
-// IsLeaving reports whether clients may still arrive through a Service that the pod has left.
+// IsLeaving reports whether scans must be frequent. Clients may still arrive through a Service that the pod has left, or
+// they are due to move.
 func (t *Tracker) IsLeaving(now time.Time) bool {
-	return slices.ContainsFunc(t.memberships, func(m *membership) bool { return m.mayStillBringClients(now) })
+	return slices.ContainsFunc(t.memberships, func(m *membership) bool { return m.mayStillBringClients(now) || m.beginsToMove(now) })
 }
 
 // Scan decides about all client connections. list must call fateOf for each. After an error, scan again.

@@ -1,0 +1,90 @@
+package routes
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/prestop"
+)
+
+const servesPort = "ports: [{containerPort: 80}]"
+
+func hook(handler string) string { return "lifecycle: {preStop: {" + handler + "}}" }
+
+func serverWith(handler string) string {
+	return "containers: [{name: app, " + servesPort + ", " + hook(handler) + "}]"
+}
+
+// setSpec gives the pod a spec as the severer's cache would.
+func (w *world) setSpec(spec string, change func(*corev1.Pod)) {
+	var pod corev1.Pod
+	if err := yaml.UnmarshalStrict([]byte("spec: {"+spec+"}"), &pod); err != nil {
+		w.Fatal(err)
+	}
+	if change != nil {
+		change(&pod)
+	}
+	stripped, _ := pods.StripUnusedFields(&pod)
+	KeepHooks(stripped.(*corev1.Pod), &pod)
+	w.current.Spec = stripped.(*corev1.Pod).Spec
+}
+
+func TestClientsMoveNearTheEndOfAPodsOwnHook(t *testing.T) {
+	const sleep15 = "sleep: {seconds: 15}"
+	for _, c := range []struct {
+		name, spec string
+		change     func(*corev1.Pod)
+		movesAfter float64
+	}{
+		{"a sleep", serverWith(sleep15), nil, 11},
+		{"a short sleep", serverWith("sleep: {seconds: 3}"), nil, 1},
+		{"the command sleep", serverWith("exec: {command: [/bin/sleep, '20']}"), nil, 16},
+		{"sleep in a shell", serverWith("exec: {command: [/bin/sh, -c, 'sleep 10s']}"), nil, 6},
+		{"minutes", "terminationGracePeriodSeconds: 120, " + serverWith("exec: {command: [bash, -ec, 'exec sleep 1.5m']}"), nil, 86},
+		{"a sleep that outlasts the grace period", serverWith("exec: {command: [sleep, '99999999999999999999']}"), nil, 26},
+		{"a deletion with less grace", serverWith(sleep15), func(p *corev1.Pod) { p.DeletionGracePeriodSeconds = new(int64(8)) }, 4},
+		{"a script that goes on after its sleep", serverWith("exec: {command: [sh, -c, 'sleep 5; wait-for-uploads']}"), nil, 26},
+		{"a request", "terminationGracePeriodSeconds: 60, " + serverWith("httpGet: {port: 80, path: /drain}"), nil, 56},
+		{"only a sidecar has a hook", "containers: [{name: app, " + servesPort + "}, {name: proxy, " + hook(sleep15) + "}]", nil, 1},
+		{"no container declares the port", "containers: [{name: logs}, {name: app, " + hook(sleep15) + "}]", nil, 11},
+		{"a native sidecar has the port", "containers: [{name: app, " + hook(sleep15) + "}], initContainers: [{name: proxy, " + servesPort + "}]", nil, 11},
+		{"Rollcall's hook", "containers: [{name: app, " + servesPort + "}]", func(p *corev1.Pod) {
+			prestop.Apply(p, v1alpha1.PreStopEligible, v1alpha1.Installation{Namespace: "home"}, 20*time.Second)
+		}, 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t)
+			w.setSpec(c.spec, c.change)
+			w.terminate("1! 2 3")
+			w.expect(c.movesAfter-0.25, stays)
+			if !w.IsLeaving(w.now) {
+				t.Error("the severer would scan too rarely to begin in time")
+			}
+			w.expect(0.25, moves)
+		})
+	}
+}
+
+func TestCloseAfterHoldsDuringAPodsOwnHook(t *testing.T) {
+	w := newWorld(t)
+	w.settings.CloseAfter = new(3 * time.Second)
+	w.setSpec(serverWith("sleep: {seconds: 25}"), nil)
+	w.terminate("1! 2 3")
+	w.expect(2.5, stays)
+	w.expect(0.5, moves)
+	if !w.fates[0].MayClose {
+		t.Error("the connection may not be closed")
+	}
+}
+
+func TestAHookDoesNotKeepTheClientsOfARunningPod(t *testing.T) {
+	w := newWorld(t)
+	w.setSpec(serverWith("sleep: {seconds: 25}"), nil)
+	w.deselect("2 3")
+	w.expect(1, moves)
+}
