@@ -90,8 +90,8 @@ type Config struct {
 	// DerivedSettings are the settings of the derived Presences in mode Automatic: the fields failover,
 	// followEndpoints, overload and rebalance of spec.servers, as JSON. It may be empty.
 	DerivedSettings string
-	// PreStopDelay is the length of the preStop hook that an admission policy or webhook adds to new pods of labelled
-	// Services, or 0 if there is none.
+	// PreStopDelay is the length of the preStop hook that the webhook adds to new pods of labelled Services, or 0 if
+	// there is none.
 	PreStopDelay time.Duration
 	// ObserveOnly makes all Presences advise, whatever their modes say. Only Rollcall's own heartbeat servers
 	// still fail over.

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 
+	registrationv1client "k8s.io/client-go/kubernetes/typed/admissionregistration/v1"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/defaults"
 	"github.com/rollcall-dev/rollcall/controllers/derive"
 	"github.com/rollcall-dev/rollcall/controllers/internal/spread"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
+	"github.com/rollcall-dev/rollcall/controllers/webhook"
 )
 
 // leaderTask is work outside the core that starts again each time this replica becomes the leader.
@@ -19,7 +22,7 @@ type leaderTask struct {
 }
 
 func (c *Controllers) newLeaderTasks() (tasks []leaderTask) {
-	for _, work := range []func(context.Context) error{c.ensureDefaultPresences, c.keepNodeMode, c.runFallbackObserver, c.deriveFromServices, c.publishProbeLists, c.spreadOwnPods} {
+	for _, work := range []func(context.Context) error{c.ensureDefaultPresences, c.keepNodeMode, c.runFallbackObserver, c.deriveFromServices, c.publishProbeLists, c.spreadOwnPods, c.selectNamespaces} {
 		tasks = append(tasks, leaderTask{work, make(chan *lead.Term, 1)})
 	}
 	return tasks
@@ -94,6 +97,22 @@ func (c *Controllers) deriveFromServices(ctx context.Context) error {
 	})
 	if err != nil && ctx.Err() == nil {
 		return fmt.Errorf("deriving Presences: %w", err)
+	}
+	return nil
+}
+
+// selectNamespaces tells the API server in which namespaces new pods may need the preStop hook.
+func (c *Controllers) selectNamespaces(ctx context.Context) error {
+	if c.cfg.PreStopDelay == 0 {
+		return nil
+	}
+	api, err := registrationv1client.NewForConfig(c.manager.GetConfig())
+	if err != nil {
+		return err
+	}
+	r := webhook.NamespaceReconciler{Installation: v1alpha1.Installation{Namespace: c.cfg.Namespace}, Cache: c.manager.GetCache(), API: api, Logger: c.cfg.Logger}
+	if err := r.Run(ctx); err != nil && ctx.Err() == nil {
+		return fmt.Errorf("selecting the namespaces of the webhook for pods: %w", err)
 	}
 	return nil
 }

@@ -16,9 +16,16 @@ type PreStopEligibility string
 const (
 	// PreStopEligible means that the pod gets the hook.
 	PreStopEligible PreStopEligibility = "Eligible"
-	// PreStopOwnHook means that each container has a preStop hook of its own.
+	// PreStopOwnHook means that the pod has preStop hooks of its own, in all containers that declare a port.
 	PreStopOwnHook PreStopEligibility = "OwnHook"
-	// PreStopOptedOut means that PreStopAnnotation is Off, or that the grace period is 0.
+	// PreStopPartialHook means that a container or sidecar has a preStop hook of its own, but a container that declares a
+	// port has none.
+	PreStopPartialHook PreStopEligibility = "PartialHook"
+	// PreStopOwnStopSignal means that a container or sidecar has a stopSignal.
+	PreStopOwnStopSignal PreStopEligibility = "OwnStopSignal"
+	// PreStopOwnGracePeriod means that the pod's grace period isn't the default of 30 s, or that a probe has its own.
+	PreStopOwnGracePeriod PreStopEligibility = "OwnGracePeriod"
+	// PreStopOptedOut means that the pod opts out, usually with PreStopAnnotation.
 	PreStopOptedOut PreStopEligibility = "OptedOut"
 	// PreStopAllAtOnce means that a rollout of the Deployment may end all its pods at once, because of the strategy
 	// Recreate or of maxUnavailable.
@@ -29,6 +36,12 @@ const (
 	// PreStopOwnVolume means that the pod belongs to a StatefulSet, and has a PersistentVolumeClaim. It may be a primary,
 	// whose peers take over only after its SIGTERM.
 	PreStopOwnVolume PreStopEligibility = "OwnVolume"
+	// PreStopStatefulSet means that the pod belongs to any other StatefulSet. A StatefulSet doesn't report that its pods
+	// are refused, so Rollcall couldn't leave the hook out after a refusal.
+	PreStopStatefulSet PreStopEligibility = "StatefulSet"
+	// PreStopRefused means that the cluster has refused a pod of the same ReplicaSet, possibly because of the hook, or that
+	// another admission has undone the hook.
+	PreStopRefused PreStopEligibility = "Refused"
 	// PreStopUnknownWorkload means that the pod belongs to no Deployment or StatefulSet that Rollcall has found.
 	PreStopUnknownWorkload PreStopEligibility = "UnknownWorkload"
 )

@@ -18,8 +18,7 @@ func certificatesCommand() *cobra.Command {
 		kubeOptions
 		namespace, secretNamePrefix, instanceLabel string
 		serverHostnames, etcdHostnames             []string
-		webhookHostnames                           []string
-		webhookConfigName                          string
+		webhookHostnames, webhookConfigNames       []string
 		gossipKeyOnly, deleteSecrets, issueRSACert bool
 		ownerConfigMap                             string
 		certManagerSecrets                         []string
@@ -41,7 +40,7 @@ makes agents use it, and the last removes the old key.`,
 			if !o.gossipKeyOnly && !o.deleteSecrets && len(o.serverHostnames) == 0 {
 				c.addErrorf("server-names", "is needed: the names and addresses of the heartbeat servers, comma separated")
 			}
-			if o.webhookConfigName != "" && (len(o.webhookHostnames) == 0 || o.gossipKeyOnly) {
+			if len(o.webhookConfigNames) > 0 && (len(o.webhookHostnames) == 0 || o.gossipKeyOnly) {
 				c.addErrorf("webhook-configuration", "needs the webhook's certificate: set --webhook-names, and not --gossip-only")
 			}
 			if err := c.err(); err != nil {
@@ -79,10 +78,12 @@ makes agents use it, and the last removes the old key.`,
 						return err
 					}
 				}
-				if o.webhookConfigName == "" {
-					return nil
+				for _, name := range o.webhookConfigNames {
+					if err := issuer.WriteCABundle(ctx, client.AdmissionregistrationV1().MutatingWebhookConfigurations(), name); err != nil {
+						return err
+					}
 				}
-				return issuer.WriteCABundle(ctx, client.AdmissionregistrationV1().MutatingWebhookConfigurations(), o.webhookConfigName)
+				return nil
 			})
 		},
 	}
@@ -95,7 +96,7 @@ makes agents use it, and the last removes the old key.`,
 	f.StringSliceVar(&o.serverHostnames, "server-names", nil, "`names` and addresses of the heartbeat servers, comma separated")
 	f.StringSliceVar(&o.etcdHostnames, "etcd-names", nil, "`names` and addresses of etcd's members, comma separated; empty: no certificates for etcd")
 	f.StringSliceVar(&o.webhookHostnames, "webhook-names", nil, "`names` of the Services of the controllers' webhook, comma separated; empty: no certificate for it")
-	f.StringVar(&o.webhookConfigName, "webhook-configuration", "", "`name` of a MutatingWebhookConfiguration that gets the authority of the webhook's certificate as its caBundle; empty: none")
+	f.StringSliceVar(&o.webhookConfigNames, "webhook-configuration", nil, "`names` of the MutatingWebhookConfigurations that get the authority of the webhook's certificate as their caBundle, comma separated; empty: none")
 	f.BoolVar(&o.issueRSACert, "rsa", false, "also create an RSA certificate for servers, in the Secret …-server-rsa, and its authority, in …-rsa-ca-key")
 	f.BoolVar(&o.gossipKeyOnly, "gossip-only", false, "create only the gossip key, for example because cert-manager issues the certificates")
 	f.BoolVar(&o.deleteSecrets, "remove", false, "delete the Secrets instead")

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -45,13 +44,11 @@ func newWebhookHandler(config *rest.Config, installation v1alpha1.Installation, 
 	mux := http.NewServeMux()
 	mux.Handle(webhook.Path, webhook.Handler(installation.Namespace))
 	if preStopDelay > 0 {
-		config = rest.CopyConfig(config)
-		config.QPS = -1 // new pods wait for these requests, and the API server has its own limit
-		api, err := kubernetes.NewForConfig(config)
+		pods, err := webhook.PodHandler(config, installation, preStopDelay)
 		if err != nil {
 			return nil, fmt.Errorf("creating the webhook's client: %w", err)
 		}
-		mux.Handle("POST /pods", webhook.PodHandler(api, installation, preStopDelay))
+		mux.Handle("POST /pods", pods)
 	}
 	return mux, nil
 }

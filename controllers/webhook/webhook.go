@@ -1,8 +1,8 @@
-// Package webhook does the work of the chart's MutatingAdmissionPolicies on clusters without them. It keeps pods out of
-// service in their EndpointSlices, and gives new pods a preStop hook. It must behave like the policies: test/chart runs
-// the same tables against both.
+// Package webhook serves Rollcall's admission webhooks. One gives new pods a preStop hook. The other keeps pods out of
+// service in their EndpointSlices, on clusters without MutatingAdmissionPolicies. That one must behave like the chart's
+// policy: test/chart runs the same table against both.
 //
-// An answer depends only on the request and the Kubernetes API. So every controller serves the webhook, without etcd, a
+// An answer depends only on the request and the Kubernetes API. So every controller serves the webhooks, without etcd, a
 // cache or leadership.
 package webhook
 

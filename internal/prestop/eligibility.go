@@ -1,14 +1,17 @@
 // Package prestop decides which new pods get a preStop hook from Rollcall, and adds it. The hook keeps a deleted pod
 // serving while its clients move.
 //
+// A pod gets the hook only if its owner has said nothing about how it ends, and only if Rollcall can leave the hook out
+// after the cluster has refused a pod. Of all workloads, only a Deployment's ReplicaSets report such a refusal.
+//
 // The decision is made once, when the pod is created. The pod keeps its hook if the Service loses its label, or the
 // workload is scaled down to one pod or switches to Recreate.
 //
-// The webhook and the status of a Presence use this package. The chart's admission policies have the same rules in
-// CEL, and test/chart runs one table against both.
+// The webhook and the status of a Presence use this package. It does no I/O.
 package prestop
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -18,9 +21,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/optout"
 )
 
-// The kinds of workloads whose pods can get the hook.
+// The kinds of workloads that Rollcall reads.
 const (
 	Deployment  = "Deployment"
 	StatefulSet = "StatefulSet"
@@ -34,28 +38,65 @@ type Pod struct {
 	// Workload is zero if the pod belongs to no Deployment or StatefulSet.
 	Workload WorkloadRef
 	OptsOut  bool
-	// HasOwnHooks is true if each container has a preStop hook, and Rollcall has added none of them.
-	HasOwnHooks bool
+	// OwnEnding names what the pod's spec says about its end. It is empty if the spec says nothing.
+	OwnEnding v1alpha1.PreStopEligibility
+	// IsRefused is true if the cluster may not accept the hook in the pods of this ReplicaSet.
+	IsRefused   bool
 	HasClaim    bool
 	HasHostPort bool
 }
 
-// PodOf reads a complete pod, with or without Rollcall's hook.
+// PodOf reads a complete pod as it would be without Rollcall's hook.
 func PodOf(p *corev1.Pod) Pod {
-	grace, value := p.Spec.TerminationGracePeriodSeconds, strings.ToLower(p.Annotations[v1alpha1.PreStopAnnotation])
-	_, isAdded := p.Annotations[v1alpha1.PreStopAddedAnnotation]
+	isRefused := WasRefused(p)
+	if isMarked(p) {
+		p = p.DeepCopy()
+		isRefused = !TakeBack(p) || isRefused
+	}
+	choice := optout.Of(p)
 	return Pod{
-		Workload:    workloadRefOf(p),
-		OptsOut:     value == "off" || value == "false" || grace != nil && *grace <= 0,
-		HasOwnHooks: (!isAdded || !isMarked(p)) && !slices.ContainsFunc(p.Spec.Containers, lacksHook),
-		HasClaim:    slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }),
+		Workload:  workloadRefOf(p),
+		OptsOut:   choice.PreStopOff || choice.KeepsClients(),
+		OwnEnding: ownEndingOf(&p.Spec),
+		IsRefused: isRefused,
+		HasClaim:  slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }),
 		HasHostPort: p.Spec.HostNetwork || slices.ContainsFunc(p.Spec.Containers, func(c corev1.Container) bool {
 			return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })
 		}),
 	}
 }
 
-func lacksHook(c corev1.Container) bool { return c.Lifecycle == nil || c.Lifecycle.PreStop == nil }
+// ownEndingOf counts a grace period of 30 s as silence, because the API server fills that in before any admission.
+func ownEndingOf(spec *corev1.PodSpec) v1alpha1.PreStopEligibility {
+	all := slices.Concat(spec.Containers, spec.InitContainers)
+	servesWithoutHook := func(c corev1.Container) bool { return len(c.Ports) > 0 && !hasHook(c) }
+	switch grace := spec.TerminationGracePeriodSeconds; {
+	case slices.ContainsFunc(spec.Containers, hasHook) && !slices.ContainsFunc(spec.Containers, servesWithoutHook):
+		return v1alpha1.PreStopOwnHook
+	case slices.ContainsFunc(all, hasHook), slices.ContainsFunc(all, isPlaceholder):
+		return v1alpha1.PreStopPartialHook
+	case slices.ContainsFunc(all, hasStopSignal):
+		return v1alpha1.PreStopOwnStopSignal
+	case grace != nil && *grace != defaultGraceSeconds, slices.ContainsFunc(all, hasProbeWithGrace):
+		return v1alpha1.PreStopOwnGracePeriod
+	}
+	return ""
+}
+
+func hasHook(c corev1.Container) bool { return c.Lifecycle != nil && c.Lifecycle.PreStop != nil }
+
+// isPlaceholder reports whether Istio has yet to merge the container with its template, which may have a hook.
+func isPlaceholder(c corev1.Container) bool { return c.Image == "auto" }
+
+func hasStopSignal(c corev1.Container) bool {
+	return c.Lifecycle != nil && c.Lifecycle.StopSignal != nil
+}
+
+func hasProbeWithGrace(c corev1.Container) bool {
+	return slices.ContainsFunc([]*corev1.Probe{c.LivenessProbe, c.StartupProbe}, func(p *corev1.Probe) bool {
+		return p != nil && p.TerminationGracePeriodSeconds != nil
+	})
+}
 
 // workloadRefOf finds a Deployment by the name of its ReplicaSet, which ends with the hash of the template.
 func workloadRefOf(p *corev1.Pod) WorkloadRef {
@@ -115,13 +156,13 @@ func maxUnavailable(s appsv1.DeploymentStrategy, replicas int) int {
 	return unavailable
 }
 
-// Eligibility says whether a pod gets the hook if its Service is labelled. The hook helps only if clients have another
-// pod to go to. Otherwise it delays the replacement.
+// Eligibility says whether a pod gets the hook if its Service is labelled. The status derives its advice from the result.
+// So the reasons against any hook come before those against only Rollcall's.
 func Eligibility(p Pod, w Workload) v1alpha1.PreStopEligibility {
 	switch {
 	case p.OptsOut:
 		return v1alpha1.PreStopOptedOut
-	case p.HasOwnHooks:
+	case p.OwnEnding == v1alpha1.PreStopOwnHook:
 		return v1alpha1.PreStopOwnHook
 	case w.Kind == "":
 		return v1alpha1.PreStopUnknownWorkload
@@ -131,6 +172,10 @@ func Eligibility(p Pod, w Workload) v1alpha1.PreStopEligibility {
 		return v1alpha1.PreStopOnlyPod
 	case w.Kind == StatefulSet && p.HasClaim:
 		return v1alpha1.PreStopOwnVolume
+	case w.Kind == StatefulSet:
+		return v1alpha1.PreStopStatefulSet
+	case p.IsRefused:
+		return cmp.Or(p.OwnEnding, v1alpha1.PreStopRefused)
 	}
-	return v1alpha1.PreStopEligible
+	return cmp.Or(p.OwnEnding, v1alpha1.PreStopEligible)
 }

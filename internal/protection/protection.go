@@ -41,11 +41,11 @@ type Facts struct {
 	// ProbeProblem says why their probes don't arrive.
 	IsProbed     bool
 	ProbeProblem problem.Problem
-	// AddedDelay is the length of the hook that Rollcall adds to new pods, or 0. MayBePrimary is true if it adds none,
-	// because the peers of a pod may wait for its SIGTERM.
-	AddedDelay   time.Duration
-	MayBePrimary bool
-	PreStop      PreStop
+	// AddedDelay is the length of the hook that Rollcall adds to new pods, or 0. Eligibility says why it adds none, and is
+	// empty if that is unknown.
+	AddedDelay  time.Duration
+	Eligibility v1alpha1.PreStopEligibility
+	PreStop     PreStop
 
 	Protocol pods.Protocol
 	// HasAffinity is true if a Service binds each client to one pod. KeepsEndingPods is true if a Service goes on

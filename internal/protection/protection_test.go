@@ -53,6 +53,7 @@ var workloads = []struct {
 	{"no label yet, and it would add no preStop", func(f *Facts) { f.PreStop, f.AddedDelay, f.OnlyWith = PreStopMissing, 0, "the label" }, requestsMove, "may fail (preStop)", "add a preStop"},
 	{"a preStop of their own", func(f *Facts) { f.AddedDelay, f.Replacement = 0, UnknownReplacement }, requestsMove, clientsMove, ""},
 	{"one pod with a preStop of its own", func(f *Facts) { f.Pods, f.AddedDelay, f.Replacement = 1, 0, UnknownReplacement }, "no other pod", "depends on strategy", "add a pod"},
+	{"only a sidecar has a preStop", func(f *Facts) { f.Eligibility, f.AddedDelay = v1alpha1.PreStopPartialHook, 0 }, requestsMove, "may fail (preStop)", "add a preStop"},
 	{"a preStop that ends at once", func(f *Facts) { f.PreStop, f.AddedDelay = PreStopTooShort, 0 }, requestsMove, "may fail (preStop)", "longer preStop"},
 
 	{"no readiness probe", func(f *Facts) { f.HasReadinessProbe, f.IsProbed, f.Protocol = false, false, pods.UnknownProtocol }, requestsMove, "may fail (probe)", "add a probe"},
@@ -63,7 +64,7 @@ var workloads = []struct {
 	{"a StatefulSet of one", func(f *Facts) { f.Pods, f.Replacement = 1, OneByOne }, "no other pod", "outage (one pod)", "add a pod"},
 	{"a StatefulSet with its headless Service", func(f *Facts) { f.Replacement, f.KeepsEndingPods = OneByOne, true }, requestsMove, "clients stay", "ignore headless"},
 	{"a StatefulSet that may have a primary", func(f *Facts) {
-		f.Replacement, f.MayBePrimary, f.PreStop, f.AddedDelay = OneByOne, true, PreStopMissing, 0
+		f.Replacement, f.Eligibility, f.PreStop, f.AddedDelay = OneByOne, v1alpha1.PreStopOwnVolume, PreStopMissing, 0
 	}, requestsMove, "may fail (preStop)", ""},
 	{"only a headless Service", func(f *Facts) {
 		f.DivertProblem, f.KeepsEndingPods = problem.Usual(v1alpha1.ReasonNoService), true
@@ -117,6 +118,14 @@ func TestTheLineSaysWhatItDependsOn(t *testing.T) {
 		"To improve that: Run a third pod, or set servers.failover.handoverToLastPod to true. " + whereToSet
 	if got := Describe(f).Message; got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestTheLineSaysWhyRollcallAddsNoHook(t *testing.T) {
+	f := labelled()
+	f.PreStop, f.AddedDelay, f.Eligibility = PreStopMissing, 0, v1alpha1.PreStopOwnGracePeriod
+	if got := Describe(f).Message; !strings.Contains(got, "Rollcall adds none, because the pods or their probes set a grace period. ") {
+		t.Errorf("got %s", got)
 	}
 }
 

@@ -1,5 +1,19 @@
 package protection
 
+import "github.com/rollcall-dev/rollcall/api/v1alpha1"
+
+// whyNoHook continues "Rollcall adds none, because ".
+var whyNoHook = map[v1alpha1.PreStopEligibility]string{
+	v1alpha1.PreStopOptedOut:        "the pods opt out",
+	v1alpha1.PreStopPartialHook:     "another container has its own",
+	v1alpha1.PreStopOwnStopSignal:   "a container has a stopSignal",
+	v1alpha1.PreStopOwnGracePeriod:  "the pods or their probes set a grace period",
+	v1alpha1.PreStopOwnVolume:       "a pod may be a primary",
+	v1alpha1.PreStopStatefulSet:     "the pods belong to a StatefulSet",
+	v1alpha1.PreStopRefused:         "the cluster has refused a pod of this revision, or its hook",
+	v1alpha1.PreStopUnknownWorkload: "the pods belong to no Deployment",
+}
+
 // inRollout returns what clients get while the pods are replaced.
 func (f *Facts) inRollout() outcome {
 	const mayFail = "requests can fail, because "
@@ -12,10 +26,13 @@ func (f *Facts) inRollout() outcome {
 		return o
 	case f.Replacement == OneByOne && f.isAlone():
 		return outcome{"outage (one pod)", "a Service can be down until its only pod is replaced", f.secondPod()}
-	case f.PreStop == PreStopMissing && f.AddedDelay == 0:
-		o := outcome{"may fail (preStop)", mayFail + "pods without a preStop hook stop serving at once", addPreStop}
-		if f.MayBePrimary {
-			o.step = step{}
+	case f.PreStop == PreStopMissing && f.AddedDelay == 0, f.Eligibility == v1alpha1.PreStopPartialHook:
+		o := outcome{"may fail (preStop)", mayFail + "containers without a preStop hook stop serving at once", addPreStop}
+		if reason := whyNoHook[f.Eligibility]; reason != "" {
+			o.clause += ". Rollcall adds none, because " + reason
+		}
+		if f.Eligibility == v1alpha1.PreStopOwnVolume {
+			o.step = step{} // the peers of a primary may wait for its SIGTERM
 		}
 		return o
 	case f.PreStop == PreStopTooShort:
@@ -57,7 +74,7 @@ func (f *Facts) duringPreStop() outcome {
 	case f.HasOldConnections:
 		return stay(limit{tag: "old", because: "many are older than the label or the severer", step: rollOutOnce})
 	}
-	o := outcome{brief: "HTTP clients move", clause: "clients of plain HTTP and gRPC move during the pods' preStop hook"}
+	o := outcome{brief: "HTTP clients move", clause: "clients of plain HTTP and gRPC move near the end of the pods' preStop hook if it only sleeps"}
 	if f.AddedDelay > 0 {
 		o.clause = "clients of plain HTTP and gRPC move during Rollcall's preStop hook of " + formatDuration(f.AddedDelay)
 	}

@@ -14,7 +14,7 @@ import (
 func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 	c := newTestCluster(t)
 	c.createRestrictedNamespace(t, releaseNamespace)
-	for _, o := range renderChart(t, "--set", "agent.sever.enabled=true") {
+	for _, o := range renderChart(t, "--set", "agent.sever.enabled=true,profile=full,controller.watchServices=false") {
 		if o.GroupVersionKind().Group != "rbac.authorization.k8s.io" {
 			continue
 		}

@@ -4,18 +4,22 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/strategicpatch"
+	"k8s.io/client-go/rest"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/webhook/admission"
 	"sigs.k8s.io/yaml"
 
@@ -26,29 +30,42 @@ import (
 )
 
 const (
-	restricted     = "securityContext: {runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}"
-	meshAnnotation = "mesh.example.com/inject"
+	restricted = "securityContext: {runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}"
+
+	podWebhookName       = "zzzz-rollcall-prestop." + releaseNamespace
+	podWebhookPermission = "rollcall-namespace-selector." + releaseNamespace
+	// preStopValues are all that the hook needs.
+	preStopValues = "controller.watchServices=true,controller.preStopSeconds=5"
+
+	// These are the names of two other webhooks. Each merges the pod's annotation of its name into the pod's spec, field by
+	// field, as Istio does. The first has a usual name, and the second runs even after Rollcall's.
+	usualWebhook, lastWebhook = "sidecar-injector", "zzzzz-injector"
 )
 
-// preStopFixture is a real API server, with an imitation of a mesh that adds its proxy after Rollcall's admission.
+// preStopFixture is a real API server with other webhooks for pods.
 type preStopFixture struct {
 	*testCluster
-	// probe gets the hook, and statefulProbe too. optedOutProbe doesn't.
-	probe, statefulProbe, optedOutProbe *corev1.Pod
-	isWebhookDown                       atomic.Bool
+	objects renderedObjects
+	// probe gets the hook.
+	probe         *corev1.Pod
+	isWebhookDown atomic.Bool
+	webhookCalls  atomic.Int64
 }
 
 func newPreStopFixture(t *testing.T) *preStopFixture {
-	f := &preStopFixture{testCluster: newTestCluster(t)}
-	mesh := parseManifests(t, `{apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration, metadata: {name: zz-mesh}, webhooks: [{
-  name: mesh.example.com, admissionReviewVersions: [v1], sideEffects: None, rules: [{apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE]}],
-  matchConditions: [{name: asked, expression: "object.metadata.?annotations[?'`+meshAnnotation+`'].hasValue()"}]}]}`)
-	routeWebhookTo(t, webhooksOf(mesh[0])[0].(map[string]any), &admission.Webhook{Handler: admission.HandlerFunc(addProxy)})
-	f.applyNamedObjects(t, mesh, "zz-mesh")
-	f.probe = f.prepare(t, preStopCase{services: labelled, annotations: withMesh})
-	f.statefulProbe = f.prepare(t, preStopCase{namespace: automatic, kind: "StatefulSet", containers: []string{withPort}})
-	f.optedOutProbe = f.prepare(t, preStopCase{services: []string{automatic, off}})
-	harness.Eventually(t, "only the mesh changes pods", func() bool { return len(f.admit(t, f.probe).Spec.Containers) == 2 && !f.getsHook(t, f.probe) })
+	f := &preStopFixture{testCluster: newTestCluster(t), objects: renderChart(t, "--set", preStopValues)}
+	for _, name := range []string{usualWebhook, lastWebhook} {
+		other := parseManifests(t, `{apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration, metadata: {name: `+name+`}, webhooks: [{
+  name: other.example.com, admissionReviewVersions: [v1], sideEffects: None, rules: [{apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE]}],
+  matchConditions: [{name: asked, expression: "object.metadata.?annotations[?'`+name+`'].hasValue()"}]}]}`)
+		routeWebhookTo(t, webhooksOf(other[0])[0].(map[string]any), mergingAnnotation(name))
+		f.applyNamedObjects(t, other, name)
+	}
+	f.probe = f.prepare(t, preStopCase{services: labelled, annotations: merged(usualWebhook, meshProxy) + ", " + merged(lastWebhook, "hostname: last")})
+	harness.Eventually(t, "only the other webhooks change pods", func() bool {
+		spec := f.admit(t, f.probe).Spec
+		return len(spec.Containers) == 2 && spec.Hostname == "last" && !f.getsHook(t, f.probe)
+	})
 	return f
 }
 
@@ -56,48 +73,70 @@ func webhooksOf(configuration *unstructured.Unstructured) []any {
 	return configuration.Object["webhooks"].([]any)
 }
 
-func addProxy(context.Context, admission.Request) admission.Response {
-	response := admission.Allowed("")
-	response.PatchType = new(admissionv1.PatchTypeJSONPatch)
-	response.Patch, _ = yaml.YAMLToJSON([]byte("[{op: add, path: /spec/containers/-, value: {name: mesh, image: mesh, " + restricted + "}}]")) // a constant
-	return response
+// merged returns the annotation that makes another webhook merge these fields into the pod's spec.
+func merged(webhookName, spec string) string { return fmt.Sprintf("%s: %q", webhookName, spec) }
+
+func mergingAnnotation(name string) http.Handler {
+	return &admission.Webhook{Handler: admission.HandlerFunc(func(_ context.Context, request admission.Request) admission.Response {
+		var pod corev1.Pod
+		var patch, result []byte
+		err := yaml.Unmarshal(request.Object.Raw, &pod)
+		if err == nil {
+			patch, err = yaml.YAMLToJSON([]byte("spec: {" + pod.Annotations[name] + "}"))
+		}
+		if err == nil {
+			result, err = strategicpatch.StrategicMergePatch(request.Object.Raw, patch, pod)
+		}
+		if err != nil {
+			return admission.Errored(http.StatusBadRequest, err)
+		}
+		return admission.PatchResponseFromRaw(request.Object.Raw, result)
+	})}
 }
 
-// install applies what the recommended values need for the hook. After the test, it deletes that as Helm does.
-func (f *preStopFixture) install(t *testing.T, admission string) renderedObjects {
+// install applies what the hook needs, and runs the controller's parts with its permissions. After the test, it deletes
+// the objects as Helm does.
+func (f *preStopFixture) install(t *testing.T) {
 	t.Helper()
-	r := renderChart(t, recommendedValues, "--set", "endpointSlices.admission="+admission)
-	names := []string{"rollcall-controller." + releaseNamespace, "rollcall-workload-reader." + releaseNamespace}
-	for _, o := range r {
-		if strings.HasPrefix(o.GetName(), "rollcall-prestop-") {
-			names = append(names, o.GetName())
-		} else if strings.HasPrefix(o.GetKind(), "Mutating") && o.GetAnnotations()["helm.sh/resource-policy"] == "keep" {
-			if err := f.apply(t, o); err != nil {
-				t.Fatal(err)
-			}
+	config := rest.CopyConfig(controlplane.ForTest(t).AdminConfig())
+	config.Impersonate.UserName = "system:serviceaccount:" + releaseNamespace + ":rollcall-controller"
+	installation := v1alpha1.Installation{Namespace: releaseNamespace}
+	handler, err := webhook.PodHandler(config, installation, 5*time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	chartsWebhook := webhooksOf(f.objects.mustFind(t, "MutatingWebhookConfiguration", podWebhookName))[0]
+	routeWebhookTo(t, chartsWebhook.(map[string]any), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if f.webhookCalls.Add(1); f.isWebhookDown.Load() {
+			panic(http.ErrAbortHandler)
 		}
-	}
-	if admission == "Webhook" {
-		names = append(names, sliceAdmissionName)
-		all := webhooksOf(r.mustFind(t, "MutatingWebhookConfiguration", sliceAdmissionName))
-		handler := webhook.PodHandler(serviceAccountClient(t, "rollcall-controller"), v1alpha1.Installation{Namespace: releaseNamespace}, 5*time.Second)
-		routeWebhookTo(t, all[len(all)-1].(map[string]any), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if f.isWebhookDown.Load() {
-				panic(http.ErrAbortHandler)
-			}
-			handler.ServeHTTP(w, r)
-		}))
-	}
+		handler.ServeHTTP(w, r)
+	}))
 	// The permission goes last. Otherwise it would hide that the API server hasn't unloaded the admission yet.
-	f.applyNamedObjects(t, r, "rollcall-installation")
+	f.applyNamedObjects(t, f.objects, "rollcall-installation")
 	t.Cleanup(func() {
 		harness.Eventually(t, "pods get no hook", func() bool { return !f.getsHook(t, f.probe) })
 	})
-	f.applyNamedObjects(t, r, names...)
-	harness.Eventually(t, "the API server applies the admission", func() bool {
-		return f.getsHook(t, f.probe) && f.getsHook(t, f.statefulProbe) && !f.getsHook(t, f.optedOutProbe)
-	})
-	return r
+	f.applyNamedObjects(t, f.objects, "rollcall-controller."+releaseNamespace, "rollcall-workload-reader."+releaseNamespace, podWebhookPermission, podWebhookName)
+
+	objects, err := cache.New(config, cache.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	leader := webhook.NamespaceReconciler{
+		Installation: installation, Cache: objects, API: serviceAccountClient(t, "rollcall-controller").AdmissionregistrationV1(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+	}
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	for _, run := range []func(context.Context) error{objects.Start, leader.Run} {
+		running.Go(func() {
+			if err := run(t.Context()); err != nil && t.Context().Err() == nil {
+				t.Error(err)
+			}
+		})
+		objects.WaitForCacheSync(t.Context())
+	}
+	harness.Eventually(t, "the API server calls the webhook", func() bool { return f.getsHook(t, f.probe) })
 }
 
 // prepare creates the objects of a case in a new namespace, which has the Pod Security level restricted. It returns the pod.
@@ -125,9 +164,15 @@ func (f *preStopFixture) prepare(t *testing.T, c preStopCase) *corev1.Pod {
 	case "Job":
 		owner = "apiVersion: batch/v1, name: web, kind: Job"
 	}
+	addWorkload := func(kind, name, fields string) {
+		manifests = append(manifests, fmt.Sprintf("{apiVersion: apps/v1, kind: %s, metadata: {name: %s}, spec: {selector: {matchLabels: {app: web}}, %s, "+
+			"template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: app, %s}]}}}}", kind, name, fields, restricted))
+	}
 	if kind == "Deployment" || kind == "StatefulSet" {
-		manifests = append(manifests, fmt.Sprintf("{apiVersion: apps/v1, kind: %s, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}}, %s, "+
-			"template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: app, %s}]}}}}", kind, cmp.Or(c.workload, "replicas: 2"), restricted))
+		addWorkload(kind, "web", cmp.Or(c.workload, "replicas: 2"))
+	}
+	if kind == "Deployment" || kind == "ReplicaSet" {
+		addWorkload("ReplicaSet", "web-abc", "replicas: 2")
 	}
 	for _, o := range parseManifests(t, strings.Join(manifests, "\n---\n")) {
 		o.SetNamespace(ns)
@@ -140,7 +185,7 @@ func (f *preStopFixture) prepare(t *testing.T, c preStopCase) *corev1.Pod {
 		containers = []string{""}
 	}
 	for i, fields := range containers {
-		containers[i] = fmt.Sprintf("{name: c%d, image: app, %s, %s}", i, restricted, fields)
+		containers[i] = fmt.Sprintf("{name: c%d, image: %s, %s, %s}", i, cmp.Or(c.image, "app"), restricted, fields)
 	}
 	var pod corev1.Pod
 	if err := yaml.UnmarshalStrict(fmt.Appendf(nil, "{metadata: {namespace: %s, name: web, labels: {app: web, pod-template-hash: abc}, annotations: {%s}, "+
@@ -167,5 +212,5 @@ func (f *preStopFixture) admit(t *testing.T, pod *corev1.Pod) *corev1.Pod {
 
 func (f *preStopFixture) getsHook(t *testing.T, pod *corev1.Pod) bool {
 	t.Helper()
-	return f.admit(t, pod).Spec.Containers[0].Lifecycle != nil
+	return slices.ContainsFunc(f.admit(t, pod).Spec.Containers, func(c corev1.Container) bool { return c.Lifecycle != nil })
 }

@@ -10,15 +10,18 @@ import (
 	"testing"
 
 	diff "github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/prestop"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-// preStopCase is a new pod with the label app=web, and the objects around it. All fields but the last three are YAML.
+// preStopCase is a new pod with the label app=web, and the objects around it. All fields but the last two are YAML.
 type preStopCase struct {
 	name string
 	// namespace has its labels. services has the labels of each Service that selects the pod, and others of those that don't.
@@ -28,12 +31,11 @@ type preStopCase struct {
 	kind, workload string
 	// containers has the fields of each container beside the usual ones. They are called c0, c1 and so on.
 	containers        []string
+	image             string
 	spec, annotations string
 	// added lists the containers that get the hook. Without it and skipped, the pod stays untouched.
 	added   string
 	skipped v1alpha1.PreStopEligibility
-	// losesCopies is true if a pod without added and skipped loses the annotations about the hook that it came with.
-	losesCopies bool
 }
 
 const (
@@ -42,7 +44,8 @@ const (
 	withOwnHook    = "lifecycle: {preStop: {exec: {command: [quit]}}}"
 	withPostStart  = "lifecycle: {postStart: {exec: {command: [warm]}}}"
 	withClaim      = "volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"
-	withMesh       = meshAnnotation + `: "true"`
+	meshProxy      = "containers: [{name: mesh, image: mesh, " + restricted + "}]"
+	nativeProxy    = "name: proxy, image: proxy, restartPolicy: Always, " + restricted
 	copiedAdded    = `rollcall.dev/prestop-added: "5s: c0"`
 	copiedSkipped  = "rollcall.dev/prestop-skipped: OnlyPod"
 	// markedHere and the UID of an owner make a mark. The owner of each case's pod has the UID a.
@@ -53,14 +56,18 @@ func rollingUpdate(replicas int, surge, unavailable string) string {
 	return fmt.Sprintf("replicas: %d, strategy: {rollingUpdate: {maxSurge: %s, maxUnavailable: %s}}", replicas, surge, unavailable)
 }
 
-var labelled = []string{automatic}
+var (
+	labelled = []string{automatic}
+	withMesh = merged(usualWebhook, meshProxy)
+)
 
 var preStopCases = []preStopCase{
 	{name: "a labelled Service", services: labelled, added: "c0"},
 	{name: "two labelled Services", services: []string{automatic, automatic, ""}, added: "c0"},
 	{name: "a label in lower case", services: []string{"rollcall.dev/mode: automatic"}, added: "c0"},
+	{name: "a namespace in upper case", namespace: "rollcall.dev/mode: AUTOMATIC", services: []string{""}, added: "c0"},
 	{name: "a labelled namespace", namespace: automatic, services: []string{""}, added: "c0"},
-	{name: "an empty label in a labelled namespace", namespace: automatic, services: []string{`rollcall.dev/mode: ""`}, added: "c0"},
+	{name: "an empty label in a labelled namespace", namespace: automatic, services: []string{`rollcall.dev/mode: ""`}},
 	{name: "a labelled Service in a namespace that is off", namespace: off, services: labelled, added: "c0"},
 	{name: "a pod with a port before its Service", namespace: automatic, others: []string{off}, containers: []string{withPort}, added: "c0"},
 	{name: "a worker in a labelled namespace", namespace: automatic, others: []string{""}},
@@ -78,14 +85,48 @@ var preStopCases = []preStopCase{
 	{name: "a Service that names this installation", services: []string{automatic + ", rollcall.dev/installation: " + releaseNamespace}, added: "c0"},
 
 	{name: "an annotation opts out", services: labelled, annotations: `rollcall.dev/prestop: "Off"`},
-	{name: "no grace", services: labelled, spec: "terminationGracePeriodSeconds: 0"},
-	{name: "less grace than the delay", services: labelled, spec: "terminationGracePeriodSeconds: 1", annotations: "team: shop", added: "c0"},
-	{name: "a proxy", services: labelled, containers: []string{"", withPort}, added: "c0,c1"},
-	{name: "a proxy beside a container with a hook", services: labelled, containers: []string{withOwnHook, withPostStart}, added: "c1"},
+	{name: "an unknown value opts out", services: labelled, annotations: "rollcall.dev/prestop: disabled"},
+	{name: "a key in another case opts out", services: labelled, annotations: `rollcall.dev/preStop: "Off"`},
+	{name: "an unknown mode of one Service opts out", services: []string{automatic, "rollcall.dev/mode: none"}},
+
+	{name: "a proxy", services: labelled, containers: []string{withPostStart, withPort}, added: "c0,c1"},
+	{name: "a native sidecar", services: labelled, spec: "initContainers: [{" + nativeProxy + "}]", added: "c0"},
+	{name: "the default grace period, written out", services: labelled, spec: "terminationGracePeriodSeconds: 30", added: "c0"},
+	{name: "no grace", services: labelled, spec: "terminationGracePeriodSeconds: 0", skipped: v1alpha1.PreStopOwnGracePeriod},
+	{name: "more grace", services: labelled, spec: "terminationGracePeriodSeconds: 35", annotations: "team: shop", skipped: v1alpha1.PreStopOwnGracePeriod},
+	{name: "a liveness probe's grace", services: labelled, containers: []string{"livenessProbe: {tcpSocket: {port: 80}, terminationGracePeriodSeconds: 8}"}, skipped: v1alpha1.PreStopOwnGracePeriod},
+	{
+		name: "the grace of a sidecar's startup probe", services: labelled, skipped: v1alpha1.PreStopOwnGracePeriod,
+		spec: "initContainers: [{" + nativeProxy + ", startupProbe: {tcpSocket: {port: 80}, terminationGracePeriodSeconds: 30}}]",
+	},
 	{name: "hooks in all containers", services: labelled, containers: []string{withOwnHook, withOwnHook}, skipped: v1alpha1.PreStopOwnHook},
-	{name: "a native sidecar", services: labelled, spec: "initContainers: [{name: proxy, image: proxy, restartPolicy: Always, " + restricted + "}]", added: "c0"},
-	{name: "a mesh's proxy", services: labelled, annotations: withMesh, added: "c0,mesh"},
-	{name: "a mesh's proxy beside a container with a hook", services: labelled, containers: []string{withOwnHook}, annotations: withMesh, added: "mesh"},
+	{name: "a hook only in the server", services: labelled, containers: []string{withPort + ", " + withOwnHook, ""}, skipped: v1alpha1.PreStopOwnHook},
+	{name: "a hook only in a sidecar", services: labelled, containers: []string{withPort, withOwnHook}, skipped: v1alpha1.PreStopPartialHook},
+	{name: "a hook only in a native sidecar", services: labelled, spec: "initContainers: [{" + nativeProxy + ", " + withOwnHook + "}]", skipped: v1alpha1.PreStopPartialHook},
+
+	{name: "a mesh's proxy", services: labelled, annotations: withMesh, added: "mesh,c0"},
+	{name: "a mesh's proxy after Rollcall", services: labelled, annotations: merged(lastWebhook, meshProxy), added: "mesh,c0"},
+	{name: "a container that Istio hasn't filled in", services: labelled, image: "auto", skipped: v1alpha1.PreStopPartialHook},
+	{
+		name: "Istio fills a container in after Rollcall", services: labelled, image: "auto", annotations: merged(lastWebhook, "containers: [{name: c0, image: proxy}]"),
+		added: "c0",
+	},
+	{name: "a webhook adds a hook", services: labelled, annotations: merged(usualWebhook, "containers: [{name: c0, "+withOwnHook+"}]"), skipped: v1alpha1.PreStopOwnHook},
+	{
+		name: "a webhook merges a hook into Rollcall's", services: labelled, containers: []string{withPort, withPostStart},
+		annotations: merged(lastWebhook, "containers: [{name: c1, "+withOwnHook+"}]"), skipped: v1alpha1.PreStopPartialHook,
+	},
+	{
+		name: "a webhook lengthens Rollcall's sleep", services: labelled, skipped: v1alpha1.PreStopOwnHook,
+		annotations: merged(lastWebhook, "containers: [{name: c0, lifecycle: {preStop: {sleep: {seconds: 20}}}}]"),
+	},
+	{
+		name: "a webhook adds a native sidecar with a hook after Rollcall", services: labelled, skipped: v1alpha1.PreStopPartialHook,
+		annotations: merged(lastWebhook, "initContainers: [{"+nativeProxy+", "+withOwnHook+"}]"),
+	},
+	{name: "a webhook shortens the grace after Rollcall", services: labelled, annotations: merged(lastWebhook, "terminationGracePeriodSeconds: 2"), skipped: v1alpha1.PreStopOwnGracePeriod},
+	{name: "a webhook restores the grace", services: labelled, annotations: merged(lastWebhook, "terminationGracePeriodSeconds: 30"), skipped: v1alpha1.PreStopRefused},
+	{name: "a webhook removes hooks", services: labelled, annotations: merged(lastWebhook, "containers: [{name: c0, lifecycle: null}]"), skipped: v1alpha1.PreStopRefused},
 
 	{name: "one pod whose replacement starts first", services: labelled, workload: "replicas: 1", added: "c0"},
 	{name: "Recreate", services: labelled, workload: "replicas: 3, strategy: {type: Recreate}", skipped: v1alpha1.PreStopAllAtOnce},
@@ -101,22 +142,18 @@ var preStopCases = []preStopCase{
 		workload: "replicas: 1", containers: []string{"ports: [{containerPort: 80, hostPort: 80}]"}, skipped: v1alpha1.PreStopOnlyPod,
 	},
 	{name: "a StatefulSet of one", services: labelled, kind: "StatefulSet", workload: "replicas: 1", skipped: v1alpha1.PreStopOnlyPod},
-	{name: "a StatefulSet of two", services: labelled, kind: "StatefulSet", added: "c0"},
+	{name: "a StatefulSet of two", services: labelled, kind: "StatefulSet", skipped: v1alpha1.PreStopStatefulSet},
 	{name: "a StatefulSet with claims", services: labelled, kind: "StatefulSet", spec: withClaim, skipped: v1alpha1.PreStopOwnVolume},
 	{name: "a ReplicaSet without a Deployment", services: labelled, kind: "ReplicaSet", skipped: v1alpha1.PreStopUnknownWorkload},
 	{name: "a DaemonSet", namespace: automatic, services: labelled, kind: "DaemonSet", containers: []string{withPort}},
 	{name: "a Job", namespace: automatic, services: labelled, kind: "Job", containers: []string{withPort}},
 
-	{name: "a copy with its own hook, which is off", services: []string{off}, containers: []string{withOwnHook}, annotations: copiedAdded, losesCopies: true},
-	{
-		name: "a copy with its own hook, which advises in a labelled namespace", namespace: automatic, services: []string{"rollcall.dev/mode: Advise"},
-		containers: []string{withPort + ", " + withOwnHook, ""}, annotations: copiedAdded + markedHere + "b", losesCopies: true,
-	},
-	{name: "a copy with little grace, which is off", services: []string{off}, spec: "terminationGracePeriodSeconds: 3", annotations: copiedAdded, losesCopies: true},
+	{name: "a copy with its own hook, which is off", services: []string{off}, others: labelled, containers: []string{withOwnHook}, annotations: copiedAdded},
 	{name: "a copy without a hook", services: labelled, annotations: copiedAdded, added: "c0"},
-	{name: "a copy with a mark and a mesh", services: labelled, annotations: withMesh + ", " + copiedAdded + markedHere + "b", added: "c0,mesh"},
+	{name: "a copy with a mark and a mesh", services: labelled, annotations: withMesh + ", " + copiedAdded + markedHere + "b", added: "mesh,c0"},
 	{name: "a copy with a hook", services: labelled, containers: []string{withOwnHook}, annotations: copiedAdded, skipped: v1alpha1.PreStopOwnHook},
-	{name: "a copy from an older revision", services: labelled, kind: "StatefulSet", annotations: copiedAdded + markedHere + "a/web-1", added: "c0"},
+	{name: "a copy from an older revision", services: labelled, kind: "StatefulSet", annotations: copiedAdded + markedHere + "a/web-1", skipped: v1alpha1.PreStopStatefulSet},
+	{name: "a copy of a refused pod", services: labelled, annotations: "rollcall.dev/prestop-skipped: Refused" + markedHere + "b", added: "c0"},
 	{name: "a copy of a skipped pod", services: labelled, annotations: copiedSkipped, added: "c0"},
 	{name: "an unlabelled copy", services: []string{""}, annotations: copiedAdded + markedHere + "b"},
 	{name: "an unlabelled copy of a skipped pod", services: []string{""}, annotations: copiedSkipped},
@@ -127,7 +164,7 @@ var preStopCases = []preStopCase{
 // expected returns what the case demands of a pod that the API server has admitted without Rollcall.
 func (c preStopCase) expected(without *corev1.Pod) *corev1.Pod {
 	pod := without.DeepCopy()
-	if c.losesCopies || c.added != "" || c.skipped != "" {
+	if c.added != "" || c.skipped != "" {
 		maps.DeleteFunc(pod.Annotations, func(key, _ string) bool { return strings.HasPrefix(key, "rollcall.dev/prestop-") })
 		if len(pod.Annotations) == 0 {
 			pod.Annotations = nil
@@ -154,28 +191,70 @@ func (c preStopCase) expected(without *corev1.Pod) *corev1.Pod {
 	return pod
 }
 
-func TestThePolicyAndTheWebhookAddTheSameHooks(t *testing.T) {
+func TestOnlyPodsThatSayNothingAboutTheirEndGetTheHook(t *testing.T) {
 	f := newPreStopFixture(t)
 	var pods, without []*corev1.Pod
 	for _, c := range preStopCases {
 		pod := f.prepare(t, c)
 		pods, without = append(pods, pod), append(without, f.admit(t, pod))
 	}
-	for _, admission := range []string{"Policy", "Webhook"} {
-		t.Run(admission, func(t *testing.T) {
-			f.install(t, admission)
-			for i, c := range preStopCases {
-				if d := diff.Diff(c.expected(without[i]), f.admit(t, pods[i])); d != "" {
-					t.Errorf("%s (-want +got):\n%s", c.name, d)
-				}
-			}
-		})
+	f.install(t)
+	for i, c := range preStopCases {
+		if d := diff.Diff(c.expected(without[i]), f.admit(t, pods[i])); d != "" {
+			t.Errorf("%s (-want +got):\n%s", c.name, d)
+		}
+	}
+}
+
+// The test does the work of Kubernetes' controller for ReplicaSets.
+func TestARefusalKeepsTheHookFromTheRestOfARevision(t *testing.T) {
+	f, ctx := newPreStopFixture(t), t.Context()
+	pod := f.prepare(t, preStopCase{services: labelled})
+	f.install(t)
+	pods, replicaSets := f.clientset.CoreV1().Pods(pod.Namespace), f.clientset.AppsV1().ReplicaSets(pod.Namespace)
+	setConditions := func(conditions string) *appsv1.ReplicaSet {
+		rs, err := replicaSets.Patch(ctx, "web-abc", types.MergePatchType, []byte(`{"status": {"conditions": `+conditions+`}}`), metav1.PatchOptions{}, "status")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return rs
+	}
+	pod.OwnerReferences[0].UID = setConditions("null").UID
+	f.applyNamedObjects(t, parseManifests(t, `{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicy, metadata: {name: capped}, spec: {
+  validations: [{expression: "object.spec.terminationGracePeriodSeconds <= 30"}],
+  matchConstraints: {resourceRules: [{apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE]}]}}}
+---
+{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicyBinding, metadata: {name: capped}, spec: {policyName: capped, validationActions: [Deny],
+  matchResources: {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: `+pod.Namespace+`}}}}}`), "capped")
+	try := func(pod *corev1.Pod) error {
+		_, err := pods.Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		return err
+	}
+	harness.Eventually(t, "the policy refuses the hook", func() bool { return apierrors.IsInvalid(try(pod)) })
+
+	setConditions(`[{"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate"}]`)
+	first, err := pods.Create(ctx, pod, metav1.CreateOptions{})
+	if err != nil {
+		t.Fatalf("the next attempt: %v", err)
+	}
+	if got := first.Annotations[v1alpha1.PreStopSkippedAnnotation]; got != string(v1alpha1.PreStopRefused) {
+		t.Errorf("the pod has the reason %q", got)
+	}
+	setConditions("null")
+	pod.Name = "second"
+	harness.Eventually(t, "a further pod passes without the condition", func() bool { return try(pod) == nil })
+
+	if err := replicaSets.Delete(ctx, "web-abc", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if err := try(pod); err != nil {
+		t.Errorf("a pod whose ReplicaSet can't be read: %v", err)
 	}
 }
 
 func TestPodsStartWhileTheWebhookIsDown(t *testing.T) {
 	f := newPreStopFixture(t)
-	f.install(t, "Webhook")
+	f.install(t)
 	f.isWebhookDown.Store(true)
 	if f.getsHook(t, f.probe) {
 		t.Error("the pod has a hook")
@@ -184,49 +263,35 @@ func TestPodsStartWhileTheWebhookIsDown(t *testing.T) {
 
 func TestAdmissionAddsNoHookAfterItsNamespaceIsGone(t *testing.T) {
 	f := newPreStopFixture(t)
-	for _, admission := range []string{"Policy", "Webhook"} {
-		t.Run(admission, func(t *testing.T) {
-			mark := f.install(t, admission).mustFind(t, "RoleBinding", "rollcall-installation")
-			f.deleteObject(t, mark)
-			harness.Eventually(t, "pods get no hook", func() bool { return !f.getsHook(t, f.probe) })
-			if err := f.apply(t, mark); err != nil {
-				t.Fatal(err)
-			}
-		})
+	f.install(t)
+	mark := f.objects.mustFind(t, "RoleBinding", "rollcall-installation")
+	f.deleteObject(t, mark)
+	harness.Eventually(t, "pods get no hook", func() bool { return !f.getsHook(t, f.probe) })
+	if err := f.apply(t, mark); err != nil {
+		t.Fatal(err)
 	}
 }
 
-// The API server's cache of workloads survives only because of the policies that stay.
-func TestASecondInstallationFindsNewWorkloads(t *testing.T) {
-	f := newPreStopFixture(t)
-	t.Run("first", func(t *testing.T) { f.install(t, "Policy") })
-	f.install(t, "Policy")
-	for _, kind := range []string{"Deployment", "StatefulSet"} {
-		pod := f.prepare(t, preStopCase{services: labelled, kind: kind})
-		harness.Eventually(t, "the pod of a new "+kind+" gets the hook", func() bool { return f.getsHook(t, pod) })
-	}
-}
-
-// The uninstallation with kubectl deletes what the chart renders without the CRDs.
-func TestThePoliciesThatStayComeOnlyWithCRDsThatStay(t *testing.T) {
-	t.Parallel()
-	for values, want := range map[string]bool{"crds.enabled=true,crds.keep=true": true, "crds.enabled=false": false, "crds.keep=false": false} {
-		r := renderChart(t, recommendedValues, "--set", "endpointSlices.admission=Policy,"+values)
-		for _, name := range []string{"rollcall-cache-deployments.", "rollcall-cache-statefulsets."} {
-			if got := r.hasObject("MutatingAdmissionPolicy", name+releaseNamespace); got != want {
-				t.Errorf("with %s, the chart has %s%s: %v, want %v", values, name, releaseNamespace, got, want)
-			}
-		}
-	}
-}
-
-func TestTheDelayReachesTheControllerOnlyIfPodsGetIt(t *testing.T) {
+func TestTheHookComesWithItsWebhookAndCertificate(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]bool{
-		"": true, "controller.preStopSeconds=0": false, "observeOnly=true": false, "controller.watchServices=false": false, "endpointSlices.admission=Off": false,
+		"endpointSlices.admission=Policy": true, "endpointSlices.admission=Webhook": true,
+		"controller.preStopSeconds=0": false, "observeOnly=true": false, "controller.watchServices=false": false, "endpointSlices.admission=Off": false,
 	} {
-		if args := smallControllerArgs(t, recommendedValues, "--set", values); slices.Contains(args, "--prestop-delay=5s") != want {
-			t.Errorf("with %q, the controller has %v", values, args)
+		r := renderChart(t, "--api-versions="+mutatingPolicyAPI, "--set", preStopValues+",profile=full,certificates.provider=job", "--set", values)
+		controller, job := r.containerArgs(t, "Deployment", "rollcall-controller"), strings.Join(r.containerArgs(t, "CronJob", "rollcall-certificates"), " ")
+		for what, got := range map[string]bool{
+			"--prestop-delay":  slices.Contains(controller, "--prestop-delay=5s"),
+			"--webhook-listen": slices.Contains(controller, "--webhook-listen=:10250"),
+			"the webhook":      r.hasObject("MutatingWebhookConfiguration", podWebhookName),
+			"its Service":      r.hasObject("Service", "rollcall-webhook"),
+			"its certificate":  strings.Contains(job, "--webhook-names=rollcall-webhook."),
+			"its caBundle":     strings.Contains(job, podWebhookName),
+			"the permission":   r.hasObject("ClusterRoleBinding", podWebhookPermission),
+		} {
+			if got != want {
+				t.Errorf("with %s, %s is rendered: %v, want %v", values, what, got, want)
+			}
 		}
 	}
 }
@@ -235,7 +300,7 @@ func TestTheDelayReachesTheControllerOnlyIfPodsGetIt(t *testing.T) {
 func TestANewJobWritesTheCABundleOfTheWebhookForPods(t *testing.T) {
 	t.Parallel()
 	jobName := func(values string) string {
-		for _, o := range renderChart(t, recommendedValues, "--set", values) {
+		for _, o := range renderChart(t, "--set", preStopValues, "--set", values) {
 			if o.GetKind() == "Job" && strings.HasPrefix(o.GetName(), "rollcall-certificates-") {
 				return o.GetName()
 			}

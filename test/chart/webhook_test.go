@@ -33,7 +33,7 @@ func TestValuesAndClusterChooseTheAdmission(t *testing.T) {
 		{"the webhook can be forced without policies", `{admissionPolicy: {enabled: false}, endpointSlices: {admission: Webhook}}`, true, "Webhook"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			args := []string{"--values", writeValuesFile(t, tt.values)}
+			args := []string{"--values", writeValuesFile(t, tt.values), "--set", "profile=full,controller.preStopSeconds=0"}
 			if tt.hasPolicyAPI {
 				args = append(args, "--api-versions="+mutatingPolicyAPI)
 			}
@@ -60,7 +60,7 @@ func TestAPIServerCanReachAndTrustTheWebhook(t *testing.T) {
 	for profile, workload := range map[string][2]string{"full": {"Deployment", "rollcall-controller"}, "small": {"StatefulSet", "rollcall-server"}} {
 		for _, provider := range []string{"job", "certManager"} {
 			t.Run(profile+" with certificates by "+provider, func(t *testing.T) {
-				r := renderChart(t, "--api-versions=cert-manager.io/v1", "--set", "endpointSlices.webhookPort=10250,profile="+profile+",certificates.provider="+provider)
+				r := renderChart(t, "--api-versions=cert-manager.io/v1", "--set", preStopValues+",endpointSlices.webhookPort=10250,profile="+profile+",certificates.provider="+provider)
 				controller := longRunningContainers(t, r, workload[0], workload[1])["controller"]
 				if !slices.Contains(controller.Ports, corev1.ContainerPort{Name: "webhook", ContainerPort: 10250}) || flagValue(t, controller.Args, "webhook-listen") != ":10250" {
 					t.Errorf("the controller has the ports %v and the flags %v", controller.Ports, controller.Args)
@@ -74,10 +74,12 @@ func TestAPIServerCanReachAndTrustTheWebhook(t *testing.T) {
 				var names []string
 				var writesCABundle bool
 				if job := r.containerArgs(t, "CronJob", "rollcall-certificates"); provider == "job" {
-					names, writesCABundle = strings.Split(flagValue(t, job, "webhook-names"), ","), flagValue(t, job, "webhook-configuration") == sliceAdmissionName
+					names, writesCABundle = strings.Split(flagValue(t, job, "webhook-names"), ","), flagValue(t, job, "webhook-configuration") == sliceAdmissionName+","+podWebhookName
 				} else {
 					names, _, _ = unstructured.NestedStringSlice(r.mustFind(t, "Certificate", "rollcall-webhook-tls").Object, "spec", "dnsNames")
-					writesCABundle = configuration.GetAnnotations()["cert-manager.io/inject-ca-from"] == releaseNamespace+"/rollcall-webhook-tls"
+					writesCABundle = !slices.ContainsFunc([]string{sliceAdmissionName, podWebhookName}, func(name string) bool {
+						return r.mustFind(t, "MutatingWebhookConfiguration", name).GetAnnotations()["cert-manager.io/inject-ca-from"] != releaseNamespace+"/rollcall-webhook-tls"
+					})
 				}
 				if !writesCABundle {
 					t.Error("nothing writes the caBundle")

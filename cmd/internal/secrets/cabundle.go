@@ -55,7 +55,7 @@ func (m *Issuer) WriteCABundle(ctx context.Context, api typedadmissionv1.Mutatin
 		return true, nil
 	})
 	if wait.Interrupted(err) && ctx.Err() == nil {
-		return fmt.Errorf("MutatingWebhookConfiguration %s doesn't exist, so failed pods stay in service. Run helm upgrade to create it", name)
+		return fmt.Errorf("MutatingWebhookConfiguration %s doesn't exist, so the API server doesn't call Rollcall. Run helm upgrade to create it", name)
 	}
 	if err != nil {
 		return fmt.Errorf("writing the caBundle of MutatingWebhookConfiguration %s: %w", name, err)

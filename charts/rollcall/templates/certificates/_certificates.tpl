@@ -76,7 +76,7 @@ job
 {{- end -}}
 {{- if include "rollcall.webhook" . -}}
 {{- $args = append $args (printf "--webhook-names=%s" (include "rollcall.webhook.names" .)) -}}
-{{- $args = append $args (printf "--webhook-configuration=%s" (include "rollcall.clusterName" (list . "out-of-service"))) -}}
+{{- $args = append $args (printf "--webhook-configuration=%s" (include "rollcall.webhook.configurations" .)) -}}
 {{- end -}}
 {{- end -}}
 {{- include "rollcall.jobPod" (list . "certificates" (include "rollcall.name" (list . "certificates")) $args) -}}

@@ -1,7 +1,7 @@
 {{- if and (include "rollcall.webhook" .) (eq (include "rollcall.certificates.provider" .) "job") }}
 {{- $part := list . "certificates" }}
 {{- $account := include "rollcall.name" $part }}
-# The Jobs for certificates write the authority into the webhook's configuration.
+# The Jobs for certificates write the authority into the webhooks' configurations.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -9,7 +9,7 @@ metadata:
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
-    resourceNames: [{{ include "rollcall.clusterName" (list . "out-of-service") }}]
+    resourceNames: [{{ include "rollcall.webhook.configurations" . }}]
     verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -8,8 +8,7 @@ kind: Job
 metadata:
   # The pod template of a Job can't be changed, so a different one needs a Job with another name.
   # The name also has the revision. So each "helm upgrade" creates missing certificates again.
-  {{- /* Without Helm's revisions, as in Argo CD, the webhook for pods still needs a new Job for its caBundle. */}}
-  name: {{ $name }}-{{ printf "%d %s%s" .Release.Revision $pod (include "rollcall.prestop.admission" .) | sha256sum | trunc 8 }}
+  name: {{ $name }}-{{ printf "%d %s" .Release.Revision $pod | sha256sum | trunc 8 }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "rollcall.labels" $part | nindent 4 }}

@@ -18,9 +18,30 @@ YAML reads Off without quotes as false. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* "true" if the controllers serve the webhook. */}}
+{{/* The names of the MutatingWebhookConfigurations, separated by commas. */}}
+{{- define "rollcall.webhook.configurations" -}}
+{{- $names := list -}}
+{{- if eq (include "rollcall.slices.admission" .) "Webhook" -}}
+{{- $names = append $names (include "rollcall.clusterName" (list . "out-of-service")) -}}
+{{- end -}}
+{{- if include "rollcall.prestop.admission" . -}}
+{{- $names = append $names (include "rollcall.prestop.configuration" .) -}}
+{{- end -}}
+{{- join "," $names -}}
+{{- end -}}
+
+{{/* "true" if the controllers serve a webhook. */}}
 {{- define "rollcall.webhook" -}}
-{{- if eq (include "rollcall.slices.admission" .) "Webhook" }}true{{ end -}}
+{{- if include "rollcall.webhook.configurations" . }}true{{ end -}}
+{{- end -}}
+
+{{/* The annotations of a MutatingWebhookConfiguration. */}}
+{{- define "rollcall.webhook.annotations" -}}
+# Otherwise AKS changes the namespaceSelector, and hides kube-system with its CoreDNS from the webhook.
+admissions.enforcer/disabled: "true"
+{{- if eq (include "rollcall.certificates.provider" .) "certManager" }}
+cert-manager.io/inject-ca-from: {{ .Release.Namespace }}/{{ include "rollcall.name" (list . "webhook-tls") }}
+{{- end }}
 {{- end -}}
 
 {{/* The names in the webhook's certificate. The API server checks them without the cluster's domain. */}}

@@ -65,7 +65,7 @@ func addPodFacts(f *protection.Facts, in Input, group *assess.MemberGroup) {
 	if eligibility == v1alpha1.PreStopEligible && f.IsDerived {
 		f.AddedDelay = in.PreStopDelay
 	}
-	f.MayBePrimary = eligibility == v1alpha1.PreStopOwnVolume
+	f.Eligibility = eligibility
 	f.HasReadinessProbe, f.PreStop = true, protection.PreStopPresent
 	podsByNode := map[string]int{}
 	for i := range group.Pods {
