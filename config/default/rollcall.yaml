@@ -3476,7 +3476,7 @@ spec:
       status: {}
 ---
 # Source: rollcall/templates/certificates/cabundle.yaml
-# The Jobs for certificates write the authority into the webhook's configuration.
+# The Jobs for certificates write the authority into the webhooks' configurations.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -4169,8 +4169,8 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall
 subjects:
   - {kind: ServiceAccount, name: rollcall-agent, namespace: rollcall-system}
 ---
-# Source: rollcall/templates/endpointslices/webhook.yaml
-# The ready controllers.
+# Source: rollcall/templates/endpointslices/service.yaml
+# The ready controllers, which serve the webhooks for EndpointSlices and for pods.
 apiVersion: v1
 kind: Service
 metadata:
@@ -5221,7 +5221,7 @@ metadata:
     app.kubernetes.io/version: "0.7.0"
     helm.sh/chart: rollcall-0.7.0
   annotations:
-    # Otherwise AKS hides kube-system from the webhook, and CoreDNS on a dead node stays in service.
+    # Otherwise AKS changes the namespaceSelector, and hides kube-system with its CoreDNS from the webhook.
     admissions.enforcer/disabled: "true"
 webhooks:
   - name: webhook.out-of-service.rollcall.dev

@@ -83,6 +83,9 @@ rules:
   - apiGroups: [apps]
     resources: [deployments, statefulsets] # whether a pod's replacement can start first
     verbs: [get, list, watch]
+  - apiGroups: [apps]
+    resources: [replicasets] # whether the cluster has refused a pod
+    verbs: [get]
 ---
 # For the controller, if a Presence of nodes has onDead: {mode: Taint}.
 apiVersion: rbac.authorization.k8s.io/v1
