@@ -2,11 +2,15 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/rollcall-dev/rollcall/internal/prestop"
 	"github.com/rollcall-dev/rollcall/test/results"
 )
 
@@ -65,6 +69,11 @@ func preStopCases() (all []testCase) {
 	slow := typicalServer(2, false, false).startingAfter(7 * time.Second)
 	slow.text += ", listen after 8 s"
 
+	// The owners of these pods have said how they end. The clients of the second move near the end of its hook.
+	ownGrace, ownHook := typicalServer(2, true, false), typicalServer(2, true, false).with(`lifecycle: {preStop: {exec: {command: [sleep, "12"]}}}`)
+	ownGrace.graceSeconds, ownGrace.text = 20, ownGrace.text+", a grace period of 20 s"
+	ownHook.text += ", their own `sleep 12`"
+
 	// The first rollout gives the pods their hook, and the second is scored.
 	later := losslessCase("label-later", typicalServer(2, true, false), rollout.noting("the second after the label"), hookInServer)
 	later.presence, later.configure = byLabel, rollOut("web")
@@ -72,6 +81,8 @@ func preStopCases() (all []testCase) {
 	return append(all, later,
 		losslessCase("native-sidecar", native, rollout, hookInServer),
 		lossyCase("slow-start-no-probe", slow, rollout, hookInServer),
+		lossyCase("own-grace", ownGrace, rollout, noHook),
+		losslessCase("own-hook", ownHook, rollout, noHook),
 		outageCase("recreate", recreated, rollout),
 		outageCase("statefulset-1", stateful, statefulRollout),
 		losslessCase("autoscaler", typicalServer(3, true, false), autoscalerScaleDown, hookInServer),
@@ -84,8 +95,19 @@ func preStopCase(name string, sv server, f fault, hook string) testCase {
 	return testCase{
 		name: name, needs: recommended, server: sv, presence: protection{isByLabel: true, isLabelledFirst: true}, fault: f, watch: timeout + time.Second,
 		clients: []clients{keptAlive(30).withFlags(flags), fresh(10).withFlags(flags)},
-		want:    []expectation{noIncident, terminatesAsSoon, hasAddedHook(hook)},
+		want:    []expectation{noIncident, terminatesAsSoon, hasAddedHook(hook)}, configure: onlyWatched(replacePodsFromBeforeLabel),
 	}
+}
+
+// replacePodsFromBeforeLabel rolls web out if a pod was created before the API server had learned of the namespace's first
+// labelled Service. That takes a moment, and one command applies the Service and its workload.
+func replacePodsFromBeforeLabel(ctx context.Context, s *side) error {
+	pods, err := s.pods(ctx, "web")
+	isUnseen := func(p corev1.Pod) bool { return p.Annotations[prestop.MarkAnnotation] == "" }
+	if err != nil || s.spec.server.isStatefulSet || !slices.ContainsFunc(pods, isUnseen) {
+		return err
+	}
+	return rollOut("web")(ctx, s)
 }
 
 // losslessCase is for pods whose clients always have another pod that listens.
@@ -137,7 +159,7 @@ func formatPreStop(selected []testCase, reports []report) string {
 		c := selected[i]
 		rows = append(rows, slices.Concat([]string{c.name, c.server.text, c.fault.text}, r.cellsIn(preStopTable, len(preStopColumns)), []string{r.resultCell()}))
 	}
-	return "Rollcall has `charts/rollcall/recommended.yaml`. The figures are **with the label** / without it. A third figure is from a second twin. " +
-		"The pods have no `preStop` of their own, and exit at SIGTERM. They listen after 1 s, unless the row says otherwise. A request takes 0.3 s. " +
+	return "The figures are **with the label** / without it. A third figure is from a second twin. " +
+		"The pods exit at SIGTERM. Unless the row says otherwise, they have no `preStop` of their own, and listen after 1 s. A request takes 0.3 s. " +
 		"[The method](README.md#pods-without-a-prestop) says when a row passes.\n\n" + results.Table(rows)
 }
