@@ -89,7 +89,7 @@ func (p *Planner) selectors(ns *namespace) map[string]metav1.LabelSelector {
 			all[presenceSelector(presence)] = servers.Selector
 		}
 	}
-	if derives {
+	if derives || len(all) > 0 { // any Service can opt out for the pods of another
 		for _, s := range ns.services {
 			addService(s)
 		}
@@ -114,6 +114,7 @@ func (p *Planner) planStatus(plan *Plan, presence *v1alpha1.Presence, cohorts []
 			return
 		}
 		wanted = settingsOf(servers, ns.services[servers.Service], specs)
+		wanted.OverruledBy = ns.overrulingService(presence, cohorts)
 		if p.cfg.AddsPreStop {
 			wanted.PreStop = ns.preStopEligibility(specs)
 		}

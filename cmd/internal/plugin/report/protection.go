@@ -18,6 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/networkpolicy"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
+	"github.com/rollcall-dev/rollcall/internal/optout"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
@@ -87,13 +88,13 @@ func (r *Protections) describe(o *namespaceObjects, only string) {
 		}
 		row := ServiceProtection{Service: s.Name}
 		members := o.podsOf(s)
-		label := cmp.Or(s.Labels[v1alpha1.ModeLabel], o.namespace.Labels[v1alpha1.ModeLabel])
+		mode := optout.Of(s).Within(optout.Of(&o.namespace)).Mode
 		switch p := presenceOfService(presences, s, members); {
 		case len(s.Spec.Selector) == 0 || s.Spec.Type == corev1.ServiceTypeExternalName:
 			row.WhyUnknown = "no selector"
 		case len(members) == 0:
 			row.WhyUnknown = "no pods"
-		case p == nil && isOff(label):
+		case p == nil && mode == v1alpha1.ModeOff:
 			row.WhyUnknown = "labelled Off"
 		case p == nil && o.hasPodLabelledOff(members):
 			row.WhyUnknown = "shares pods with a Service labelled Off"
@@ -104,7 +105,7 @@ func (r *Protections) describe(o *namespaceObjects, only string) {
 			if row.WhyUnknown == "" {
 				row.Protection = o.withPolicies(p)
 			}
-			if row.Protection != nil && p.IsDerived() && strings.EqualFold(label, "Automatic") && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
+			if row.Protection != nil && p.IsDerived() && mode == v1alpha1.ModeAutomatic && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
 				r.Warnings = append(r.Warnings, "Service "+s.Name+" has the label, but its Presence only advises. If this lasts, the Service's Events say why.")
 			}
 		}
@@ -115,14 +116,9 @@ func (r *Protections) describe(o *namespaceObjects, only string) {
 
 const whyNoPresence = "no Presence"
 
-// isOff also accepts false, as the controller does.
-func isOff(mode string) bool {
-	return strings.EqualFold(mode, "off") || strings.EqualFold(mode, "false")
-}
-
 func (o *namespaceObjects) hasPodLabelledOff(members []*corev1.Pod) bool {
 	return slices.ContainsFunc(o.services.Items, func(s corev1.Service) bool {
-		return isOff(s.Labels[v1alpha1.ModeLabel]) && slices.ContainsFunc(o.podsOf(&s), func(p *corev1.Pod) bool { return slices.Contains(members, p) })
+		return optout.Of(&s).Mode == v1alpha1.ModeOff && slices.ContainsFunc(o.podsOf(&s), func(p *corev1.Pod) bool { return slices.Contains(members, p) })
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/affinity"
+	"github.com/rollcall-dev/rollcall/internal/optout"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
@@ -26,7 +27,8 @@ func StripUnusedFields(o any) (any, error) {
 	case *corev1.Service:
 		return slimService(o), nil
 	case *corev1.Namespace:
-		meta := metav1.ObjectMeta{Name: o.Name, ResourceVersion: o.ResourceVersion, Labels: pickKeys(o.Labels, v1alpha1.FailoverLabel, v1alpha1.ModeLabel, v1alpha1.InstallationLabel)}
+		meta := metav1.ObjectMeta{Name: o.Name, ResourceVersion: o.ResourceVersion, UID: o.UID}
+		meta.Labels, meta.Annotations = pickWithOptOuts(o.Labels, v1alpha1.InstallationLabel), pickWithOptOuts(o.Annotations)
 		return &corev1.Namespace{TypeMeta: o.TypeMeta, ObjectMeta: meta}, nil
 	case *appsv1.Deployment:
 		return &appsv1.Deployment{TypeMeta: o.TypeMeta, ObjectMeta: nameOnly(o), Spec: appsv1.DeploymentSpec{Replicas: o.Spec.Replicas, Strategy: o.Spec.Strategy}}, nil
@@ -110,7 +112,7 @@ func slimManagedFields(all []metav1.ManagedFieldsEntry) []metav1.ManagedFieldsEn
 
 func slimService(s *corev1.Service) *corev1.Service {
 	slim := &corev1.Service{TypeMeta: s.TypeMeta, ObjectMeta: s.ObjectMeta}
-	slim.ManagedFields, slim.Annotations = nil, pickKeys(s.Annotations, affinity.FindAnnotation(s.Annotations),
+	slim.ManagedFields, slim.Annotations = nil, pickWithOptOuts(s.Annotations, affinity.FindAnnotation(s.Annotations),
 		nlbTargetTypeAnnotation, albTargetTypeAnnotation, negStatusAnnotation, corev1.AnnotationTopologyMode, corev1.DeprecatedAnnotationTopologyAwareHints)
 	slim.Spec.Selector, slim.Spec.Ports, slim.Spec.ClusterIP = s.Spec.Selector, s.Spec.Ports, s.Spec.ClusterIP
 	slim.Spec.PublishNotReadyAddresses, slim.Spec.SessionAffinity = s.Spec.PublishNotReadyAddresses, s.Spec.SessionAffinity
@@ -155,7 +157,7 @@ func slimNode(n *corev1.Node) *corev1.Node {
 
 func slimPod(p *corev1.Pod) *corev1.Pod {
 	slim := &corev1.Pod{TypeMeta: p.TypeMeta, ObjectMeta: p.ObjectMeta}
-	slim.ManagedFields, slim.Annotations = nil, pickKeys(p.Annotations, v1alpha1.PausedAnnotation, istioAmbientAnnotation)
+	slim.ManagedFields, slim.Annotations = nil, pickWithOptOuts(p.Annotations, v1alpha1.PausedAnnotation, istioAmbientAnnotation)
 	slim.Spec.NodeName, slim.Spec.Hostname, slim.Spec.Subdomain = p.Spec.NodeName, p.Spec.Hostname, p.Spec.Subdomain
 	slim.Spec.Containers, slim.Spec.InitContainers = slimContainers(p.Spec.Containers), slimContainers(p.Spec.InitContainers)
 	if slices.ContainsFunc(p.Spec.Containers, hasPreStop) {
@@ -198,6 +200,11 @@ func slimPod(p *corev1.Pod) *corev1.Pod {
 
 func slimContainerStatus(c *corev1.ContainerStatus) corev1.ContainerStatus {
 	return corev1.ContainerStatus{RestartCount: c.RestartCount, Started: c.Started, Ready: c.Ready, State: corev1.ContainerState{Running: c.State.Running}}
+}
+
+// pickWithOptOuts is pickKeys, and also keeps each key that opts in or out, in any spelling.
+func pickWithOptOuts(all map[string]string, keys ...string) map[string]string {
+	return pickKeys(all, append(optout.Keys(all), keys...)...)
 }
 
 // pickKeys returns the entries with the given keys, or nil if there are none.
