@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/routeauth"
 	"github.com/rollcall-dev/rollcall/controllers"
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
 	"github.com/rollcall-dev/rollcall/internal/controller/derivation"
@@ -36,6 +37,7 @@ func controllerCommand() *cobra.Command {
 		derivedSettings         string
 		nodeFailoverMode        string
 		readers                 string
+		relayTokenFile          string
 		preStopDelay            time.Duration
 		gossipUsesHostNetwork   bool
 		newPodsGetReadinessGate bool
@@ -84,6 +86,9 @@ func controllerCommand() *cobra.Command {
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				log, metrics := o.newLogger(), newMetricsRegistry()
 				httpServer := o.startStatusServer(ctx, group, metrics)
+				if err := httpServer.reviewTokens(config, log); err != nil {
+					return err
+				}
 				group.Go(func() error { return o.serveWebhook(ctx, webhookHandler, log) })
 				group.Go(func() error { return idle.Run(ctx, time.Second, log) })
 				// Watch for uninstallation before connecting to etcd, because Rollcall may be uninstalled
@@ -114,6 +119,8 @@ func controllerCommand() *cobra.Command {
 						return err
 					}
 					manager.Handle(httpServer.ServeMux)
+					manager.HandleRelay(httpServer.ServeMux, o.relayTokenFile)
+					httpServer.trustAddresses(manager.SplitCallers)
 					httpServer.setReadyCheck(manager.Ready)
 					endStartup()
 					return manager.Run(ctx)
@@ -137,6 +144,7 @@ func controllerCommand() *cobra.Command {
 	f.BoolVar(&o.observeOnly, "observe-only", false, "only record what would be done, whatever the modes of Presences say. Rollcall's own heartbeat servers still fail over")
 	f.StringVar(&o.replicaID, "id", hostname, "`name` of this replica's pod, and its name in the election of the leader")
 	f.StringVar(&o.readers, "readers", "", "`namespaces`, IP addresses and CIDRs that may read recordings and evidence directly from --http, comma separated. Others must go through the API server")
+	f.StringVar(&o.relayTokenFile, "relay-token-file", "/var/run/secrets/rollcall/relay-token", "`file` with a token for the audience "+routeauth.Audience+". With it, the controller reads /metrics and /requests of the other parts for kubectl")
 	o.installationOptions.addFlags(f)
 	o.fallbackObserverOptions.addFlags(f, "")
 	o.recordingOptions.addFlags(f)

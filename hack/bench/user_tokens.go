@@ -131,7 +131,7 @@ func requireUserTokens(ctx context.Context, config *server.Config, dir, groupsCl
 		return err
 	}
 	a, err := access.New(access.Config{
-		Kubernetes: kubernetes, Namespace: config.Namespace, Suffixes: true, Logger: config.Logger, Registerer: config.Registerer,
+		Kubernetes: kubernetes, Namespace: config.Namespace, Logger: config.Logger, Registerer: config.Registerer,
 		Outside: &access.Issuer{Name: tokenIssuerName, Audience: access.DefaultAudience, Keys: filepath.Join(dir, issuerKeysFile), Groups: groupsClaim},
 	})
 	if err != nil {

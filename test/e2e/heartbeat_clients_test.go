@@ -63,7 +63,7 @@ spec: {clients: {interval: {min: 1s, max: 2m}}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: client, namespace: {{.Namespace}}}
-rules: [{apiGroups: [rollcall.dev], resources: [presences/clients], verbs: [connect, watch]}]
+rules: [{apiGroups: [rollcall.dev], resources: [presences/clients], verbs: [connect, watch, impersonate]}] # each pod runs many clients
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

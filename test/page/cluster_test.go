@@ -154,7 +154,7 @@ func (c *fakeCluster) serve(t *testing.T) string {
 	handle("/api/v1/namespaces/{namespace}/pods", c.listPods)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}", getPod)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+explain.OverviewPath, c.overview)
-	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+traffic.Path, c.trafficOfNode)
+	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+traffic.RelayPath("{severer}"), c.trafficOfNode)
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "config")
@@ -220,7 +220,7 @@ func (c *fakeCluster) overview(*http.Request) any {
 func (c *fakeCluster) trafficOfNode(r *http.Request) any {
 	report := traffic.Report{Servers: map[string]traffic.Summary{}, Callers: map[string][]netip.Addr{}}
 	for _, p := range c.pods {
-		if strings.HasPrefix(r.PathValue("pod"), p.Node+":") {
+		if r.PathValue("severer") == p.Node {
 			report.Servers[p.Name], report.Callers[p.Name] = p.requests, p.callers
 		}
 	}

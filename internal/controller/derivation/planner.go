@@ -46,8 +46,8 @@ type namespace struct {
 	presences map[string]*v1alpha1.Presence // of servers, and of all installations
 	pods      podIndex
 	workloads map[prestop.WorkloadRef]prestop.Workload
-	// written are the settings that the caller has written, by the UID of the Presence. They have the values
-	// of the headers, which cached Presences lack.
+	// written are the settings that the caller has written, by the UID of the Presence. They have the paths
+	// and headers of probes, which cached Presences lack.
 	written  map[types.UID]*v1alpha1.ServiceSettings
 	reported map[noticeKey]bool // the notices that the last plan has found
 }

@@ -97,7 +97,7 @@ func TestDerivedPresenceSurvivesRolloutsScalingAndLeaders(t *testing.T) {
 	c := newFakeCluster(t, watching, service("web", "app=web", ""), headless(service("peers", "app=web", "")), a1, a2)
 	c.expect("start", "create web.derived Advise, read, status web.derived /a")
 	c.restart(watching)
-	c.expect("a new leader", "read")
+	c.expect("a new leader, whose cache lacks the probe's path", "read, status web.derived /a")
 	c.put(b1)
 	c.expect("a rollout begins", "read, status web.derived kernel")
 	c.delete(a1)
