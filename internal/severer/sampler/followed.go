@@ -14,6 +14,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -119,7 +120,7 @@ func (k *KubeCluster) releasePod(uid types.UID) {
 }
 
 // stripLocalPod is the cache transform for the pods of this node. It adds to pods.StripUnusedFields what tells why a
-// pod has left a Service, and the pod's DNS name.
+// pod has left a Service, the pod's DNS name, and the length of its preStop hooks.
 func stripLocalPod(o any) (any, error) {
 	result, err := pods.StripUnusedFields(o)
 	pod, isPod := o.(*corev1.Pod)
@@ -135,5 +136,6 @@ func stripLocalPod(o any) (any, error) {
 	for i, s := range pod.Status.ContainerStatuses {
 		stripped.Status.ContainerStatuses[i].State.Running = s.State.Running
 	}
+	routes.KeepHooks(stripped, pod)
 	return stripped, nil
 }

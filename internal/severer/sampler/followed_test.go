@@ -46,3 +46,13 @@ func TestACachedPodKeepsItsDNSName(t *testing.T) {
 		t.Errorf("got the DNS name %q", target.dnsName)
 	}
 }
+
+func TestACachedPodKeepsTheLengthOfItsHook(t *testing.T) {
+	pod := newTestPod("a")
+	hook := &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"sleep", "15"}}}
+	pod.Spec.Containers = []corev1.Container{{Name: "app", Lifecycle: &corev1.Lifecycle{PreStop: hook}}}
+	cached, _ := stripLocalPod(&pod)
+	if all := cached.(*corev1.Pod).Spec.Containers; len(all) != 1 || all[0].Lifecycle.PreStop.Sleep.Seconds != 15 {
+		t.Errorf("got the containers %+v", all)
+	}
+}
