@@ -79,10 +79,7 @@ func (f *Facts) afterLeavingService() outcome {
 	case f.HasAffinity:
 		return outcome{"wait " + deadline + " (affinity)", "clients stay with the pod for " + deadline + ", because a Service has session affinity", f.shorterDeadline()}
 	}
-	reset := "open ones get a reset after " + deadline
-	if running := f.runningLimit(); running > f.deadline() {
-		reset += " (" + formatDuration(running) + " with a running request)"
-	}
+	reset := "open ones get a reset after " + deadline + f.forRunningRequests()
 	switch l := f.handoverLimit(); {
 	case l.because != "":
 		return outcome{tagged("reset at "+deadline, l.tag), "new connections go to other pods, and " + reset + ", because " + l.because, mostUseful(l.step, f.shorterDeadline())}
@@ -119,9 +116,13 @@ func (f *Facts) deadline() time.Duration {
 	return policy.DefaultDeadline
 }
 
-func (f *Facts) runningLimit() time.Duration {
-	if after := f.Settings.Failover.Sever.RunningRequestsAfter; after != nil {
-		return after.Duration
+// forRunningRequests returns the exception to the deadline, or "".
+func (f *Facts) forRunningRequests() string {
+	switch after := f.Settings.Failover.Sever.RunningRequestsAfter; {
+	case after == nil:
+		return " (unless a request could still run)"
+	case after.Duration > f.deadline():
+		return " (" + formatDuration(after.Duration) + " with a running request)"
 	}
-	return policy.DefaultRunningLimit
+	return ""
 }

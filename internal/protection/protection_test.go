@@ -113,7 +113,7 @@ func TestEachKindOfWorkloadGetsItsLine(t *testing.T) {
 func TestTheLineSaysWhatItDependsOn(t *testing.T) {
 	f := labelled()
 	f.OnlyWith, f.Settings.Failover.HandoverToLastPod = "the label", false
-	const want = "With the label: in a hang, new connections go to other pods, and open ones get a reset after 30s (1m with a running request), " +
+	const want = "With the label: in a hang, new connections go to other pods, and open ones get a reset after 30s (unless a request could still run), " +
 		"because the last pod gets no handover. In a rollout, clients of plain HTTP and gRPC move during Rollcall's preStop hook of 5s. " +
 		"To improve that: Run a third pod, or set servers.failover.handoverToLastPod to true. " + whereToSet
 	if got := Describe(f).Message; got != want {

@@ -97,7 +97,9 @@ func (c *checker) newPresence() *v1alpha1.Presence {
 		Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 	}}}
 	p.Labels = map[string]string{v1alpha1.InstallationLabel: c.SystemNamespace}
-	p.Spec.Servers.Failover.Sever.After = &metav1.Duration{Duration: severAfter}
+	// A severer without the privileges of handover resets a waiting client only after runningRequestsAfter.
+	deadline := &metav1.Duration{Duration: severAfter}
+	p.Spec.Servers.Failover.Sever.After, p.Spec.Servers.Failover.Sever.RunningRequestsAfter = deadline, deadline
 	if c.installation.handsOver() {
 		p.Spec.Servers.Failover.Handover = v1alpha1.HandoverHTTP
 	}
