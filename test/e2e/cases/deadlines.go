@@ -45,14 +45,16 @@ func (d deadlines) mergeInto(presence *unstructured.Unstructured) error {
 	return nil
 }
 
-const deadlineLegend = "*Deadline* is `sever.after`, with `runningRequestsAfter` in parentheses. A failed node has a deadline of its own. "
+const deadlineLegend = "*Deadline* is `sever.after`, with `runningRequestsAfter` in parentheses. For a failed node, it is that of idle connections. "
 
 // deadlineText describes the deadlines of a case for the tables.
 func (c *testCase) deadlineText() string {
 	if c.fault.chooseNode == nil {
-		after := cmp.Or(c.deadlines.after, defaultDeadline)
-		read := cmp.Or(c.deadlines.runningRequestsAfter, defaultReadDeadline)
-		return fmt.Sprintf("%g s (%g s)", after.Seconds(), read.Seconds())
+		text := fmt.Sprintf("%g s", cmp.Or(c.deadlines.after, defaultDeadline).Seconds())
+		if read := c.deadlines.runningRequestsAfter; read > 0 {
+			text += fmt.Sprintf(" (%g s)", read.Seconds())
+		}
+		return text
 	}
 	hasPresence := !c.presence.isNone
 	text := fmt.Sprintf("node: %g s", policy.NodeDeadline(hasPresence, false).Seconds())

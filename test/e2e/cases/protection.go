@@ -31,6 +31,8 @@ type protection struct {
 	isLabelledFirst bool
 	// isNone is true if Rollcall doesn't watch the pods when the case begins.
 	isNone bool
+	// isUnlabelled leaves the watched namespace without a label of Rollcall. Otherwise it has the mode Off.
+	isUnlabelled bool
 	// lacksHandover removes failover.handover from the changes.
 	lacksHandover bool
 }
@@ -38,7 +40,11 @@ type protection struct {
 // derivedSuffix ends the name of a Presence that Rollcall derives from a Service.
 const derivedSuffix = ".derived"
 
-var noPresence, byLabel = protection{isNone: true}, protection{isByLabel: true}
+var (
+	noPresence, byLabel = protection{isNone: true}, protection{isByLabel: true}
+	// unlabelled leaves the pods to the mode of the nodes.
+	unlabelled = protection{isNone: true, isUnlabelled: true}
+)
 
 func presenceWith(changes ...string) protection {
 	return protection{changes: "{" + strings.Join(changes, ", ") + "}"}

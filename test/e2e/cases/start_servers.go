@@ -141,7 +141,7 @@ func startServers(ctx context.Context, s *side) error {
 	if s.isWatched() {
 		labels = map[string]string{v1alpha1.ModeLabel: string(cmp.Or(s.spec.presence.derivedMode, v1alpha1.ModeOff))}
 	}
-	if s.spec.presence.isByLabel {
+	if s.spec.presence.isByLabel || s.spec.presence.isUnlabelled && s.isWatched() {
 		clear(labels)
 	}
 	labels[sideLabel] = s.role

@@ -36,7 +36,7 @@ func ciliumFailoverCases(wantOfLookups ...expectation) []testCase {
 		cases[i].removeServer("dns")
 	}
 	lookups := testCase{
-		name: "dead-node-lookups", server: coreDNS, presence: noPresence, clients: []clients{dns(30)},
+		name: "dead-node-lookups", server: coreDNS, presence: unlabelled, clients: []clients{dns(30)},
 		fault: poweredOff, watch: 20 * time.Second,
 		want: append([]expectation{harmless, bites(5 * time.Second), leavesService}, wantOfLookups...),
 	}

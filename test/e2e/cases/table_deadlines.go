@@ -31,9 +31,15 @@ var deadlineCases = []testCase{
 		want: []expectation{leavesWithin(hangLimit), nothingFailsBefore(defaultDeadline), rescued(defaultDeadline + 5*time.Second), counted, leavesService},
 	},
 	{
-		name: "default-deadlock", server: goHTTP.with(httpReadiness), clients: manyPosts,
+		name: "deadlock-for-a-minute", deadlines: deadlines{runningRequestsAfter: defaultReadDeadline}, server: goHTTP.with(httpReadiness), clients: manyPosts,
 		fault: ofPod("a pod reads requests, and answers only its health check", toVictim(plant(service.FaultLocked))), watch: silenceLimit + readRequestLimit,
 		want: []expectation{leavesWithin(silenceLimit), nothingFailsBefore(defaultReadDeadline), rescuedAfterFailover(readRequestLimit), counted, leavesService},
+	},
+	{
+		// The server has read these POSTs, and could still run them after a reset.
+		name: "default-deadlock", server: goHTTP.with(httpReadiness), clients: manyPosts,
+		fault: ofPod("a pod reads requests, and answers only its health check", toVictim(plant(service.FaultLocked))), watch: silenceLimit + readRequestLimit,
+		want: []expectation{leavesWithin(silenceLimit), lossless, counted, leavesService},
 	},
 	{
 		name: "pause-29s", extraTime: 29 * time.Second, server: node, clients: posts,

@@ -77,8 +77,8 @@ var hungPodCases = []testCase{
 		want: []expectation{reportedWithin(15 * time.Second), rescued(30 * time.Second), leavesService, keepsStreams},
 	},
 	{
-		// Each thread has begun a request, so its client waits for the default of runningRequestsAfter.
-		name: "deadlock-of-threads", deadlines: speedy, server: gthread, clients: []clients{python("http", 24)},
+		// Each thread has begun a request, so its client waits for runningRequestsAfter.
+		name: "deadlock-of-threads", deadlines: speedy.forReadRequests(time.Minute), server: gthread, clients: []clients{python("http", 24)},
 		fault: ofPod("all threads of a pod wait for a lock", toVictim(plant("deadlock"))), watch: 80 * time.Second,
 		want: []expectation{rescued(75 * time.Second), leavesService},
 	},

@@ -39,12 +39,13 @@ func recommendedCases() []testCase {
 		},
 		{
 			name: "recommended-dead-node", server: node, clients: []clients{webSockets(30), keptAlive(30)}, fault: poweredOff, watch: nodeWatch,
-			want: []expectation{rescued(hangLimit + time.Second), leavesService, twinKeepsConnections},
+			want: []expectation{rescued(deadNodeLimit + time.Second), leavesService, twinKeepsConnections},
 		},
 	}
 	for i := range all {
 		c := &all[i]
 		c.needs, c.presence, c.weight = recommended, protection{isByLabel: true, isLabelledFirst: true}, heavy
+		c.configure = onlyWatched(replacePodsFromBeforeLabel)
 		c.server = c.server.times(2).with(httpReadiness, httpLiveness)
 		c.server.graceSeconds, c.server.avoidsClientNode = 30, c.fault.chooseNode != nil
 	}
