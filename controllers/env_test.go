@@ -51,6 +51,8 @@ type testEnv struct {
 	nodeMode        v1alpha1.FailoverMode
 	// readers is Config.Readers of the controllers that start next.
 	readers string
+	// etcdProxy stands between etcd and the controllers that start next, unless it is nil.
+	etcdProxy *storetest.Proxy
 
 	mu                sync.Mutex
 	directives        map[string]record.Directive
@@ -139,8 +141,12 @@ func (env *testEnv) openStore() *store.Store {
 
 func (env *testEnv) openStoreWithLeaderTTL(ttl time.Duration) *store.Store {
 	env.t.Helper()
+	endpoints := env.etcd.Endpoints()
+	if env.etcdProxy != nil {
+		endpoints = env.etcdProxy.Endpoints()
+	}
 	s, err := store.Open(env.t.Context(), store.Config{
-		Endpoints: env.etcd.Endpoints(), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(), LeaderTTL: ttl,
+		Endpoints: endpoints, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(), LeaderTTL: ttl,
 		ServerTTL: storetest.LongServerTTL,
 	})
 	if err != nil {

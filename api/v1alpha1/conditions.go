@@ -9,7 +9,7 @@ const (
 	// ReadinessGate, the controller sets the condition to False to take a pod out of service.
 	AcceptingGate = "rollcall.dev/accepting"
 	// PausedAnnotation is an annotation that stops Rollcall from taking any action on the pod, node or
-	// Presence that has it.
+	// Presence that has it. Their pods return to service, unless a user has drained them.
 	PausedAnnotation = "rollcall.dev/paused"
 	// InstallationLabel is a label that assigns a Presence or Failover to a Rollcall installation. Its value
 	// is the installation's namespace. An object without the label belongs to the cluster's default
@@ -37,8 +37,8 @@ const (
 	ConditionReady = "Ready"
 	// ConditionHealthy is True if every member is alive, and False if one isn't, or fails its clients. It is Unknown if
 	// there is no evidence, or if Rollcall couldn't act as the Presence asks. Late clients don't change it. If several
-	// reasons apply, it gives the first of Dead, Overloaded, StuckConnections, RequestsFail, Orphaned, Suspect,
-	// AgentDown, Isolated, Silent. Positive polarity.
+	// reasons apply, it gives the first of Dead, Overloaded, StuckConnections, BadRevision, RequestsFail, Orphaned,
+	// Suspect, AgentDown, Isolated, Silent. Positive polarity.
 	ConditionHealthy = "Healthy"
 	// ConditionFrozen is True while failover is stopped, for example by a pause. Rollcall still reports the
 	// states of members. Negative polarity.

@@ -83,6 +83,9 @@ const (
 	// ReasonRequestsFail (Healthy=False): every pod is alive, but one fails many requests, and stays in service. The
 	// message says why.
 	ReasonRequestsFail = "RequestsFail"
+	// ReasonBadRevision (Healthy=False): the pods of a new revision fail requests or are slow, and older pods work. They
+	// stay in service, so that a release gate sees that.
+	ReasonBadRevision = "BadRevision"
 	// ReasonWaitsForCallee (Healthy=True, Healthy=False): the clients of some pods wait or fail, because a pod that these
 	// call is slow or has failed. The message names that pod, or its Service if it is in another namespace.
 	ReasonWaitsForCallee = "WaitsForCallee"

@@ -26,9 +26,10 @@ func pauseCommand() *cobra.Command {
 		Short: "Stop all failovers. Works while the Kubernetes API is down",
 		Long: `Stop all failovers of this Rollcall installation, until you run "rollcall resume".
 
-Rollcall cancels failovers in progress, moves no clients, and keeps reporting the
-status of servers. Heartbeat servers keep working. Clients that use the Go SDK still
-leave a hung server on their own.
+Rollcall cancels failovers in progress, and puts back in service every pod that you
+haven't drained. It moves no clients, and keeps reporting the status of servers.
+Heartbeat servers keep working. Clients that use the Go SDK still leave a hung server
+on their own.
 
 The command writes to etcd, so it works while the Kubernetes API is down. To exempt a
 single server or Presence, use "kubectl presence pause".`,

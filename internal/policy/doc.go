@@ -7,6 +7,7 @@
 //   - failures.go says which requests count as failed, and comparison.go compares them.
 //   - outlier.go fails a pod if its requests fail clearly more often than those of its peers.
 //   - obstacle.go says why such a pod stays in service.
+//   - revision.go keeps the pods of a bad new revision in service, so that a release gate sees their errors.
 //   - slow.go finds a pod that makes its clients wait clearly longer, and surplus.go whether its load is the cause.
 //   - few_clients.go judges a pod with one client, or with idle peers, by moving its clients as a test.
 //   - wait_history.go remembers how long clients used to wait.

@@ -39,6 +39,7 @@ var table = map[string]entry{
 	v1alpha1.ReasonSuspect:          {fix: "Run kubectl presence why for the evidence."},
 	v1alpha1.ReasonSlowAnswers:      {fix: "Run kubectl presence top to compare the pods. Check the pod's CPU limit and its node."},
 	v1alpha1.ReasonRequestsFail:     {fix: "Run kubectl presence top -o wide to compare the pods, and read the pod's log."},
+	v1alpha1.ReasonBadRevision:      {fix: "Read the log of a new pod, and roll the release back."},
 	v1alpha1.ReasonWaitsForCallee:   {fix: "Run kubectl presence why in the namespace to find the cause."},
 	v1alpha1.ReasonStuckConnections: {fix: "Find out why the process hangs. If this lasts, restart the pod."},
 	v1alpha1.ReasonAgentDown:        {fix: "Look at the agent's pod: " + listAgents},

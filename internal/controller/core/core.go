@@ -44,7 +44,7 @@ const (
 	// next call.
 	minLeaderDecisionInterval = 20 * time.Millisecond
 	// minStandbyDecisionInterval is the shortest time between two calls of Decide on a controller that isn't
-	// the leader. Such a controller only acts if the leader's node dies.
+	// the leader. Such a controller only acts if the leader's node dies, or etcd stays away.
 	minStandbyDecisionInterval = 100 * time.Millisecond
 	// maxDecisionInterval is the longest time between two decisions. Periodic decisions are needed because no
 	// watch event signals that etcd is down.
@@ -158,11 +158,13 @@ func (c *Core) minDecisionInterval() time.Duration {
 func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision {
 	objectsChanged := c.objectsChanged || c.inventory == nil
 	c.inventory, c.objectsChanged = c.inventoryBuilder().Inventory(), false
+	// A leader may find the status of a time without one, but only when it begins.
+	lacksLeader := (c.leaderTerm == 0 || c.lastJudgeResult == nil) && presence.LacksLeader(now, c.inventory, c.objects)
 	r := c.judge.Evaluate(assess.Input{
 		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory, ObjectsChanged: objectsChanged, SkipsNothing: c.skipsNothing,
 		PodStatusWriteForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.problem(), WorkloadsRequiringLabel: c.workloadSelectors.workloadsRequiringLabel(),
 		RecentRestarts: c.evictions.RecentRestarts(now, c.objects), FindDependency: c.objects.FindDependency, IsNodeRetiring: c.objects.IsNodeRetiring,
-		PodsWithIP: c.objects.PodsWithIP,
+		PodsWithIP: c.objects.PodsWithIP, LacksLeader: lacksLeader,
 	})
 	c.lastJudgeResult = r
 	wanted, leaving, next := c.desiredEffects(r)
@@ -208,8 +210,8 @@ func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, leaving
 	}
 	if c.leaderTerm == 0 {
 		c.outages.TrackPods(failedNodes)
-		wanted, next = c.presence.Decide(statuses)
-		return append(wanted, c.preemptDeadLeader(r)...), nil, next
+		wanted, next = c.standbyEffects(r, statuses)
+		return wanted, nil, next
 	}
 	wanted, c.pendingEvents = c.pendingEvents, nil
 	add := func(effects []effect.Effect, requeueAt time.Time) {
@@ -263,6 +265,20 @@ func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, leaving
 		}
 	}
 	return wanted, outages.LeavingPods, next
+}
+
+// standbyEffects returns what a controller does while it doesn't lead. After a minute without etcd, it puts the pods back
+// in service, unless another controller leads.
+func (c *Core) standbyEffects(r *assess.Result, statuses presence.Input) (wanted []effect.Effect, next time.Time) {
+	if r.Controller.StoreUnavailableFor >= verdict.PutBackAfter {
+		putBack := serving.PutBackAll(r, c.endpoints, c.cfg.Installation.Namespace)
+		statuses.WouldPutPodsBack = len(putBack) > 0
+		if presence.LacksLeader(r.Controller.Now, r.Inventory, c.objects) {
+			wanted = putBack
+		}
+	}
+	writes, next := c.presence.Decide(statuses)
+	return slices.Concat(wanted, writes, c.preemptDeadLeader(r)), next
 }
 
 // effectsAfterWarmup returns the effects that are only safe once the leader has received all reports about

@@ -27,7 +27,7 @@ func (p *podPlanner) movesToRecoveredPod() (moves []ClientMove) {
 	}
 	keep := int(math.Ceil(mean))
 	for _, s := range available {
-		if s.Sessions > keep {
+		if s.Sessions > keep && !s.Verdict.HasBadRevision() {
 			m := surplusMove(s, keep, []*ServerState{recovered})
 			m.Evidence, m.DetectedAt = "It is busy, and has clients of "+recovered.Name+", which has recovered", p.now
 			moves = append(moves, m)

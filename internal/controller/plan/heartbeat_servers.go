@@ -35,6 +35,8 @@ func DecideForHeartbeatServers(now time.Time, p Policy, brake verdict.Brake, ser
 	var recovered []string
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
+		case p.putsBack(s) && !f.leavingService[s.Name]: // a running Failover cancels itself
+			d.ServersToReadmit = append(d.ServersToReadmit, s.Name)
 		case f.hasRecovered(now, s) && !isSuppressed(p.Mode, s):
 			recovered = append(recovered, s.Name)
 		case v.State.IsFailed() && v.FailureProven && !s.ExemptFromFailover && f.isInService(s) && mayStartFailover(p.Mode, s):
@@ -50,10 +52,13 @@ func DecideForHeartbeatServers(now time.Time, p Policy, brake verdict.Brake, ser
 		if brake.ExemptsUnresponsive {
 			d.planFailovers(now, p, brake, f, failed)
 		}
-		d.renewShedOrders(p.Mode, f)
+		if !p.IsPaused {
+			d.renewShedOrders(p.Mode, f)
+		}
 		return d
 	}
-	d.ServersToReadmit = recovered
+	d.ServersToReadmit = append(d.ServersToReadmit, recovered...)
+	slices.Sort(d.ServersToReadmit)
 	lacksCapacity := d.planFailovers(now, p, brake, f, failed)
 	d.planRestart(now, p, f, func(s *ServerState, delayEnd time.Time) (time.Time, bool) {
 		return delayEnd, s.OutOfService && f.hasNothingLeftToMove(s)

@@ -94,7 +94,7 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 		}
 	}
 	if i := slices.IndexFunc(f.servers, func(s *ServerState) bool { return isRunning(s) && s.ExemptFromFailover }); i >= 0 {
-		return Obstacle{Reason: verdict.BrakePaused, Cause: f.servers[i].Name + " is paused", Fix: "Remove its annotation rollcall.dev/paused."}
+		return Obstacle{Reason: verdict.BrakePaused, Cause: f.servers[i].Name + " is paused", Fix: "Remove the annotation rollcall.dev/paused from the pod, or from its node."}
 	}
 	if !slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && !f.mustStayInService(s) }) {
 		return Obstacle{} // the remaining limits apply only to moves

@@ -11,6 +11,7 @@ type Rule string
 
 // The rules, in the order of podRules.
 const (
+	RulePutBack           Rule = "PutBack"
 	RuleUndone            Rule = "Undone"
 	RuleTrialIsOver       Rule = "TrialIsOver"
 	RuleRecovered         Rule = "Recovered"
@@ -18,6 +19,7 @@ const (
 	RuleFailsTooOften     Rule = "FailsTooOften"
 	RuleBlockedByRequest  Rule = "BlockedByRequest"
 	RuleOutOfService      Rule = "OutOfService"
+	RuleBadRevision       Rule = "BadRevision"
 	RuleSlow              Rule = "Slow"
 	RuleWorks             Rule = "Works"
 	RuleNotAllowed        Rule = "NotAllowed"
@@ -40,6 +42,7 @@ var podRules = [...]struct {
 	try  func(*podPlanner, *ServerState) (_ Ruling, applies bool)
 }{
 	// Pods that are out of service.
+	{RulePutBack, (*podPlanner).returnIfPutBack},
 	{RuleUndone, (*podPlanner).returnIfUndone},
 	{RuleTrialIsOver, (*podPlanner).returnAfterTrial},
 	{RuleRecovered, (*podPlanner).returnAfterRecovery},
@@ -48,6 +51,7 @@ var podRules = [...]struct {
 	{RuleBlockedByRequest, (*podPlanner).stayForRepeats},
 	{RuleOutOfService, (*podPlanner).stayOut},
 	// Pods that haven't failed.
+	{RuleBadRevision, (*podPlanner).stayForReleaseGate},
 	{RuleSlow, (*podPlanner).tryWithoutSlowPod},
 	{RuleWorks, (*podPlanner).stayIfWorking},
 	// Reasons why a failed pod stays.
@@ -87,6 +91,11 @@ func (p *podPlanner) stayForCapacity(s *ServerState, obstacle string) Ruling {
 	return r
 }
 
+// returnIfPutBack doesn't wait for a running Failover, which cancels itself.
+func (p *podPlanner) returnIfPutBack(s *ServerState) (Ruling, bool) {
+	return Ruling{GetsClients: true, Returns: !p.leavingService[s.Name]}, p.policy.putsBack(s)
+}
+
 // returnIfUndone leaves the directive to the Failover, which first records why it ends.
 func (p *podPlanner) returnIfUndone(s *ServerState) (Ruling, bool) {
 	return Ruling{GetsClients: true}, p.MoveChecks[s.Name].WhyUndone != ""
@@ -124,7 +133,7 @@ func (p *podPlanner) isNeeded(s *ServerState) bool {
 // returnForSharedDependency puts back a pod that has left before its dependency was known to be shared. A running
 // Failover cancels itself instead.
 func (p *podPlanner) returnForSharedDependency(s *ServerState) (Ruling, bool) {
-	if !s.IsDependencyShared || !s.OutOfService || s.Drained || s.ExemptFromFailover || p.policy.IsPaused {
+	if !s.IsDependencyShared || !s.OutOfService || s.Drained || s.ExemptFromFailover {
 		return Ruling{}, false
 	}
 	return Ruling{Returns: true}, !slices.ContainsFunc(p.active, func(a ActiveFailover) bool { return a.Server == s.Name })
@@ -151,6 +160,11 @@ func (p *podPlanner) stayOut(s *ServerState) (Ruling, bool) {
 		r.RecheckAt = t.Until
 	}
 	return r, !p.isInService(s) && !p.hangsOnTrial(s)
+}
+
+// stayForReleaseGate keeps the clients on the pods of a bad revision, so that its errors and waits remain visible.
+func (p *podPlanner) stayForReleaseGate(s *ServerState) (Ruling, bool) {
+	return Ruling{GetsClients: true}, s.Verdict.HasBadRevision()
 }
 
 // tryWithoutSlowPod begins a trial for the slowest pod, unless other clients move now.

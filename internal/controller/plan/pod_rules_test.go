@@ -48,6 +48,8 @@ func wereWorse(f *slowFleet, _ *ServerState) {
 	f.policy.History.Pauses.Failure = policy.Backoff{Until: f.now.Add(time.Minute)}
 }
 
+func isPaused(_ *slowFleet, pod *ServerState) { pod.IsPaused, pod.ExemptFromFailover = true, true }
+
 func hasQueue(_ *slowFleet, pod *ServerState) { pod.HasQueue = true }
 
 func oftenQueues(_ *slowFleet, pod *ServerState) { pod.QueuePercent = 40 }
@@ -99,7 +101,10 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"it has just begun to answer again", changes{answersAgain, isOut}, RuleOutOfService, staysOut},
 		{"the same while its peers have queues", changes{answersAgain, isOut, forPeers(hasQueue)}, RuleRecovered, returns},
 		{"it has left for a shared dependency", changes{isHung, isOut, sharesDependency}, RuleLeftInVain, returns},
-		{"the same while Rollcall is paused", changes{isHung, isOut, sharesDependency, func(f *slowFleet, _ *ServerState) { f.policy.IsPaused = true }}, RuleOutOfService, staysOut},
+		{"it hangs, and Rollcall is paused", changes{isHung, isOut, func(f *slowFleet, _ *ServerState) { f.policy.IsPaused = true }}, RulePutBack, returns},
+		{"it fails too often, and is paused", changes{isHealthy, isOut, failsTooOften, isPaused}, RulePutBack, returns},
+		{"it is paused, and a user has drained it", changes{isHealthy, isOut, isPaused, func(_ *slowFleet, s *ServerState) { s.Drained = true }}, RuleOutOfService, staysOut},
+		{"it has returned while etcd was away", changes{isHung, isOut, func(_ *slowFleet, s *ServerState) { s.WasPutBack = true }}, RulePutBack, returns},
 		{"it fails too often", changes{isHealthy, isOut, failsTooOften}, RuleFailsTooOften, staysOut},
 		{"it fails too often, but its peers hang", changes{isHealthy, isOut, failsTooOften, forPeers(isHung)}, RuleFailsTooOften, returns},
 		{"its peers have become worse", changes{answersLate, isOut, forPeers(hasQueue)}, RuleUndone, getsClients},
@@ -112,6 +117,7 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"a repeat has blocked the receiver", changes{isBlockedByRequest, stopsHandover, func(f *slowFleet, _ *ServerState) { f.servers[1].BlockingRequest.HoldsSuspect = true }}, RuleBlockedByRequest, getsClients},
 		{"a peer only starts", changes{isBlockedByRequest, stopsHandover, forPeers(starts)}, RuleOutOfService, staysOut},
 		{"its severer hands nothing over", changes{isBlockedByRequest, func(_ *slowFleet, s *ServerState) { s.BlockingRequest.IsSevererIdle = true }}, RuleOutOfService, staysOut},
+		{"its whole revision is slow", changes{func(_ *slowFleet, s *ServerState) { s.Verdict.BadRevision.Description = "of web-b" }}, RuleBadRevision, getsClients},
 		{"it is slow", nil, RuleSlow, leaves},
 		{"it is slow, and its peers are busy", changes{forPeers(func(_ *slowFleet, s *ServerState) { s.Load = 80 })}, RuleSlow, getsClients},
 		{"it works", changes{isHealthy}, RuleWorks, getsClients},
@@ -156,7 +162,7 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		case r.GetsClients:
 			result = getsClients
 		}
-		if r.Rule != c.rule || result != c.result || r.GetsClients != (result == getsClients) {
+		if r.Rule != c.rule || result != c.result || r.GetsClients != (result == getsClients || c.rule == RulePutBack) {
 			t.Errorf("%s: the pod %s with %+v, want that it %s by the rule %s", c.name, result, r, c.result, c.rule)
 		}
 		untested = slices.DeleteFunc(untested, func(name Rule) bool { return name == r.Rule })

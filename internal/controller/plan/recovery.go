@@ -11,6 +11,12 @@ import (
 // Servers return in every mode. Otherwise a server that Rollcall has taken out of service would stay out when failover
 // is switched off.
 
+// putsBack reports whether a server that is out of service returns whatever its state. A pause must end any harm that
+// Rollcall does, so only a user's own drain outlasts it.
+func (p *Policy) putsBack(s *ServerState) bool {
+	return s.OutOfService && !s.Drained && (p.IsPaused || s.IsPaused || s.WasPutBack)
+}
+
 // hasRecovered reports whether a server works again, and only a finished Failover of Rollcall keeps it out of service.
 func (f *fleetState) hasRecovered(now time.Time, s *ServerState) bool {
 	// A server stays Suspect while the network blocks its probes. It would never return if it had to be Alive.

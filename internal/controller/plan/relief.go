@@ -36,7 +36,7 @@ func (p *podPlanner) planRelief() {
 	var slow []*ServerState
 	for _, s := range p.servers {
 		switch at := s.Verdict.Slowness.StandsOutSince.Add(minSlowTimeBesideBusyPeers); {
-		case !s.Verdict.Slowness.IsSlow, s.IsIndispensable, p.isFailedOrRemoved(s):
+		case !s.Verdict.Slowness.IsSlow, s.Verdict.HasBadRevision(), s.IsIndispensable, p.isFailedOrRemoved(s):
 		case s.Verdict.Slowness.ArePeersBusy && p.now.Before(at):
 			p.recheckAt(at)
 		default:

@@ -51,6 +51,10 @@ type ServerState struct {
 	// ExemptFromFailover is true if the server is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
 	ExemptFromFailover bool
+	// IsPaused is true if a user has paused the server, or the node of a Service's pod.
+	IsPaused bool `json:",omitempty"`
+	// WasPutBack is true if the server has returned to service while etcd was away, so that its directive is outdated.
+	WasPutBack bool `json:",omitempty"`
 	// ServiceLacksAcceptingLabel is true if Rollcall can't remove the pod from its Services, for any reason (see
 	// cluster.Diversion.CanDivertFrom). For example, a Service doesn't select the label rollcall.dev/accepting.
 	// Rollcall then moves no clients off the server, because they would reconnect to it.

@@ -20,7 +20,7 @@ func (k KernelObservation) ShowsBacklog() bool {
 // podOf describes a server for package policy. last is its previous verdict.
 func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 	p := policy.Pod{
-		IsPeer:      !e.Starting && !e.Terminating && !e.IsUnready && !last.State.IsFailed(),
+		IsPeer:      !e.Starting && !e.Terminating && !e.IsUnready && !last.State.IsFailed() && !last.BadRevision.WouldHaveFailed,
 		IsReachable: last.State == Alive && last.BlockedSince.IsZero(),
 	}
 	p.PauseEndedAt, p.IsInService, p.IsTerminating = last.PauseEndedAt, !e.IsOutOfService, e.Terminating

@@ -3,6 +3,7 @@ package verdict
 import (
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -153,6 +154,9 @@ type ServerEvidence struct {
 	IsOutOfService bool
 	// Callee is set if another pod explains this one's trouble.
 	Callee Callee `json:",omitzero"`
+	// Revision and CreatedUnix, the pod's creation time, are only set for the pod of a Service.
+	Revision    policy.Revision `json:",omitzero"`
+	CreatedUnix int64           `json:",omitempty"`
 
 	// Only the released Go API needs the rest.
 

@@ -117,6 +117,9 @@ const (
 	// stays stopped for the same time. The value is the TTL of a server's lease, so every running server has
 	// renewed its lease by then.
 	StoreOutageLimit = 5 * time.Second
+	// PutBackAfter is how long etcd may be down before pods return to service. Without it, no controller can learn that
+	// a pod has recovered.
+	PutBackAfter = time.Minute
 	// MaxFailedPercent is how many nodes may fail at once, in percent, and the default for servers. If more
 	// fail, failover stops, because they probably have a common cause. One may always fail.
 	MaxFailedPercent = 15

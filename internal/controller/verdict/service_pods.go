@@ -11,7 +11,7 @@ import (
 //
 // A verdict depends on the pod's own evidence, its last verdict, and how its peers do. The brake depends on all pods.
 func JudgeServicePods(controller ControllerState, p ServerPolicy, all []ServerEvidence, last Judgement) Judgement {
-	j := podJudge{voteJudge: newVoteJudge(controller, p, all)}
+	j := podJudge{voteJudge: newVoteJudge(controller, p, all), all: all, lastVerdicts: last.Verdicts}
 	j.excusesPauses = true
 	if p.MayTest {
 		j.service.AllowTests()
@@ -35,6 +35,10 @@ type podJudge struct {
 	voteJudge
 	service policy.Service
 	pod     policy.Evidence // the current pod
+
+	all          []ServerEvidence
+	lastVerdicts map[string]Verdict
+	revisions    policy.Revisions // see sortedByRevision
 }
 
 func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict {
@@ -80,6 +84,7 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 
 	// Set the fields that the limits, the deadlines and restarts depend on.
 	j.trackStall(&v, last)
+	j.blameRevision(&v, e, last) // only now is it known whether the pod hangs
 	v.IsUnresponsive = j.isUnresponsive(&v, e, last)
 	j.trackRestartEvidence(&v, e, last)
 	j.updateFlapPenalty(&v, e, last)

@@ -70,7 +70,7 @@ func confirmedSymptom(now time.Time, v *Verdict, k *KernelObservation) Symptom {
 		return SymptomSlow
 	case v.State == Overloaded, k.StuckConnections(now).Count > 0:
 		return SymptomHangs
-	case v.Slowness.IsSlow:
+	case v.Slowness.IsSlow, v.HasBadRevision():
 		return SymptomSlow
 	}
 	return ""

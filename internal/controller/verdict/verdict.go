@@ -92,6 +92,8 @@ type Verdict struct {
 	Outlier policy.Outlier `json:"Outlier,omitzero"`
 	// Slowness is set while the server's clients wait longer than those of its peers, and while it warms up.
 	Slowness policy.Slowness `json:"Slowness,omitzero"`
+	// BadRevision is set while the server stays Alive, because its revision may be the cause of its trouble.
+	BadRevision BadRevision `json:"BadRevision,omitzero"`
 	// IgnoredErrors describes the errors that would fail the server with ServerPolicy.ActsOnErrors.
 	IgnoredErrors string `json:"IgnoredErrors,omitempty"`
 	// LooksBrokenSinceMillis is policy.HeldBack.SinceMillis.

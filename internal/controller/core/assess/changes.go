@@ -57,6 +57,7 @@ type accusation struct{ agent, server string }
 type groupConditions struct {
 	controller                        verdict.ControllerState // without the time
 	nodeBrake                         verdict.Brake
+	putBackAt                         time.Time
 	hasLostMinority                   bool
 	isLeader, podStatusWriteForbidden bool
 	admissionProblem                  problem.Problem
@@ -157,13 +158,13 @@ func (j *Judge) updateAccusations(changed map[string]bool) {
 	j.shortcuts.accusations = current
 }
 
-// addChangedNodes adds to ch.hosts the nodes that were added, removed, or moved to another zone.
+// addChangedNodes adds to ch.hosts the nodes that were added, removed, moved to another zone, paused or resumed.
 func (ch *changes) addChangedNodes(before, after *cluster.Inventory) {
-	if before.NodeGeneration == after.NodeGeneration || slices.Equal(before.ObserverCandidates, after.ObserverCandidates) {
+	if before.NodeGeneration == after.NodeGeneration {
 		return
 	}
 	for _, c := range before.ObserverCandidates {
-		if n, exists := after.Nodes[c.Name]; !exists || n.Zone != c.Zone {
+		if n, exists := after.Nodes[c.Name]; !exists || n.Zone != c.Zone || n.HasPausedAnnotation != before.Nodes[c.Name].HasPausedAnnotation {
 			ch.hosts[c.Name] = true
 		}
 	}

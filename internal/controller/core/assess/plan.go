@@ -87,6 +87,8 @@ func (s *groupSteps) describeForPlan(p *cluster.Pod, instance failover.Instance,
 		AnswerTime: medianAnswerTime(e.Observations),
 
 		ExemptFromFailover:  e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover,
+		IsPaused:            e.ExemptFromFailover,
+		WasPutBack:          directive.Drain && s.WasPutBack(r, r.Failover(directive.Failover)),
 		BeingReplaced:       e.Starting || e.Terminating && !e.HasLongTerminationGrace,
 		Terminating:         p.Terminating,
 		WhyNotReplaced:      whyNotReplaced(*p),
@@ -117,6 +119,12 @@ func (s *groupSteps) wereClientsMoved(server, incarnation string) bool {
 		return s.lastFailoverOnlyAdvised(server, incarnation)
 	}
 	return !slices.ContainsFunc(s.failoversByServer[server], func(fo *v1alpha1.Failover) bool { return !failover.IsFinished(fo) })
+}
+
+// WasPutBack reports whether the pods of a Failover have returned to service while etcd was away. They are judged afresh
+// then, because they may have recovered long ago. fo can be nil.
+func (j *Judge) WasPutBack(r *Result, fo *v1alpha1.Failover) bool {
+	return fo != nil && fo.Spec.Reason != v1alpha1.FailoverDrain && !r.PutBackAt.IsZero() && !j.cfg.Failovers.FirstSeenAt(fo).After(r.PutBackAt)
 }
 
 // isManualDrain reports whether a Failover is a drain that a user has created for the group. fo can be nil.

@@ -46,7 +46,7 @@ func (g *MemberGroup) MayHavePenalties() bool { return !g.isQuiet || g.hasPenalt
 // reuseQuietGroups adds the groups to r that were quiet, and have had no input since.
 func (j *Judge) reuseQuietGroups(r *Result, in Input, ch *changes, failovers map[types.NamespacedName][]*v1alpha1.Failover) {
 	s, now := j.shortcuts, r.Controller.Now
-	conditions := groupConditions{r.Controller, r.NodeJudgement.Brake, r.HasLostMinority, in.IsLeader, in.PodStatusWriteForbidden, in.AdmissionProblem}
+	conditions := groupConditions{r.Controller, r.NodeJudgement.Brake, r.PutBackAt, r.HasLostMinority, in.IsLeader, in.PodStatusWriteForbidden, in.AdmissionProblem}
 	conditions.controller.Now = time.Time{}
 	if ch.all || conditions != s.conditions || !maps.Equal(in.WorkloadsRequiringLabel, s.requiringLabel) {
 		s.conditions, s.requiringLabel = conditions, in.WorkloadsRequiringLabel

@@ -51,6 +51,8 @@ type Result struct {
 	FallbackAssignments map[string]record.FallbackProbeAssignment
 	// FailoverPause is set while a user has stopped all actions with `rollcall pause`.
 	FailoverPause *record.FailoverPause
+	// PutBackAt is the last time at which pods were back in service for lack of etcd and a leader, or zero.
+	PutBackAt time.Time
 	// Directives are the directives in etcd, by server.
 	Directives map[string]record.Directive
 	// DuplicateClients are the client IDs that several devices use.

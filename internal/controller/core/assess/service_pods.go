@@ -45,6 +45,9 @@ func (a *podAssessor) gatherAllEvidence() []verdict.ServerEvidence {
 		}
 		*e = a.gatherEvidence(p, observers)
 		e.IsApplicationServer, e.Incarnation = true, string(p.UID)
+		e.Revision, e.CreatedUnix = policy.Revision{OwnerKind: p.Owner.Kind, OwnerName: p.Owner.Name, Hash: p.TemplateRevision}, p.CreatedUnix
+		// A node's pause doesn't cover heartbeat servers, because the agents of all other nodes need them.
+		e.ExemptFromFailover = e.ExemptFromFailover || r.Inventory.Nodes[e.Node].HasPausedAnnotation
 		e.Starting = e.Starting || a.isRestarting(*p)
 		e.IsNodeCutOff = r.NodeJudgement.Verdicts[e.Node].Reason == verdict.ReasonCutOff
 		e.IsOutOfService = a.cfg.Evidence.Directives()[p.Name].Drain || !a.group.Diversion.IsRoutable(*p)

@@ -17,6 +17,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
+// PutBackMessage is why a Failover ends if Judge.WasPutBack.
+const PutBackMessage = "Rollcall's etcd didn't answer for a minute, so the pods have returned to service."
+
 // StepInputs gathers the inputs for the Failovers of one decision. It computes what they have in common only once, because a
 // failed zone has thousands.
 type StepInputs struct {
@@ -119,6 +122,10 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		in.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
 	case exists && pod.HasPausedAnnotation:
 		in.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
+	case exists && group.Evidence[server].ExemptFromFailover:
+		in.CancelReason = "The pod's node is paused. To end this, run: kubectl annotate node " + pod.Node + " " + v1alpha1.PausedAnnotation + "-"
+	case j.WasPutBack(r, fo):
+		in.CancelReason = PutBackMessage
 	case !exists && !isMoving:
 		in.CancelReason = "The Presence selects no pod of this name."
 	case failover.IsForHang(fo) && group.Hangs[server].IsDependencyShared:

@@ -111,7 +111,7 @@ func (s statusEditor) setHealthyCondition(group *assess.MemberGroup, countByStat
 		s.report(v1alpha1.ConditionHealthy, metav1.ConditionFalse, waiting)
 		return
 	}
-	if p := brokenPodProblem(group); p.Exists() && countByState[verdict.Dead]+countByState[verdict.Overloaded] == 0 {
+	if p := cmp.Or(badRevisionProblem(group), brokenPodProblem(group)); p.Exists() && countByState[verdict.Dead]+countByState[verdict.Overloaded] == 0 {
 		s.report(v1alpha1.ConditionHealthy, metav1.ConditionFalse, p)
 		return
 	}

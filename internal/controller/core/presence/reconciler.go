@@ -4,6 +4,7 @@
 package presence
 
 import (
+	"cmp"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -37,6 +38,8 @@ type Input struct {
 	LabelSettings derivation.Template
 	// PreStopDelay is the length of the hook that the label gives to eligible pods.
 	PreStopDelay time.Duration
+	// WouldPutPodsBack is true if this controller has long lacked etcd, and pods are out of service.
+	WouldPutPodsBack bool
 }
 
 // Reconciler keeps the statuses of Presences up to date. It remembers the statuses that this controller has
@@ -46,6 +49,7 @@ type Reconciler struct {
 	lastResultForEvents *assess.Result // the previous result, which is compared with the current one to find state changes
 	// hasReportedOutage is true from the moment this controller reports that etcd is down, until etcd is back.
 	hasReportedOutage bool
+	leaderTestedAt    time.Time // see claimLeaderTest
 }
 
 // statusWriter decides when to write the status of one Presence.
@@ -89,8 +93,7 @@ type lastStatusWrite struct {
 	// clientsWereMoving is true if clients were moving between servers at the time of the write, so the
 	// written counts may be inexact.
 	clientsWereMoving bool
-	// reportsOutage is true while a standby still has to write into this status that etcd is down. It is only set
-	// if the standby has no earlier write of this status on record.
+	// reportsOutage is true while a standby still has to write into this status that etcd is down.
 	reportsOutage bool
 }
 
@@ -105,6 +108,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		}
 	}
 	mustReportOutage := rec.claimStoreOutageReport(in.Result.Controller.StoreUnavailableFor)
+	leaderTest := rec.claimLeaderTest(in)
 	for key, group := range in.Result.Groups {
 		object := in.Objects.Presence(key)
 		if object == nil {
@@ -112,9 +116,9 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		}
 		writer := rec.writers[key]
 		if in.LeaderTerm == 0 {
-			if writer == nil && mustReportOutage {
-				writer = &statusWriter{lastStatusWrite: lastStatusWrite{reportsOutage: true}}
-				rec.writers[key] = writer
+			if mustReportOutage || object == leaderTest {
+				writer = cmp.Or(writer, &statusWriter{})
+				writer.reportsOutage, rec.writers[key] = true, writer
 			}
 			if writer != nil && (writer.leaderTerm != 0 || writer.reportsOutage) {
 				effects = append(effects, writer.writeStoreUnavailable(key, object, in.Result.Controller, group)...)
@@ -193,6 +197,8 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 		switch backoff := sw.repairs.remainingDelay(now); {
 		case !overwritten && unchanged:
 			return false, time.Time{}
+		case overwritten && storeAwayCondition(object) != nil: // without an answer, that standby would put the pods back
+			wait = 0
 		case overwritten && backoff <= 0:
 			sw.repairs, wait = sw.repairs.afterRepair(now), 0
 			sw.overwrittenByManager = manager

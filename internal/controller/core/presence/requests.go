@@ -50,3 +50,18 @@ func brokenPodProblem(group *assess.MemberGroup) (p problem.Problem) {
 	}
 	return p
 }
+
+// badRevisionProblem names the first pod that keeps its clients, because its revision may be the cause of its trouble.
+func badRevisionProblem(group *assess.MemberGroup) problem.Problem {
+	for i := range group.PlanServerStates {
+		if s := &group.PlanServerStates[i]; s.Verdict.HasBadRevision() {
+			symptom := "are slow"
+			if verdict.LooksBroken(&s.Verdict) {
+				symptom = "fail requests"
+			}
+			return problem.Newf(v1alpha1.ReasonBadRevision, "The new pods %s %s, and older pods work. Rollcall only reports that, so that a release gate sees it. "+
+				"The pod %s is an example. %s.", s.Verdict.BadRevision.Description, symptom, s.Name, s.Verdict.Message)
+		}
+	}
+	return problem.Problem{}
+}

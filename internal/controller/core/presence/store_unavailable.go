@@ -20,7 +20,7 @@ const standbyReportDelay = 3 * verdict.StoreOutageLimit
 
 // claimStoreOutageReport reports whether a standby must now write that etcd is down. It returns true only once for each
 // outage of etcd. If only this standby has lost its connection, the leader corrects the statuses, and the standby
-// must not overwrite them again.
+// must not overwrite them all again.
 func (rec *Reconciler) claimStoreOutageReport(unavailableFor time.Duration) bool {
 	wasReported := rec.hasReportedOutage
 	rec.hasReportedOutage = unavailableFor >= standbyReportDelay
@@ -55,7 +55,8 @@ func storeUnavailableStatus(last v1alpha1.PresenceStatus, controller verdict.Con
 	status = *last.DeepCopy()
 	s := editStatus(&status, group.Presence, controller.Now)
 	s.Reason = v1alpha1.ReasonStoreAway
-	away := problem.New(s.Reason, "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The rest of this status is the last known.")
+	away := problem.New(s.Reason, "Rollcall's etcd doesn't answer, so Rollcall moves no clients. After a minute, pods return to service. "+
+		"The rest of this status is the last known.")
 	s.report(v1alpha1.ConditionReady, metav1.ConditionFalse, away)
 	if group.MemberKind != v1alpha1.SubjectClients { // Rollcall never acts on clients
 		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, away)

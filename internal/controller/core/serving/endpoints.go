@@ -81,12 +81,12 @@ func (in Input) leavingPods(group *assess.MemberGroup, drained, aboutToDrain map
 }
 
 // hangsAfterEviction reports whether Rollcall has evicted a pod that was still in service, and the pod hasn't
-// recovered since. Such a pod must be taken out of service, although it is terminating.
+// recovered since. Such a pod must be taken out of service, although it is terminating, unless it is paused.
 //
 // Otherwise kube-proxy would send new connections to the pod until its address is gone. Conntrack then keeps these
 // connections on that address, and a client without a connect timeout waits for two minutes.
 func hangsAfterEviction(group *assess.MemberGroup, pod *cluster.Pod) bool {
-	if !pod.Terminating {
+	if !pod.Terminating || group.ControllerState.FailoverPaused || group.Evidence[pod.Name].ExemptFromFailover {
 		return false
 	}
 	v := group.Judgement.Verdicts[pod.Name]

@@ -2,6 +2,7 @@
 // EndpointSlices, on the label that Services select, on the readiness gate, and on directives that are no
 // longer needed. All decisions follow from etcd, the Failovers and those annotations, so any leader can continue.
 // If several nodes fail, their pods leave before a Failover exists, and the annotation is the only record.
+// If etcd stays away, there is no leader, and any controller puts the pods back: see PutBackAll.
 package serving
 
 import (
