@@ -15,12 +15,12 @@ const (
 
 // pod is one pod of the Service, with its kernel's sockets and its server.
 type pod struct {
-	sim                   *simulation
-	name                  string
-	index, node, revision int
-	address               netip.Addr
-	isReady, isDeleted    bool
-	readyChangedAt        time.Duration
+	sim                       *simulation
+	name                      string
+	index, node, revision     int
+	address                   netip.Addr
+	isReady, isDeleted        bool
+	createdAt, readyChangedAt time.Duration
 	// isNeverPicked keeps the Service from routing to the pod, as routing within a zone may.
 	isNeverPicked bool
 
@@ -42,7 +42,7 @@ func (s *simulation) addPod(revision int) *pod {
 	p := &pod{sim: s, name: fmt.Sprint("web-", i), index: i, node: i % s.world.Nodes, revision: revision, address: addressOf(podNetwork, i)}
 	s.pods = append(s.pods, p)
 	p.container = container{isRunning: true, isListening: true, startedAt: s.now}
-	p.readyChangedAt = s.now
+	p.createdAt, p.readyChangedAt = s.now, s.now
 	p.startServer()
 	p.startKubeletProbes()
 	return p

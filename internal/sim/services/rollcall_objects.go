@@ -3,6 +3,7 @@ package services
 import (
 	"fmt"
 	"strconv"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -54,6 +55,7 @@ func agentPodObject(node int) *corev1.Pod {
 func podObject(p *pod) *corev1.Pod {
 	revision := strconv.Itoa(p.revision)
 	o := runningPod(objectMeta(appNamespace, p.name, map[string]string{"app": appName, "pod-template-hash": revision}), p.node, p.address.String(), p.isReady)
+	o.CreationTimestamp = metav1.NewTime(epoch.Add(p.createdAt).Truncate(time.Second))
 	o.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web-" + revision, UID: types.UID("set-" + revision), Controller: new(true)}}
 	o.Spec.Containers = []corev1.Container{{
 		Name: "app", Ports: []corev1.ContainerPort{{ContainerPort: serverPort}},
