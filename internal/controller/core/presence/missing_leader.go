@@ -31,7 +31,8 @@ func presenceForLeaderTest(inventory *cluster.Inventory, objects *cluster.Object
 			continue
 		}
 		if p := objects.Presence(s.Key()); p != nil && meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionReady) != nil {
-			if chosen = p; isOfNodes {
+			chosen = p
+			if isOfNodes {
 				break
 			}
 		}
