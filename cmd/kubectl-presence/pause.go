@@ -31,7 +31,8 @@ func (p *plugin) pauseCommand() *cobra.Command {
 		Use:   "pause PRESENCE | pause pod/NAME",
 		Short: "Stop Rollcall from acting on a Presence or on one server",
 		Long: `Set the annotation rollcall.dev/paused on a Presence or on one server's pod. Rollcall
-still reports its state, and takes no action on it. This cancels Failovers in progress.
+still reports its state, and takes no action on it. This cancels Failovers in progress,
+and puts the pods back in service, unless you have drained them.
 ` + pauseWithoutAPIHelp,
 		Example: `  kubectl presence pause servers -n im --why "load test until 04:00"
   kubectl presence pause pod/server-2 -n im`,

@@ -348,6 +348,26 @@ func TestAPodThatHasRecoveredWithoutEtcdDoesNotLeaveAgain(t *testing.T) {
 	}
 }
 
+// The node's Failover still exists, and the last reports say that the node is dead.
+func TestThePodsOfANodeThatHasRecoveredWithoutEtcdDoNotLeaveAgain(t *testing.T) {
+	w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
+	faults["its node is dead"](w)
+	w.loseEtcd(w.first, w.second)
+	w.runFor(2 * time.Minute)
+	w.wantOut("without etcd")
+	clear(w.routingWritesBy)
+	w.restoreEtcd(w.second)
+	w.runFor(2 * time.Second)
+	w.connect(fleetNode(2), true)
+	w.connect(wire.KernelObserverName(fleetNode(2)), true)
+	w.reportNode(fleetNode(2), wire.NodeAlive)
+	w.reportPod(w.pods["web-0"], 3, goodAnswer)
+	w.runFor(time.Minute)
+	if len(w.routingWritesBy) > 0 {
+		t.Errorf("the pod has left again: %v", w.routingWritesBy)
+	}
+}
+
 func TestAControllerThatAloneLosesEtcdLeavesThePodsToTheLeader(t *testing.T) {
 	w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
 	faults["its Failover has ended"](w)

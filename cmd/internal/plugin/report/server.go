@@ -206,6 +206,9 @@ func (r *Server) fillFromKubeObjects(s *cluster.ServerObjects) *v1alpha1.Presenc
 	}
 	r.SlowReason = findHealthReason(presence, v1alpha1.ReasonSlowAnswers, s.ObjectKey)
 	r.FailingReason = findHealthReason(presence, v1alpha1.ReasonRequestsFail, s.ObjectKey)
+	if r.FailingReason == nil {
+		r.FailingReason = findHealthReason(presence, v1alpha1.ReasonBadRevision, s.ObjectKey)
+	}
 	r.Warnings = PresenceWarnings(presence)
 	f := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionFrozen)
 	r.IsFreezeStateKnown = f != nil

@@ -118,6 +118,7 @@ func (d *Backend) describePauseConsequences(ctx context.Context, kind string, ke
 	report.PrintCancelledFailovers(ctx, &notes, d.KubeClient, object)
 	return append([]string{
 		fmt.Sprintf("Rollcall still reports the state of %s, and takes no action on it.", key.Name),
+		"Pods that are out of service return, even if they hang, unless somebody has drained them.",
 		"This lasts until somebody resumes it.",
 	}, parseNoteLines(notes.String())...), nil
 }

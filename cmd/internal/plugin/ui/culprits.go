@@ -94,6 +94,9 @@ func withoutWaitingPods(p *v1alpha1.Presence) (*v1alpha1.Presence, bool) {
 
 // isAboutCulprit reports whether a reason of the condition Healthy describes a live pod with the symptom of a culprit.
 func isAboutCulprit(reason string, culprits []v1alpha1.TroubledPod) bool {
+	if reason == v1alpha1.ReasonBadRevision {
+		return len(culprits) > 0
+	}
 	symptom, ok := map[string]v1alpha1.Symptom{
 		v1alpha1.ReasonStuckConnections: v1alpha1.SymptomHangs, v1alpha1.ReasonRequestsFail: v1alpha1.SymptomRequestsFail, v1alpha1.ReasonSlowAnswers: v1alpha1.SymptomSlow,
 	}[reason]

@@ -75,6 +75,8 @@ func issueOfConditions(p *v1alpha1.Presence, failovers []v1alpha1.Failover, lack
 	healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
 	inactive := failoverBlockedIssue(p)
 	switch {
+	case healthy != nil && healthy.Reason == v1alpha1.ReasonBadRevision:
+		return livePodIssue(p, healthy.Reason, "belongs to a bad revision")
 	case healthy != nil && healthy.Reason == v1alpha1.ReasonRequestsFail:
 		return livePodIssue(p, healthy.Reason, "fails its clients")
 	case healthy != nil && healthy.Status == metav1.ConditionFalse && status.IsPresenceAccepted(p):

@@ -116,6 +116,8 @@ func (d *Decision) stepFailover(in Input, fo *v1alpha1.Failover, survey failedNo
 	case fo.Namespace != in.InstallationNamespace:
 		input.CancelReason = "spec.scope Node works only in Rollcall's own namespace, " + in.InstallationNamespace + "."
 		input.Batch = &failover.SweepBatch{} // severers ignore this Failover, so its order must not delay the others
+	case in.Judge.WasPutBack(in.Result, fo):
+		input.CancelReason = assess.PutBackMessage
 	case !failover.IsFinished(fo):
 		input.SevererReports = in.Judge.SevererReports(in.Result, fo.Spec.Server, input.ExpectedSeverers)
 	}
