@@ -1,22 +1,17 @@
-# With these values, one label protects a Service, or all Services of a namespace:
+# A new installation has these values without this file. An upgrade adds no privilege by itself, so pass this file to
+# give an older installation all that the label rollcall.dev/mode=Automatic needs:
 #
-#   helm install rollcall charts/rollcall -n rollcall-system --create-namespace -f charts/rollcall/recommended.yaml --wait
-#   kubectl label service web rollcall.dev/mode=Automatic
+#   helm upgrade rollcall charts/rollcall -n rollcall-system --reset-then-reuse-values -f charts/rollcall/recommended.yaml
 #
-# Rollcall only watches the other Services. docs/services.md has the details.
-
-# Three pods without volumes. They also fit on one node.
-profile: small
+# values.yaml explains each value.
 
 agent:
   sever:
-    # SECURITY.md lists the privileges of the severer, and those that handover adds.
     enabled: true
     handover: true
 
 controller:
   watchServices: true
-  # What the label adds to the mode Automatic. These settings move clients without a reset.
   derivedSettings:
     failover:
       handover: HTTP
@@ -24,7 +19,4 @@ controller:
       onErrors: true
       onSlowAnswers: true
     followEndpoints: {}
-  # New pods of labelled Services keep serving for this long after their deletion, while their clients move.
   preStopSeconds: 5
-  # If a node fails, only the clients of labelled Services move. Automatic moves those of all Services.
-  nodeFailover: Advise

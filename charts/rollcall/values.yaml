@@ -1,4 +1,7 @@
 # All values with their defaults. `make chart` copies comments that begin with "--" to README.md.
+#
+# Where a value says that an upgrade keeps it, Helm looks at the installation in the cluster. `helm template` and
+# Argo CD can't, so they always render a new installation.
 
 # -- Replaces the chart's name in the names of objects.
 nameOverride: ""
@@ -7,8 +10,8 @@ fullnameOverride: ""
 # -- DNS domain of the cluster.
 clusterDomain: cluster.local
 
-# -- `full`: heartbeat servers, controllers and etcd each have their own pods, and etcd has volumes. `small`: each pod runs all three and needs no volume. `helm upgrade` switches both ways.
-profile: full
+# -- Where the pods run. `small`: each pod runs a heartbeat server, a controller and etcd, and needs no volume. `full`: each has its own pods, and etcd has volumes. `auto`: an upgrade keeps the profile. A new installation is `small`, unless you change a value that only `full` uses, such as `server.replicas` or `etcd.storage`.
+profile: auto
 
 # -- Only record what Rollcall would do, whatever the modes of Presences say. It then takes none of your pods out of service, closes none of their connections, and marks no node. `kubectl presence drain` still works. All alerts have the severity `warning`.
 observeOnly: false
@@ -61,15 +64,21 @@ crds:
   keep: true
 
 controller:
-  # -- Number of controllers. One leads, and the others are ready to take over.
+  # -- Number of controllers in the full profile. One leads, and the others are ready to take over.
   replicas: 2
-  # -- Derive a Presence from each Service. It advises, unless the label `rollcall.dev/mode` of the Service or its namespace is `Automatic` or `Off`.
-  watchServices: false
-  # -- Settings of the derived Presences in mode `Automatic`: `failover`, `followEndpoints`, `overload` and `rebalance`, as in `spec.servers` of a Presence. Changes reach the existing ones. recommended.yaml has an example.
-  derivedSettings: {}
-  # -- Give new pods of Services with the label `rollcall.dev/mode=Automatic` a `preStop` hook that sleeps for this many seconds, and as much more grace. It has no effect without `watchServices`, or while `endpointSlices.admission` is off. 0: no hook.
-  preStopSeconds: 0
-  # -- The mode for failed nodes: `Automatic`, `Advise` or `Off`. The controller keeps `nodes.failover.mode` of the Presence `nodes` at this value. Empty: that field is yours to edit, and starts as `Automatic` with `profile: small`, otherwise as `Advise`.
+  # -- Derive a Presence from each Service. It advises, unless the label `rollcall.dev/mode` of the Service or its namespace is `Automatic` or `Off`. `false` deletes these Presences, with their history. `auto`: true, but an upgrade keeps it off.
+  watchServices: auto
+  # -- Settings of the derived Presences in mode `Automatic`: `failover`, `followEndpoints`, `overload` and `rebalance`, as in `spec.servers` of a Presence. Changes reach the existing ones. The defaults move clients without a reset. The chart leaves out those that need the severer or `agent.sever.handover` while that is off.
+  derivedSettings:
+    failover:
+      handover: HTTP
+      handoverToLastPod: true
+      onErrors: true
+      onSlowAnswers: true
+    followEndpoints: {}
+  # -- Give new pods of Services with the label `rollcall.dev/mode=Automatic` a `preStop` hook that sleeps for this many seconds, and as much more grace. It has no effect without `watchServices`, or while `endpointSlices.admission` is off. 0: no hook. `auto`: 5, but an upgrade keeps 0.
+  preStopSeconds: auto
+  # -- The mode for failed nodes: `Automatic`, `Advise` or `Off`. With `Advise`, only the clients of labelled Services and of Presences in mode `Automatic` move. The controller keeps `nodes.failover.mode` of the Presence `nodes` at this value. Empty: that field is yours to edit, and starts as `Advise`.
   nodeFailover: ""
   # -- Allow the controllers to patch nodes. `onDead: {mode: Taint}` of a Presence of nodes needs it.
   taintNodes: false
@@ -77,7 +86,7 @@ controller:
   nodeCondition: false
   # -- Allow the controllers to evict pods. `failover: {restart: {after}}` of a Presence of servers needs it.
   evictServers: false
-  # -- Allow the controllers to write the status of pods. `failover: {divert: ReadinessGate}` of a Presence of servers needs it, and so do all pods with the readiness gate. `auto`: true with `profile: small`, and after an upgrade from it; otherwise false.
+  # -- Allow the controllers to write the status of pods. `failover: {divert: ReadinessGate}` of a Presence of servers needs it, and so do all pods with the readiness gate. `auto`: false, but an upgrade keeps it on.
   readinessGates: auto
   # -- Requests and limits. The limit suffices for 5,000 nodes and 50,000 pods. In such a cluster, request 200m and 640Mi.
   resources:
@@ -104,7 +113,7 @@ controller:
   priorityClassName: ""
 
 server:
-  # -- Number of heartbeat servers.
+  # -- Number of heartbeat servers in the full profile.
   replicas: 3
   # -- Number of sessions for which one server is sized. Above 50,000 with TLS, also raise its memory limit.
   capacity: 100000
@@ -229,7 +238,7 @@ agent:
   # -- An existing PriorityClass; empty: the one of `priorityClass`.
   priorityClassName: ""
   sever:
-    # -- Run the severer on all watched nodes. This privileged DaemonSet closes the connections of hung servers. `failover.sever.mode: Paced` in a Presence needs it. SECURITY.md lists its privileges. `auto`: true with `profile: small`, and after an upgrade from it; otherwise false.
+    # -- Run the severer on all watched nodes. This privileged DaemonSet closes the connections of hung servers. `failover.sever.mode: Paced` in a Presence needs it. SECURITY.md lists its privileges. `auto`: true, but an upgrade keeps it off, unless you set `handover` to true.
     enabled: auto
     # -- Also read from the node's kernel whether servers accept and read their connections, and how many they have. This applies to servers that aren't heartbeat servers. The severer reports it to a heartbeat server.
     askKernel: true
@@ -243,8 +252,8 @@ agent:
     nodeNamespaces: /proc/1/ns
     # -- Directory with the node's processes. If one process of a pod hangs while others work, the severer closes only its connections. It also finds Cilium's maps through it. For that it gets CAP_SYS_PTRACE, CAP_DAC_READ_SEARCH and no AppArmor profile; empty: off.
     processes: /proc
-    # -- Grant what `failover.handover` in a Presence needs: hostPID, CAP_NET_RAW and CAP_NET_BIND_SERVICE. The severer then reads the HTTP traffic of the pods of these Presences, and pauses their servers with ptrace for a moment.
-    handover: false
+    # -- Grant what `failover.handover` in a Presence needs: hostPID, CAP_NET_RAW and CAP_NET_BIND_SERVICE. The severer then reads the HTTP traffic of the pods of these Presences, and pauses their servers with ptrace for a moment. It has no effect without the severer, `askKernel` and `processes`. `auto`: true, but an upgrade keeps it off.
+    handover: auto
     # -- SELinux type of the severer. The type of ordinary containers can't close connections. Nodes without SELinux ignore it; empty: the runtime's default.
     seLinuxType: spc_t
     # -- With `askKernel`: directory where the node's cgroups are mounted (version 1 or 2). The severer then also reports servers that a CPU limit throttles, or that wait for a processor or memory; empty: off.
@@ -263,8 +272,6 @@ access:
   audience: rollcall
   # -- Accept clients without a credential, to try Rollcall out.
   anonymous: false
-  # -- Also accept client IDs that consist of the name in the certificate or in the token of `access.jwt`, one of `-`, `.`, `:`, and more text, such as `car-1:gps`. Set it to false if one client's name can begin with another client's name, such as `alice.smith` and `alice`.
-  idSuffixes: true
   clientCertificates:
     # -- A Secret whose ca.crt signs client certificates; empty: accept only the agents' certificates.
     secretName: ""
@@ -286,7 +293,7 @@ etcd:
   tls:
     # -- With `endpoints`: a Secret with ca.crt, tls.crt and tls.key for them.
     secretName: ""
-  # -- Number of etcd members: 1, 3 or 5.
+  # -- Number of etcd members in the full profile: 1, 3 or 5.
   members: 3
   # -- Run one member without a volume, to try Rollcall out. When its pod ends, all sessions are lost, and clients connect again.
   ephemeral: false

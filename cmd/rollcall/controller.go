@@ -42,7 +42,6 @@ func controllerCommand() *cobra.Command {
 		gossipUsesHostNetwork   bool
 		newPodsGetReadinessGate bool
 		divertViaEndpointSlices bool
-		enableNodeFailover      bool
 		watchServices           bool
 		observeOnly             bool
 	}
@@ -110,7 +109,7 @@ func controllerCommand() *cobra.Command {
 					}
 					manager, err := controllers.New(controllers.Config{
 						Store: etcdStore, RestConfig: config, Namespace: o.namespace, LabelledOnly: !o.isDefaultInstallation, GossipOnNodes: o.gossipUsesHostNetwork,
-						GatesNewPods: o.newPodsGetReadinessGate, DivertsInSlices: o.divertViaEndpointSlices, NodeFailover: o.enableNodeFailover,
+						GatesNewPods: o.newPodsGetReadinessGate, DivertsInSlices: o.divertViaEndpointSlices,
 						ID: o.replicaID, Witness: observer, RecordingTime: o.recordingOptions.retention, RecordingMemory: o.recordingOptions.maxMemoryBytes(),
 						NodeFailoverMode: nodeMode, WatchServices: o.watchServices, DerivedSettings: o.derivedSettings, PreStopDelay: o.preStopDelay,
 						ObserveOnly: o.observeOnly, Readers: o.readers, Logger: log, Registerer: metrics,
@@ -136,8 +135,7 @@ func controllerCommand() *cobra.Command {
 	f.BoolVar(&o.gossipUsesHostNetwork, "gossip-on-nodes", false, "set it if agents gossip over the nodes' network (hostNetwork). The status of a node then names the network that failed")
 	f.BoolVar(&o.newPodsGetReadinessGate, "gate-new-pods", false, "set it if a MutatingAdmissionPolicy adds the readiness gate rollcall.dev/accepting to new pods, like the chart's")
 	f.BoolVar(&o.divertViaEndpointSlices, "divert-in-slices", false, "take pods out of service in their EndpointSlices. It needs the chart's MutatingAdmissionPolicy or its webhook (--webhook-listen)")
-	f.BoolVar(&o.enableNodeFailover, "node-failover", false, "create the Presence nodes with nodes.failover.mode Automatic. It doesn't change a Presence that exists")
-	f.StringVar(&o.nodeFailoverMode, "node-failover-mode", "", "keep nodes.failover.mode of the Presence nodes at this `mode`: Automatic, Advise or Off. It overrides --node-failover")
+	f.StringVar(&o.nodeFailoverMode, "node-failover-mode", "", "keep nodes.failover.mode of the Presence nodes at this `mode`: Automatic, Advise or Off")
 	f.StringVar(&o.derivedSettings, "derived-settings", "", "settings of the derived Presences in mode Automatic: failover, followEndpoints, overload and rebalance of spec.servers, as `JSON`")
 	f.BoolVar(&o.watchServices, "watch-services", false, "derive a Presence from each Service. It advises, unless the label rollcall.dev/mode of the Service or its namespace is Automatic or Off")
 	f.DurationVar(&o.preStopDelay, "prestop-delay", 0, "length of the preStop hook that the chart's MutatingAdmissionPolicy or the webhook adds to new pods of labelled Services; 0: none")

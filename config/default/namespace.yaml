@@ -3,5 +3,5 @@ kind: Namespace
 metadata:
   name: rollcall-system
   labels:
-    # Nothing in the namespace needs more privileges.
-    pod-security.kubernetes.io/enforce: restricted
+    # For the severer.
+    pod-security.kubernetes.io/enforce: privileged

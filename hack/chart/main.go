@@ -1,6 +1,7 @@
 // Command chart generates files in charts/ and config/: the chart's copies of the CRDs and roles, the
-// values that released charts lack, the table of values in the chart's README, and config/default,
-// which is the rendered chart. With -check it writes nothing, and fails if a file is out of date.
+// values that released charts lack, the defaults that only the full profile uses, the table of values in the
+// chart's README, and config/default, which is the rendered chart. With -check it writes nothing, and fails
+// if a file is out of date.
 package main
 
 import (
@@ -37,7 +38,7 @@ func run(ctx context.Context, check bool) error {
 		return err
 	}
 	files := generatedFiles{root: root, contentByPath: map[string][]byte{}}
-	for _, step := range []func(context.Context, *generatedFiles) error{copyCRDsAndRoles, generateDefaults, generateReadme, generateKustomization} {
+	for _, step := range []func(context.Context, *generatedFiles) error{copyCRDsAndRoles, generateDefaults, generateFullProfile, generateReadme, generateKustomization} {
 		if err := step(ctx, &files); err != nil {
 			return err
 		}

@@ -21,7 +21,7 @@ type documentedValue struct{ name, defaultValue, description string }
 
 // generateReadme replaces the table of values in the chart's README.
 func generateReadme(_ context.Context, t *generatedFiles) error {
-	source, err := t.readFile("charts/rollcall/values.yaml")
+	source, err := t.readFile(valuesPath)
 	if err != nil {
 		return err
 	}

@@ -103,9 +103,10 @@ func (c *testCluster) apply(t *testing.T, o *unstructured.Unstructured, dryRun .
 
 // valueSets are Helm values that together render every line of the templates.
 var valueSets = map[string]string{
-	"defaults":              `{}`,
+	"the base values":       `{}`,
+	"a new installation":    `{profile: auto, agent: {sever: {enabled: auto, handover: auto}}, controller: {watchServices: auto, preStopSeconds: auto}}`,
 	"to try it out":         `{etcd: {ephemeral: true}, server: {replicas: 1}, controller: {replicas: 1}}`,
-	"small with one pod":    `{profile: small, small: {replicas: 1}, endpointSlices: {admission: Policy}, admissionPolicy: {readinessGates: true}}`,
+	"small with one pod":    `{profile: small, small: {replicas: 1}, controller: {readinessGates: true}, endpointSlices: {admission: Policy}, admissionPolicy: {readinessGates: true}}`,
 	"small with three pods": `{profile: small, small: {replicas: 3}, server: {http: {enabled: true}, udp: {enabled: true}}}`,
 	"with derived settings": `controller: {watchServices: true, derivedSettings: {followEndpoints: {}}, nodeFailover: Automatic}`,
 	"an etcd elsewhere":     `{etcd: {endpoints: ["https://a.example.com:2379", "https://b.example.com:2379"], tls: {secretName: mine}}}`,
@@ -179,7 +180,7 @@ func TestAPIServerAcceptsRenderedChart(t *testing.T) {
 	for name, values := range valueSets {
 		for _, provider := range []string{"job", "certManager"} {
 			t.Run(name+" with certificates by "+provider, func(t *testing.T) {
-				if provider != "job" && name != "defaults" {
+				if provider != "job" && name != "a new installation" {
 					testsize.RequireFull(t)
 				}
 				for _, o := range renderChart(t, "--values", writeValuesFile(t, values), "--set", "certificates.provider="+provider,

@@ -84,7 +84,12 @@ func TestInstallationOnTalosSaysThatTheSevererNeedsALabel(t *testing.T) {
 
 func TestFirstInstallationSaysWhatItDoes(t *testing.T) {
 	t.Parallel()
-	for values, want := range map[string]string{smallProfile: "already acts in all namespaces", smallProfile + ",observeOnly=true": "only observes"} {
+	for values, want := range map[string]string{
+		"":                                  "watches all Services, and only advises",
+		"observeOnly=true":                  "only observes",
+		"controller.nodeFailover=Automatic": "in all namespaces",
+		"admissionPolicy.enabled=false":     "the label alone takes no pod out of service",
+	} {
 		out, err := requireHelm(t).Run(t.Context(), "install", "rollcall", requireHelm(t).ChartDir(), "--namespace", releaseNamespace, "--dry-run=client", "--set", values)
 		if _, notes, _ := strings.Cut(out, "\nNOTES:\n"); err != nil || !strings.Contains(notes, want) {
 			t.Errorf("With %s, the notes lack %q (%v):\n%s", values, want, err, notes)

@@ -20,7 +20,7 @@ import (
 // on nodes whose kernel has no IPv6.
 func TestEtcdAnswersByIPv6(t *testing.T) {
 	t.Parallel()
-	out, err := requireHelm(t).Template(t.Context())
+	out, err := requireHelm(t).Template(t.Context(), baseValues)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,53 +35,39 @@ func exampleField(t *testing.T, o *unstructured.Unstructured, path string) any {
 	return value
 }
 
-// exampleValueFlags returns Helm's flags for files in a directory of the repository, and for inline values.
-func exampleValueFlags(t *testing.T, dir string, files, inline any) (flags []string) {
+// exampleValueFlags returns Helm's flags for the inline values of an example.
+func exampleValueFlags(t *testing.T, inline any) []string {
 	t.Helper()
-	for _, file := range files.([]any) {
-		flags = append(flags, "-f", filepath.Join("../..", dir, file.(string)))
-	}
 	text, err := yaml.Marshal(inline)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return append(flags, "-f", writeValuesFile(t, string(text)))
+	return []string{"-f", writeValuesFile(t, string(text))}
 }
 
 func TestGitOpsExamplesRenderTheSameObjectsWithoutACluster(t *testing.T) {
 	t.Parallel()
 	app := parseManifests(t, readDocsFile(t, "examples/gitops/argocd-application.yaml")).mustFind(t, "Application", "rollcall")
-	argo := exampleValueFlags(t, exampleField(t, app, "spec.source.path").(string),
-		exampleField(t, app, "spec.source.helm.valueFiles"), exampleField(t, app, "spec.source.helm.valuesObject"))
+	argo := exampleValueFlags(t, exampleField(t, app, "spec.source.helm.valuesObject"))
 	release := parseManifests(t, readDocsFile(t, "examples/gitops/flux.yaml")).mustFind(t, "HelmRelease", "rollcall")
-	flux := exampleValueFlags(t, "", exampleField(t, release, "spec.chart.spec.valuesFiles"), exampleField(t, release, "spec.values"))
-	if filepath.Base(flux[1]) != "values.yaml" {
-		t.Errorf("the first file is %s, so Flux would drop the chart's defaults", flux[1])
-	}
+	flux := exampleValueFlags(t, exampleField(t, release, "spec.values"))
 
-	want := renderChart(t, argo...)
-	if !podTemplate(t, want.mustFind(t, "DaemonSet", "rollcall-sever")).Spec.HostPID {
-		t.Error("the severer can't hand requests over")
+	want := renderDefaults(t, argo...)
+	if got := want.features(t); got != "small"+allForTheLabel {
+		t.Errorf("the installation has %q", got)
 	}
 	for name, flags := range map[string][]string{
 		"Flux":                         flux,
+		"a value of the full profile":  slices.Concat(argo, []string{"--set", "etcd.members=5"}),
 		"an upgrade with cert-manager": slices.Concat(argo, []string{"--is-upgrade", "--api-versions", "cert-manager.io/v1"}),
 	} {
-		if !reflect.DeepEqual(renderChart(t, flags...), want) {
+		if !reflect.DeepEqual(renderDefaults(t, flags...), want) {
 			t.Errorf("%s gives other objects than Argo CD's first sync", name)
 		}
 	}
 	for _, o := range want {
 		if text, err := o.MarshalJSON(); err != nil || len(text) > validation.TotalAnnotationSizeLimitB {
 			t.Errorf("%s %s needs Argo CD's option ServerSideApply: it has %d bytes (%v)", o.GetKind(), o.GetName(), len(text), err)
-		}
-	}
-
-	// With the value auto, only a lookup would keep these in the full profile.
-	full := renderChart(t, slices.Concat(argo, []string{"--set", "profile=full"})...)
-	for _, o := range want {
-		if kind := o.GetKind(); kind == "DaemonSet" || kind == "ClusterRoleBinding" {
-			full.mustFind(t, kind, o.GetName())
 		}
 	}
 }
@@ -92,14 +78,14 @@ func TestDocumentedValuesRemovePrivileges(t *testing.T) {
 	if len(files) != 2 {
 		t.Fatalf("the section has %d values files, want one without handover and one without the severer", len(files))
 	}
-	if podTemplate(t, renderChart(t, "-f", writeValuesFile(t, files[0][1])).mustFind(t, "DaemonSet", "rollcall-sever")).Spec.HostPID {
+	if podTemplate(t, renderDefaults(t, "-f", writeValuesFile(t, files[0][1])).mustFind(t, "DaemonSet", "rollcall-sever")).Spec.HostPID {
 		t.Error("the severer has hostPID without handover")
 	}
 
 	const namespace = "unprivileged"
 	c := newTestCluster(t)
 	c.createRestrictedNamespace(t, namespace)
-	for _, o := range renderChart(t, "-f", writeValuesFile(t, files[1][1]), "--set", "etcd.ephemeral=true,priorityClass.create=false") {
+	for _, o := range renderDefaults(t, "-f", writeValuesFile(t, files[1][1]), "--set", "profile=small,priorityClass.create=false") {
 		if template := podTemplate(t, o); template != nil {
 			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: o.GetName()}, Spec: template.Spec}
 			if _, err := c.clientset.CoreV1().Pods(namespace).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {

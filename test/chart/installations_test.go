@@ -32,7 +32,7 @@ func TestAllComponentsGetDefaultInstallationFlag(t *testing.T) {
 	}
 }
 
-// serverDryRunner returns a function that renders the chart for a namespace of the cluster. The
+// serverDryRunner returns a function that renders the chart with baseValues for a namespace of the cluster. The
 // templates can look up objects in the cluster, which has no StorageClass.
 func serverDryRunner(t *testing.T, namespace string, baseArgs ...string) func(args ...string) (string, error) {
 	t.Helper()
@@ -45,7 +45,7 @@ func serverDryRunner(t *testing.T, namespace string, baseArgs ...string) func(ar
 		t.Fatal(err)
 	}
 	baseArgs = append([]string{"template", "rollcall", requireHelm(t).ChartDir(), "--namespace", namespace,
-		"--dry-run=server", "--kubeconfig", kubeconfig, "--set", "crds.enabled=false,etcd.storage.className=fast"}, baseArgs...)
+		"--dry-run=server", "--kubeconfig", kubeconfig, baseValues, "--set", "crds.enabled=false,etcd.storage.className=fast"}, baseArgs...)
 	return func(args ...string) (string, error) {
 		return requireHelm(t).Run(t.Context(), slices.Concat(baseArgs, args)...)
 	}
@@ -93,7 +93,7 @@ func TestUpgradeCantChangeNumberOfEtcdMembers(t *testing.T) {
 	if err := install("--set", "etcd.members=5"); err != nil {
 		t.Errorf("the first installation: %v", err)
 	}
-	out, err := requireHelm(t).Run(t.Context(), "template", "rollcall", requireHelm(t).ChartDir(), "--namespace", "rollcall-members")
+	out, err := requireHelm(t).Run(t.Context(), "template", "rollcall", requireHelm(t).ChartDir(), "--namespace", "rollcall-members", baseValues)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +153,7 @@ func TestPresenceBelongsToInstallationOfItsNamespace(t *testing.T) {
 	}
 }
 
-// These values give the controller more permissions. By default, no part has them.
+// These values give the controller more permissions. Without the value, no part has them.
 func TestExtraControllerPermissionsAreOptIn(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ value, role, resource, verb string }{

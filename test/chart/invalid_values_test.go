@@ -20,7 +20,7 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 		{"too long a deadline", `controller: {derivedSettings: {failover: {sever: {after: 6m}}}}`, `failover.sever.after is "6m": it must be a duration from 0s to 5m`},
 		{"restarts without a deadline", `controller: {derivedSettings: {failover: {restart: {}}}}`, "failover.restart.after is missing"},
 		{"restarts without the permission", `controller: {derivedSettings: {failover: {restart: {after: 1m}}}}`, "needs controller.evictServers=true"},
-		{"handover without the privileges", `controller: {derivedSettings: {failover: {handover: HTTP}}}`, "needs agent.sever.handover=true"},
+		{"a hook with a unit", `controller: {preStopSeconds: 5s}`, "at '/controller/preStopSeconds'"},
 		{"an even number of members", `etcd: {members: 2}`, "at '/etcd/members': value must be one of 1, 3, 5"},
 		{"an ephemeral etcd and endpoints of another", `etcd: {ephemeral: true, endpoints: ["https://etcd.example.com:2379"]}`, "give only one of the two"},
 		{"an endpoint without a port", `etcd: {endpoints: ["https://etcd.example.com"]}`, `etcd.endpoints has "https://etcd.example.com": write https://host:port`},
@@ -81,7 +81,7 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			_, err := requireHelm(t).Template(t.Context(), "--values", writeValuesFile(t, c.values))
+			_, err := requireHelm(t).Template(t.Context(), baseValues, "--values", writeValuesFile(t, c.values))
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v\nwant it to say %q", err, c.want)
 			}

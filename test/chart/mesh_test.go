@@ -58,7 +58,7 @@ func TestSevererIsRefusedInRestrictedNamespace(t *testing.T) {
 	if err := install(); err != nil {
 		t.Errorf("Without privileged pods: %v", err)
 	}
-	for _, args := range [][]string{{"--set", "agent.sever.enabled=true"}, {"--set", "profile=small"}, {"--set", "profile=small", "--is-upgrade"}} {
+	for _, args := range [][]string{{"--set", "agent.sever.enabled=true"}, {"--set", "agent.sever.enabled=auto"}, {"--set", "agent.sever.enabled=auto", "--is-upgrade"}} {
 		if err := install(args...); err == nil || !strings.Contains(err.Error(), "pod-security.kubernetes.io/enforce=privileged") || !strings.Contains(err.Error(), "--set agent.sever.enabled=false") {
 			t.Errorf("With the severer (%v): %v", args, err)
 		}

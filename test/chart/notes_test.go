@@ -17,9 +17,9 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// The notes after an installation contain a Presence to apply.
+// The notes after an installation that ignores the label contain a Presence to apply.
 func TestPresenceInInstallNotesIsValid(t *testing.T) {
-	out, err := requireHelm(t).Run(t.Context(), "install", "rollcall", requireHelm(t).ChartDir(), "--namespace", releaseNamespace, "--dry-run=client", "--set", smallProfile)
+	out, err := requireHelm(t).Run(t.Context(), "install", "rollcall", requireHelm(t).ChartDir(), "--namespace", releaseNamespace, "--dry-run=client", "--set", "controller.watchServices=false")
 	if err != nil {
 		t.Fatal(err)
 	}

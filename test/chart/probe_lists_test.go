@@ -41,14 +41,21 @@ func TestControllerCanWriteOnlyItsOwnConfigMaps(t *testing.T) {
 		return isRefused(err)
 	})
 	for name, allowed := range map[string]string{
-		probelist.Name("n1"): "create update delete", probelist.Name(strings.Repeat("n", 253)): "create update delete",
-		"rollcall-installation": "update", "rollcall-uninstall": "", "other": "",
+		probelist.Name("n1"): "create annotate update delete", probelist.Name(strings.Repeat("n", 253)): "create annotate update delete",
+		"rollcall-installation": "annotate", "rollcall-uninstall": "", "other": "",
 	} {
 		o, errs := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, map[string]error{}
 		_, errs["create"] = controller.Create(t.Context(), o, metav1.CreateOptions{DryRun: dryRun})
 		if _, err := admin.Create(t.Context(), o, metav1.CreateOptions{}); err == nil { // another test may have created it
 			t.Cleanup(func() { _ = admin.Delete(context.Background(), name, metav1.DeleteOptions{}) })
 		}
+		o, err := admin.Get(t.Context(), name, metav1.GetOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		o.Annotations = map[string]string{"a": "b"}
+		_, errs["annotate"] = controller.Update(t.Context(), o, metav1.UpdateOptions{DryRun: dryRun})
+		o.Data = map[string]string{"features": "severer: true"}
 		_, errs["update"] = controller.Update(t.Context(), o, metav1.UpdateOptions{DryRun: dryRun})
 		errs["delete"] = controller.Delete(t.Context(), name, metav1.DeleteOptions{DryRun: dryRun})
 		for verb, err := range errs {

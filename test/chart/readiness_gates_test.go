@@ -233,7 +233,7 @@ func TestWithEndpointSlicesOnlyPresencesThatAskGetTheGate(t *testing.T) {
 
 func TestGatesOpenWithoutAController(t *testing.T) {
 	c := newTestCluster(t)
-	c.applyNamedObjects(t, renderChart(t, "--api-versions="+mutatingPolicyAPI, "--set", smallProfile), "rollcall-open-gates."+releaseNamespace)
+	c.applyNamedObjects(t, renderChart(t, "--api-versions="+mutatingPolicyAPI, "--set", "controller.readinessGates=true"), "rollcall-open-gates."+releaseNamespace)
 	pods := c.clientset.CoreV1().Pods(controlplane.ForTest(t).CreateNamespace(t, "opened"))
 	// createAndPatchPod creates a pod, applies the patches to its status, and returns the result.
 	createAndPatchPod := func(gate corev1.PodConditionType, patches ...string) *corev1.Pod {

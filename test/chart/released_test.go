@@ -152,7 +152,7 @@ agent: {sever: {enabled: true, handover: true, nodeNamespaces: /proc/2/ns, proce
 priorityClass: {preemptionPolicy: PreemptLowerPriority}
 `,
 	"with settings for labelled Services": `
-controller: {watchServices: true, derivedSettings: {failover: {onErrors: true}}, nodeFailover: Advise, readers: [monitoring]}
+controller: {watchServices: true, derivedSettings: {failover: {maxLoad: 80}}, preStopSeconds: 7, nodeFailover: Advise, readers: [monitoring]}
 `,
 	"with an etcd elsewhere": `
 etcd: {endpoints: ["https://a.example.com:2379"], tls: {secretName: mine}}
@@ -212,7 +212,8 @@ func TestReuseValuesAddsNewDefaults(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		want, err := requireHelm(t).Template(t.Context(), append(operatorAPIArgs, "--values", name)...)
+		// The released derivedSettings are empty, and an empty map doesn't replace today's.
+		want, err := requireHelm(t).Template(t.Context(), append(operatorAPIArgs, "--values", name, "--set", "controller.derivedSettings=null")...)
 		if err != nil {
 			t.Fatal(err)
 		}

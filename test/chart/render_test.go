@@ -41,7 +41,7 @@ func TestPodsHaveExpectedLabelsAndPorts(t *testing.T) {
 func TestEachSelectorMatchesOneWorkload(t *testing.T) {
 	t.Parallel()
 	for _, profile := range []string{"full", "small"} {
-		checkSelectorsMatchOneWorkload(t, renderChart(t, "--set", "server.perPod.type=NodePort,profile="+profile))
+		checkSelectorsMatchOneWorkload(t, renderDefaults(t, "--set", "server.perPod.type=NodePort,profile="+profile))
 	}
 }
 
@@ -91,7 +91,7 @@ func TestPodsDisableServiceLinks(t *testing.T) {
 func TestInstallationsShareOnlyCRDs(t *testing.T) {
 	t.Parallel()
 	names := map[string]bool{}
-	for _, o := range renderChart(t) {
+	for _, o := range renderDefaults(t) {
 		names[objectKey(o)] = true
 	}
 	for _, args := range [][]string{
@@ -342,7 +342,7 @@ func TestConfigDefaultMatchesChart(t *testing.T) {
 	for _, o := range parseManifests(t, string(raw)) {
 		inConfigDefault[objectKey(o)] = true
 	}
-	for _, o := range renderChart(t) {
+	for _, o := range renderDefaults(t) {
 		if !inConfigDefault[objectKey(o)] {
 			t.Errorf("%s is not in config/default", objectKey(o))
 		}

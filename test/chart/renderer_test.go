@@ -25,9 +25,22 @@ func (m *memo[T]) get(key string, compute func() (T, error)) (T, error) {
 	return result.(func() (T, error))()
 }
 
-// renderChart runs `helm template` with additional arguments, and parses the output. The output must
-// depend only on the arguments: use serverDryRunner for templates that look at the cluster.
+const (
+	baseValues      = "--values=testdata/base.yaml"
+	recommendedFile = "../../charts/rollcall/recommended.yaml"
+	// recommendedValues undo baseValues.
+	recommendedValues = "--values=" + recommendedFile + ",testdata/small.yaml"
+)
+
+// renderChart is like renderDefaults, but starts from baseValues: the full profile without optional features.
 func renderChart(t *testing.T, args ...string) renderedObjects {
+	t.Helper()
+	return renderDefaults(t, append([]string{baseValues}, args...)...)
+}
+
+// renderDefaults runs `helm template` with additional arguments, and parses the output. The output must
+// depend only on the arguments: use serverDryRunner for templates that look at the cluster.
+func renderDefaults(t *testing.T, args ...string) renderedObjects {
 	t.Helper()
 	h := requireHelm(t)
 	out, err := renderings.get(fmt.Sprintf("%q", args), func() (string, error) {

@@ -100,21 +100,6 @@ func TestSevererHasAnSELinuxTypeThatMayCloseConnections(t *testing.T) {
 	}
 }
 
-// The flag --node-failover only affects a new Presence, so an upgraded installation stays in the mode Advise.
-func TestOnlyTheSmallProfileMovesTheClientsOfNodes(t *testing.T) {
-	t.Parallel()
-	hasNodeFailover := func(kind, name string, flags ...string) bool {
-		containers := podTemplate(t, renderChart(t, flags...).mustFind(t, kind, name)).Spec.Containers
-		return slices.ContainsFunc(containers, func(c corev1.Container) bool { return slices.Contains(c.Args, "--node-failover") })
-	}
-	if !hasNodeFailover("StatefulSet", "rollcall-server", "--set", "profile=small") {
-		t.Error("the small profile only advises")
-	}
-	if hasNodeFailover("StatefulSet", "rollcall-server", "--set", "profile=small,agent.sever.enabled=false") || hasNodeFailover("Deployment", "rollcall-controller") {
-		t.Error("an installation without severers moves the clients of nodes")
-	}
-}
-
 // The severer sends kernel reports to the heartbeat servers. If you switch the reports off, it gets
 // no token for the servers.
 func TestSevererGetsServerTokenOnlyForKernelReports(t *testing.T) {
@@ -262,7 +247,7 @@ func TestSevererCanWriteOnlyItsFailoverStatus(t *testing.T) {
 
 func TestTheValueHandoverGrantsItsPrivileges(t *testing.T) {
 	t.Parallel()
-	spec := podTemplate(t, renderChart(t, "--set", "profile=small,agent.sever.handover=true").mustFind(t, "DaemonSet", "rollcall-sever")).Spec
+	spec := podTemplate(t, renderDefaults(t).mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 	if c := spec.Containers[0]; !spec.HostPID || !slices.Contains(c.Args, "--handover") || !slices.Equal(c.SecurityContext.Capabilities.Add[4:], []corev1.Capability{"NET_RAW", "NET_BIND_SERVICE"}) {
 		t.Errorf("got the pod %+v for the severer", spec)
 	}
@@ -277,7 +262,7 @@ func TestASevererThatPausesServersRequestsMoreCPU(t *testing.T) {
 		"agent.sever.handover=true,agent.sever.resources.requests.cpu=20m": "20m",
 		"agent.sever.handover=true,agent.sever.resources=null":             "0",
 	} {
-		spec := podTemplate(t, renderChart(t, "--set", "profile=small,"+values).mustFind(t, "DaemonSet", "rollcall-sever")).Spec
+		spec := podTemplate(t, renderDefaults(t, "--set", values).mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 		if got := spec.Containers[0].Resources.Requests.Cpu().String(); got != want {
 			t.Errorf("With %s, the severer requests %s, want %s", values, got, want)
 		}

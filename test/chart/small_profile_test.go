@@ -35,7 +35,7 @@ func longRunningContainers(t *testing.T, r renderedObjects, kind, name string) m
 
 func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
 	t.Parallel()
-	r := renderChart(t, "--set", smallProfile)
+	r := renderDefaults(t, "--set", smallProfile)
 	var workloads []string
 	for _, o := range r {
 		if slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet"}, o.GetKind()) {
@@ -60,7 +60,7 @@ func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
 		smallProfile + ",server.perPod.type=LoadBalancer,server.perPod.host=mqtt.example.com":                    1,
 		smallProfile + ",server.perPod.type=NodePort,server.service.type=NodePort,server.service.nodePort=31881": 1,
 	} {
-		servers := renderChart(t, "--set", set).mustFind(t, "StatefulSet", "rollcall-server")
+		servers := renderDefaults(t, "--set", set).mustFind(t, "StatefulSet", "rollcall-server")
 		if got, _, _ := unstructured.NestedNumberAsFloat64(servers.Object, "spec", "replicas"); got != want {
 			t.Errorf("%v: %v pods, want %v", set, got, want)
 		}
@@ -90,7 +90,7 @@ func TestSmallProfileRunsAllPartsInEachPod(t *testing.T) {
 
 func TestSmallProfileSpreadsItsPodsAndLetsNodesGo(t *testing.T) {
 	t.Parallel()
-	r := renderChart(t, "--set", smallProfile)
+	r := renderDefaults(t, "--set", smallProfile)
 	pod := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server"))
 	// With minDomains, pods would stay Pending on one node. With matchLabelKeys, they could share a node after an upgrade.
 	if !slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, func(c corev1.TopologySpreadConstraint) bool {
@@ -138,7 +138,7 @@ func TestPodsPreemptOthersOnlyIfAsked(t *testing.T) {
 func TestPodReferencesExist(t *testing.T) {
 	t.Parallel()
 	for _, set := range []string{"profile=full", smallProfile, smallProfile + ",small.replicas=1", smallProfile + ",server.tls.enabled=false", smallProfile + ",etcd.endpoints={https://etcd.example.com:2379}"} {
-		r := renderChart(t, "--set", set)
+		r := renderDefaults(t, "--set", set)
 		for _, o := range r {
 			template := podTemplate(t, o)
 			if template == nil {
@@ -177,9 +177,9 @@ func TestPodReferencesExist(t *testing.T) {
 // All parts in a pod share one ServiceAccount, so it needs the permissions of each.
 func TestSmallProfilePodHasPermissionsOfAllComponents(t *testing.T) {
 	t.Parallel()
-	r := renderChart(t, "--set", smallProfile)
+	r := renderDefaults(t, "--set", smallProfile)
 	account := podTemplate(t, r.mustFind(t, "StatefulSet", "rollcall-server")).Spec.ServiceAccountName
-	for _, part := range []string{"controller", "server", "gatekeeper"} {
+	for _, part := range []string{"controller", "server", "deriver"} {
 		subjects, _, _ := unstructured.NestedSlice(r.mustFind(t, "ClusterRoleBinding", "rollcall-"+part+"."+releaseNamespace).Object, "subjects")
 		if len(subjects) != 1 || subjects[0].(map[string]any)["name"] != account {
 			t.Errorf("the permissions of the %s go to %v, want its ServiceAccount %s", part, subjects, account)
@@ -191,7 +191,7 @@ func TestSmallProfilePodHasPermissionsOfAllComponents(t *testing.T) {
 func TestEtcdMemberSettingsAreReadable(t *testing.T) {
 	t.Parallel()
 	for set, members := range map[string]int{smallProfile: 3, smallProfile + ",small.replicas=1": 1} {
-		spec := podTemplate(t, renderChart(t, "--set", set).mustFind(t, "StatefulSet", "rollcall-server")).Spec
+		spec := podTemplate(t, renderDefaults(t, "--set", set).mustFind(t, "StatefulSet", "rollcall-server")).Spec
 		i := slices.IndexFunc(spec.InitContainers, func(c corev1.Container) bool { return c.Name == "etcd-member" })
 		if i < 0 {
 			t.Fatalf("%s: no init container prepares etcd", set)
@@ -211,63 +211,9 @@ func TestEtcdMemberSettingsAreReadable(t *testing.T) {
 	}
 }
 
-// The small profile enables the severer and readiness gates by default. The user can still switch
-// them off.
-func TestProfileSetsSevererAndReadinessGateDefaults(t *testing.T) {
-	t.Parallel()
-	for _, tt := range []struct {
-		set  string
-		want bool
-	}{
-		{"profile=full", false},
-		{smallProfile, true},
-		{"agent.sever.enabled=true,controller.readinessGates=true", true},
-		{smallProfile + ",agent.sever.enabled=false,controller.readinessGates=false", false},
-		{smallProfile + ",agent.sever.enabled=auto,controller.readinessGates=auto", true},
-	} {
-		r := renderChart(t, "--set", tt.set)
-		if r.hasObject("DaemonSet", "rollcall-sever") != tt.want || r.hasObject("ClusterRoleBinding", "rollcall-gatekeeper."+releaseNamespace) != tt.want {
-			t.Errorf("with %s, the DaemonSet and the ClusterRoleBinding exist: %v", tt.set, !tt.want)
-		}
-	}
-}
-
-// Users who protect a Service first and need MQTT later switch to the full profile.
-func TestUpgradeToFullProfileKeepsProtection(t *testing.T) {
-	testsize.RequireFull(t)
-	c := newTestCluster(t)
-	ns := controlplane.ForTest(t).CreateNamespace(t, "switched")
-	helm := c.helmRunner(t, ns)
-	isProtected := func() bool {
-		t.Helper()
-		_, severerErr := c.clientset.AppsV1().DaemonSets(ns).Get(t.Context(), "rollcall-sever", metav1.GetOptions{})
-		_, gatesErr := c.clientset.RbacV1().ClusterRoleBindings().Get(t.Context(), "rollcall-gatekeeper."+ns, metav1.GetOptions{})
-		if (severerErr == nil) != (gatesErr == nil) {
-			t.Fatalf("Only one of the severer (%v) and the permission for readiness gates (%v) is there", severerErr, gatesErr)
-		}
-		return severerErr == nil
-	}
-	full := "profile=full,etcd.storage.className=fast"
-	helm("install", "rollcall", requireHelm(t).ChartDir(), "--set", smallProfile)
-	for _, tt := range []struct {
-		set  string
-		want bool
-	}{
-		{full, true},
-		{full, true}, // a second upgrade with the same values
-		{full + ",agent.sever.enabled=false,controller.readinessGates=false", false},
-		{full, false},
-	} {
-		helm("upgrade", "rollcall", requireHelm(t).ChartDir(), "--set", tt.set)
-		if got := isProtected(); got != tt.want {
-			t.Fatalf("After an upgrade with %s, Rollcall can move clients off hung pods: %v, want %v", tt.set, got, tt.want)
-		}
-	}
-}
-
 func TestSmallProfileAppliesComponentValues(t *testing.T) {
 	t.Parallel()
-	r := renderChart(t, "--values", writeValuesFile(t, `
+	r := renderDefaults(t, "--values", writeValuesFile(t, `
 profile: small
 image: {repository: example.com/rollcall, tag: v1}
 server: {extraFlags: {gc-percent: 50}, podAnnotations: {team: im}, nodeSelector: {disk: fast}, priorityClassName: high}

@@ -4,12 +4,6 @@ the cluster. Each message says what to change. */}}
 {{- $e := .Values.etcd -}}
 {{- $s := .Values.server -}}
 {{- $servers := include "rollcall.server.replicas" . | int -}}
-{{- if and .Values.agent.sever.handover (not (and (include "rollcall.severs" .) .Values.agent.sever.askKernel .Values.agent.sever.processes)) -}}
-{{- fail "agent.sever.handover needs the severer: set agent.sever.enabled=true, and keep agent.sever.askKernel and agent.sever.processes on. To do without handover, set agent.sever.handover=false,controller.derivedSettings=null" -}}
-{{- end -}}
-{{- if .Values.controller.derivedSettings -}}
-{{- include "rollcall.derived.check" . -}}
-{{- end -}}
 {{- if and $e.endpoints $e.ephemeral -}}
 {{- fail "etcd.endpoints uses your own etcd, and etcd.ephemeral installs one: give only one of the two" -}}
 {{- end -}}
@@ -121,7 +115,7 @@ the cluster. Each message says what to change. */}}
 {{- fail "endpointSlices.admission is Policy, but admissionPolicy.enabled is false: set it to true, or set endpointSlices.admission to Webhook" -}}
 {{- end -}}
 {{- $port := int .Values.endpointSlices.webhookPort -}}
-{{- if and (include "rollcall.webhook" .) (has $port (ternary (list 1883 2379 2380 2381 8080 8081 8083 8084 8090 8443 8883 8885 8886 8887) (list 8080) (include "rollcall.small" . | eq "true"))) -}}
+{{- if and (include "rollcall.webhook" .) (or (eq $port 8080) (and (include "rollcall.small" .) (include "rollcall.small.usesWebhookPort" .))) -}}
 {{- fail (printf "endpointSlices.webhookPort is %d, which the controllers' pods use for something else: choose another port, such as 10250" $port) -}}
 {{- end -}}
 {{- range list .Values.controller .Values.server .Values.agent .Values.agent.sever -}}

@@ -10,6 +10,9 @@ metadata:
     {{- include "rollcall.labels" (list . "installation") | nindent 4 }}
 data:
   release: {{ .Release.Name }}
+  # An upgrade keeps these where the values say "auto".
+  features: |
+    {{- include "rollcall.auto.record" . | nindent 4 }}
 {{- if .Values.installation.default }}
 ---
 # Marks the cluster's default installation. The name is the same for all releases, so there can be

@@ -1,4 +1,4 @@
-# Rollcall with the recommended values, for Argo CD 3. Replace the repository, the revision and the image.
+# Rollcall for Argo CD 3. Replace the repository, the revision and the image.
 # Argo CD hasn't run this example. docs/gitops.md says what was checked.
 apiVersion: argoproj.io/v1alpha1
 kind: Application
@@ -15,12 +15,11 @@ spec:
     path: charts/rollcall
     helm:
       releaseName: rollcall
-      valueFiles: [recommended.yaml]
       valuesObject:
         image: {repository: registry.example/rollcall, tag: dev}
-        # The default of these two is auto, which can depend on objects in the cluster.
+        # The default of these two is auto, and Argo CD can't see what an earlier sync has chosen.
+        profile: small
         certificates: {provider: job}
-        controller: {readinessGates: true}
   destination:
     server: https://kubernetes.default.svc
     namespace: rollcall-system

@@ -1,4 +1,4 @@
-# Rollcall with the recommended values, for Flux. Replace the repository, the tag and the image.
+# Rollcall for Flux. Replace the repository, the tag and the image.
 # Flux hasn't run this example. docs/gitops.md says what was checked.
 apiVersion: v1
 kind: Namespace
@@ -28,10 +28,8 @@ spec:
       sourceRef: {kind: GitRepository, name: rollcall}
       chart: charts/rollcall
       reconcileStrategy: Revision # the chart's version changes only with a release
-      # These files replace the chart's defaults, so values.yaml must come first.
-      valuesFiles: [charts/rollcall/values.yaml, charts/rollcall/recommended.yaml]
   values:
     image: {repository: registry.example/rollcall, tag: dev}
     # The default of these two is auto, which can depend on objects in the cluster.
+    profile: small
     certificates: {provider: job}
-    controller: {readinessGates: true}

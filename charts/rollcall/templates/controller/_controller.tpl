@@ -9,13 +9,6 @@ the same pod already has a port called "http". */}}
 {{- dig "nodeFailover" "" .Values.controller | toString | replace "false" "Off" -}}
 {{- end -}}
 
-{{/* "true" if a new installation moves the clients of failed nodes in the whole cluster. */}}
-{{- define "rollcall.nodeFailover" -}}
-{{- if include "rollcall.nodeMode" . -}}
-{{- if eq (include "rollcall.nodeMode" .) "Automatic" }}true{{ end -}}
-{{- else if and (include "rollcall.slices.admission" .) (include "rollcall.small" .) (include "rollcall.severs" .) .Values.installation.default }}true{{ end -}}
-{{- end -}}
-
 {{/* "true" if the controllers may write the condition rollcall.dev/Dead. No mode of a Presence governs it. */}}
 {{- define "rollcall.marksNodes" -}}
 {{- if and .Values.controller.nodeCondition (not .Values.observeOnly) }}true{{ end -}}
@@ -23,6 +16,7 @@ the same pod already has a port called "http". */}}
 
 {{- define "rollcall.controller.container" -}}
 {{- $part := list . "controller" -}}
+{{- $settings := include "rollcall.derived.settings" . -}}
 - name: controller
   image: {{ include "rollcall.rollcallImage" . | quote }}
   imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -42,8 +36,8 @@ the same pod already has a port called "http". */}}
     {{- end }}
     {{- if .Values.controller.watchServices }}
     - --watch-services
-    {{- with .Values.controller.derivedSettings }}
-    - {{ printf "--derived-settings=%s" (toJson .) | quote }}
+    {{- with $settings }}
+    - {{ printf "--derived-settings=%s" . | quote }}
     {{- end }}
     {{- end }}
     {{- if include "rollcall.prestop.admission" . }}
@@ -57,8 +51,6 @@ the same pod already has a port called "http". */}}
     {{- end }}
     {{- if include "rollcall.nodeMode" . }}
     - --node-failover-mode={{ include "rollcall.nodeMode" . }}
-    {{- else if include "rollcall.nodeFailover" . }}
-    - --node-failover
     {{- end }}
     {{- if include "rollcall.webhook" . }}
     - --webhook-listen=:{{ int .Values.endpointSlices.webhookPort }}

@@ -1,3 +1,29 @@
+{{/* controller.derivedSettings as JSON, or nothing. It lacks the settings that can't work with the other values, so that
+one value can turn a privilege off. Otherwise each labelled Service would report a problem. */}}
+{{- define "rollcall.derived.settings" -}}
+{{- $sever := .Values.agent.sever -}}
+{{- $settings := deepCopy (.Values.controller.derivedSettings | default dict) -}}
+{{- if $settings -}}
+{{- include "rollcall.derived.check" . -}}
+{{- end -}}
+{{- $failover := $settings.failover | default dict -}}
+{{- $closes := not (has (toString ($failover.sever).mode) (list "Off" "false")) -}}
+{{- if not (and $sever.handover $closes (eq (toString $failover.handover) "HTTP")) -}}
+{{- $failover = omit $failover "handover" "handoverToLastPod" -}}
+{{- if not ($settings.followEndpoints).closeAfter -}}
+{{- $settings = omit $settings "followEndpoints" -}}
+{{- end -}}
+{{- end -}}
+{{- if not (and $sever.enabled $sever.askKernel) -}}
+{{- $failover = omit $failover "onErrors" "onSlowAnswers" -}}
+{{- end -}}
+{{- $settings = omit $settings "failover" -}}
+{{- with $failover -}}
+{{- $_ := set $settings "failover" . -}}
+{{- end -}}
+{{- with $settings }}{{ toJson . }}{{ end -}}
+{{- end -}}
+
 {{/* Checks controller.derivedSettings against the CRD. Otherwise the API server would refuse a wrong value only
 when a Service gets its label, and that Service would stay without protection. */}}
 {{- define "rollcall.derived.check" -}}
@@ -11,9 +37,6 @@ when a Service gets its label, and that Service would stay without protection. *
 {{- end -}}
 {{- $_ := unset $schema.properties.failover.properties "mode" -}}
 {{- include "rollcall.derived.checkSection" (list "controller.derivedSettings" $settings $schema) -}}
-{{- if and (eq (toString $failover.handover) "HTTP") (not .Values.agent.sever.handover) -}}
-{{- fail "controller.derivedSettings.failover.handover needs agent.sever.handover=true: set that, or set the first to null" -}}
-{{- end -}}
 {{- if and $failover.restart (not .Values.controller.evictServers) -}}
 {{- fail "controller.derivedSettings.failover.restart needs controller.evictServers=true: set that, or set the first to null" -}}
 {{- end -}}

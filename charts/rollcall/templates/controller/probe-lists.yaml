@@ -1,7 +1,8 @@
 {{- if .Values.admissionPolicy.enabled }}
 {{- $part := list . "keeper" }}
 # RBAC can't restrict a name to a prefix. This policy does: a controller can only write the lists of
-# pods that agents probe, and update the installation's ConfigMap.
+# pods that agents probe, and annotate the installation's ConfigMap. It can't change that one's data, because
+# the next upgrade grants the privileges that the data names.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -22,7 +23,8 @@ spec:
   validations:
     - expression: >-
         request.name.matches('^rollcall-probes[.-]') || request.name == 'rollcall-installation' && request.operation == 'UPDATE'
-      message: "Rollcall's controller may write only the ConfigMaps rollcall-probes.NODE, and update rollcall-installation"
+        && object.?data == oldObject.?data
+      message: "Rollcall's controller may write only the ConfigMaps rollcall-probes.NODE, and annotate rollcall-installation"
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -24,11 +24,13 @@ rules:
     resources: [configmaps]
     resourceNames: [rollcall-uninstall, rollcall-installation]
     verbs: [get, list, watch]
+  {{- if include "rollcall.gates" . }}
   # Without it, new pods get no readiness gate: see admission-gates.yaml.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [rolebindings]
     resourceNames: [rollcall-gates]
     verbs: [delete]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -6,37 +6,28 @@ StatefulSet, Services and pods keep their names, so clients and agents need no o
 {{- if eq .Values.profile "small" -}}true{{- end -}}
 {{- end -}}
 
-{{/* rollcall.auto (list $ value apiVersion kind namespace name): "true" if the value is true, or if it
-is "auto" in the small profile. An upgrade to the full profile keeps what "auto" has enabled: it looks for
-the given object. Otherwise, Rollcall would stop moving clients off hung pods. */}}
-{{- define "rollcall.auto" -}}
-{{- $ := first . -}}
-{{- $value := index . 1 | toString -}}
-{{- if eq $value "true" -}}
-true
-{{- else if eq $value "auto" -}}
-{{- if include "rollcall.small" $ -}}
-true
-{{- else if and $.Release.IsUpgrade (lookup (index . 2) (index . 3) (index . 4) (index . 5)) -}}
-true
+{{/* The values that only the full profile uses, and that the user has changed, comma separated. */}}
+{{- define "rollcall.small.ignoredValues" -}}
+{{- $changed := list -}}
+{{- range $path, $default := .Files.Get "files/full-profile.yaml" | fromYaml -}}
+{{- $keys := splitList "." $path -}}
+{{- $section := get $.Values (first $keys) -}}
+{{- if and (hasKey $section (last $keys)) (ne (get $section (last $keys) | toJson) (toJson $default)) -}}
+{{- $changed = append $changed $path -}}
 {{- end -}}
 {{- end -}}
+{{- join ", " $changed -}}
 {{- end -}}
 
-{{/* "true" if the severer runs. */}}
-{{- define "rollcall.severs" -}}
-{{- include "rollcall.auto" (list . .Values.agent.sever.enabled "apps/v1" "DaemonSet" .Release.Namespace (include "rollcall.name" (list . "sever"))) -}}
-{{- end -}}
-
-{{/* "true" if the controller may set the readiness gate of pods. */}}
-{{- define "rollcall.gates" -}}
-{{- include "rollcall.auto" (list . .Values.controller.readinessGates "rbac.authorization.k8s.io/v1" "ClusterRole" "" (include "rollcall.clusterName" (list . "gatekeeper"))) -}}
+{{/* "true" if a heartbeat server or etcd has the port that the webhook in the same pod would need. */}}
+{{- define "rollcall.small.usesWebhookPort" -}}
+{{- if has (int .Values.endpointSlices.webhookPort) (list 1883 2379 2380 2381 8080 8081 8083 8084 8090 8443 8883 8885 8886 8887) }}true{{ end -}}
 {{- end -}}
 
 {{- define "rollcall.server.replicas" -}}
 {{- if not (include "rollcall.small" .) -}}
 {{- int .Values.server.replicas -}}
-{{- else if ne (toString .Values.small.replicas) "auto" -}}
+{{- else if ne (.Values.small.replicas | default "auto" | toString) "auto" -}}
 {{- int .Values.small.replicas -}}
 {{- else -}}
 {{- ternary 1 3 (include "rollcall.small.oneAddress" . | ne "") -}}

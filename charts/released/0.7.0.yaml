@@ -10,7 +10,7 @@ clusterDomain: cluster.local
 # -- `full`: heartbeat servers, controllers and etcd each have their own pods, and etcd has volumes. `small`: each pod runs all three and needs no volume. `helm upgrade` switches both ways.
 profile: full
 
-# -- Only record what Rollcall would do, whatever the modes of Presences say. It then takes none of your pods out of service, closes none of their connections, and marks no node. Your own drains still work. All alerts have the severity `warning`.
+# -- Only record what Rollcall would do, whatever the modes of Presences say. It then takes none of your pods out of service, closes none of their connections, and marks no node. `kubectl presence drain` still works. All alerts have the severity `warning`.
 observeOnly: false
 
 small:
@@ -65,6 +65,12 @@ controller:
   replicas: 2
   # -- Derive a Presence from each Service. It advises, unless the label `rollcall.dev/mode` of the Service or its namespace is `Automatic` or `Off`.
   watchServices: false
+  # -- Settings of the derived Presences in mode `Automatic`: `failover`, `followEndpoints`, `overload` and `rebalance`, as in `spec.servers` of a Presence. Changes reach the existing ones. recommended.yaml has an example.
+  derivedSettings: {}
+  # -- Give new pods of Services with the label `rollcall.dev/mode=Automatic` a `preStop` hook that sleeps for this many seconds, and as much more grace. It has no effect without `watchServices`, or while `endpointSlices.admission` is off. 0: no hook.
+  preStopSeconds: 0
+  # -- The mode for failed nodes: `Automatic`, `Advise` or `Off`. The controller keeps `nodes.failover.mode` of the Presence `nodes` at this value. Empty: that field is yours to edit, and starts as `Automatic` with `profile: small`, otherwise as `Advise`.
+  nodeFailover: ""
   # -- Allow the controllers to patch nodes. `onDead: {mode: Taint}` of a Presence of nodes needs it.
   taintNodes: false
   # -- Allow the controllers to write the condition rollcall.dev/Dead to the status of nodes. Other tools can use it to fence dead nodes.
@@ -82,6 +88,8 @@ controller:
     time: 1h
     # -- The most memory for it. A controller keeps less than `recording.time` if that takes more. 0: it records nothing.
     memory: 64Mi
+  # -- Namespaces, IP addresses and CIDRs that may read recordings and evidence directly from a controller: [monitoring, 10.0.8.0/24]. `kubectl presence` needs no entry, because it goes through the API server.
+  readers: []
   # -- More flags for `rollcall controller`, by name: {log-level: debug}.
   extraFlags: {}
   # -- Node selector.
@@ -125,7 +133,7 @@ server:
   # -- Origins of web pages that may use WebSocket and HTTP, such as https://app.example.com. "*" allows all. Pages from the server's own host and port are always allowed, for example behind the same Ingress.
   allowedOrigins: []
   balanced:
-    # -- Create a second Service of type LoadBalancer, for a load balancer that sends a PROXY protocol v2 header. Servers then know their clients' addresses. See docs/operations.md for AWS, Google Cloud and Azure.
+    # -- Create a second Service of type LoadBalancer, for a load balancer that sends a PROXY protocol v2 header. Servers then know their clients' addresses. See docs/install.md for AWS, Google Cloud and Azure.
     enabled: false
     # -- Networks of the load balancer, as CIDRs. Don't add the networks of nodes or pods: anyone who connects from a trusted network can claim any address.
     trusted: []
@@ -227,6 +235,8 @@ agent:
     askKernel: true
     # -- With `askKernel`: count with eBPF how the requests of watched pods end, to find a pod that fails only some. For that the severer gets CAP_NET_RAW. No content leaves the kernel, and the severer reports only counters.
     countRequests: true
+    # -- How long kube-proxy may need to follow an EndpointSlice, from 1s to 30s. Drains and `followEndpoints` wait that long, so that clients don't reconnect to the same pod. Set it to kube-proxy's `minSyncPeriod`; empty: 1s.
+    proxyDelay: ""
     # -- Directory where the node's container runtime binds the network namespaces of pods.
     networkNamespaces: /run/netns
     # -- Directory with the namespaces of the node itself. When another node fails, the severer finds connections through Services in this node's conntrack table. For that it gets CAP_SYS_PTRACE and no AppArmor profile; empty: off.
@@ -239,9 +249,9 @@ agent:
     seLinuxType: spc_t
     # -- With `askKernel`: directory where the node's cgroups are mounted (version 1 or 2). The severer then also reports servers that a CPU limit throttles, or that wait for a processor or memory; empty: off.
     cgroups: /sys/fs/cgroup
-    # -- Requests and limits.
+    # -- Requests and limits. A CPU request of `auto` is 100m with `handover` and without a CPU limit, so that a busy node doesn't lengthen the pauses of servers; otherwise 10m.
     resources:
-      requests: {cpu: 10m, memory: 48Mi}
+      requests: {cpu: auto, memory: 48Mi}
       limits: {memory: 128Mi}
     # -- More flags for `rollcall sever`, by name.
     extraFlags: {}

@@ -1,6 +1,7 @@
 package chart
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -16,29 +17,52 @@ import (
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
-const recommendedValues = "--values=../../charts/rollcall/recommended.yaml"
-
-// smallControllerArgs returns the controller's arguments in the small profile.
-func smallControllerArgs(t *testing.T, helmArgs ...string) []string {
+// controllerArgs returns the controller's arguments, in either profile.
+func (r renderedObjects) controllerArgs(t *testing.T) []string {
 	t.Helper()
-	for _, c := range podTemplate(t, renderChart(t, helmArgs...).mustFind(t, "StatefulSet", "rollcall-server")).Spec.Containers {
-		if c.Name == "controller" {
-			return c.Args
-		}
+	if r.hasObject("Deployment", "rollcall-controller") {
+		return r.containerArgs(t, "Deployment", "rollcall-controller")
 	}
-	t.Fatal("the pods have no controller")
-	return nil
+	return longRunningContainers(t, r, "StatefulSet", "rollcall-server")["controller"].Args
 }
 
-func TestTheRecommendedValuesReachTheController(t *testing.T) {
+// smallControllerArgs returns the controller's arguments with the chart's defaults, which have the small profile.
+func smallControllerArgs(t *testing.T, helmArgs ...string) []string {
+	t.Helper()
+	return renderDefaults(t, helmArgs...).controllerArgs(t)
+}
+
+// derivedSettings returns the value of the flag --derived-settings, or "".
+func derivedSettings(args []string) string {
+	for _, arg := range args {
+		if settings, ok := strings.CutPrefix(arg, "--derived-settings="); ok {
+			return settings
+		}
+	}
+	return ""
+}
+
+func TestLabelledServicesGetOnlySettingsThatCanWork(t *testing.T) {
 	t.Parallel()
+	const own, checks = "controller.derivedSettings.", `"onErrors": true, "onSlowAnswers": true`
 	for values, want := range map[string]string{
-		"": `{"failover": {"handover": "HTTP", "handoverToLastPod": true, "onErrors": true, "onSlowAnswers": true}, "followEndpoints": {}}`,
-		"agent.sever.handover=false,controller.derivedSettings.failover.handover=null,controller.derivedSettings.followEndpoints=null": `{"failover": {"handoverToLastPod": true, "onErrors": true, "onSlowAnswers": true}}`,
+		"":                            `{"failover": {"handover": "HTTP", "handoverToLastPod": true, ` + checks + `}, "followEndpoints": {}}`,
+		"agent.sever.handover=false":  `{"failover": {` + checks + `}}`,
+		"agent.sever.enabled=false":   "",
+		"agent.sever.askKernel=false": "",
+
+		"controller.derivedSettings=null": "",
+		own + "failover.handover=null":    `{"failover": {` + checks + `}}`,
+		own + "failover.sever.mode=Off":   `{"failover": {"sever": {"mode": "Off"}, ` + checks + `}}`,
+		own + "followEndpoints=null":      `{"failover": {"handover": "HTTP", "handoverToLastPod": true, ` + checks + `}}`,
+
+		own + "followEndpoints.closeAfter=0s,agent.sever.handover=false": `{"failover": {` + checks + `}, "followEndpoints": {"closeAfter": "0s"}}`,
+		own + "overload.window=5s,agent.sever.enabled=false":             `{"overload": {"window": "5s"}}`,
 	} {
-		args := smallControllerArgs(t, recommendedValues, "--set", values)
-		got, err := derivation.ParseTemplate(flagValue(t, args, "derived-settings"))
-		if wanted, _ := derivation.ParseTemplate(want); err != nil || got != wanted || flagValue(t, args, "node-failover-mode") != "Advise" {
+		args := smallControllerArgs(t, "--set", values)
+		got, err := derivation.ParseTemplate(derivedSettings(args))
+		wanted, wantedErr := derivation.ParseTemplate(want)
+		if err := errors.Join(err, wantedErr); err != nil || got != wanted {
 			t.Errorf("with %q, the controller has %v (error: %v)", values, args, err)
 		}
 	}
@@ -46,9 +70,9 @@ func TestTheRecommendedValuesReachTheController(t *testing.T) {
 
 func TestTheModeForNodesIsOnlyKeptOnRequest(t *testing.T) {
 	t.Parallel()
-	for mode, want := range map[string]string{`""`: "--node-failover", "null": "--node-failover", "Off": "--node-failover-mode=Off"} {
-		args := smallControllerArgs(t, "--values", writeValuesFile(t, "{profile: small, controller: {nodeFailover: "+mode+"}}"))
-		if got := slices.DeleteFunc(args, func(a string) bool { return !strings.HasPrefix(a, "--node-failover") }); !slices.Equal(got, []string{want}) {
+	for mode, want := range map[string]string{`""`: "", "null": "", "Off": "--node-failover-mode=Off"} {
+		args := smallControllerArgs(t, "--values", writeValuesFile(t, "{controller: {nodeFailover: "+mode+"}}"))
+		if got := slices.DeleteFunc(args, func(a string) bool { return !strings.HasPrefix(a, "--node-failover") }); strings.Join(got, " ") != want {
 			t.Errorf("%s: got %v, want %s", mode, got, want)
 		}
 	}
@@ -63,7 +87,7 @@ func TestHelmAndTheAPIServerAcceptTheSameSettings(t *testing.T) {
 	c, ns := newTestCluster(t), controlplane.ForTest(t).CreateNamespace(t, "settings")
 	check := func(settings string, isValid bool) {
 		apiErr := c.apply(t, parsePresence(t, ns, "web.derived", "{servers: {service: web, "+settings+"}}"), metav1.DryRunAll)
-		_, helmErr := requireHelm(t).Template(t.Context(), recommendedValues, "--values", writeValuesFile(t, "controller: {evictServers: true, derivedSettings: {"+settings+"}}"))
+		_, helmErr := requireHelm(t).Template(t.Context(), "--values", writeValuesFile(t, "controller: {evictServers: true, derivedSettings: {"+settings+"}}"))
 		if (apiErr == nil) != isValid || (helmErr == nil) != isValid || !isValid && !strings.Contains(helmErr.Error(), ": it must be ") {
 			t.Errorf("%s\nthe API server says: %v\nHelm says: %v", settings, apiErr, helmErr)
 		}
@@ -104,7 +128,7 @@ func TestControllerCanSetOnlyTheModeForNodes(t *testing.T) {
 	isRefused := func(err error) bool { return err != nil && strings.Contains(err.Error(), "may only change and delete") }
 	const advise = `"spec": {"nodes": {"failover": {"mode": "Advise"}}}`
 	harness.Eventually(t, "the controller can set the mode without watchServices", func() bool { return patch(releaseNamespace, "{"+advise+"}") == nil })
-	c.applyNamedObjects(t, renderChart(t, recommendedValues), "rollcall-controller."+releaseNamespace, "rollcall-deriver."+releaseNamespace)
+	c.applyNamedObjects(t, renderDefaults(t, "--set", "controller.nodeFailover=Advise"), "rollcall-controller."+releaseNamespace, "rollcall-deriver."+releaseNamespace)
 	harness.Eventually(t, "the controller can set the mode, but not that of another installation", func() bool {
 		return isRefused(patch(other, "{"+advise+"}")) && patch(releaseNamespace, "{"+advise+"}") == nil
 	})
