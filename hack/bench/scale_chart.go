@@ -26,7 +26,7 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
-// renderedChart is the chart with the recommended values, but in the full profile, which is the one for large clusters.
+// renderedChart is the chart in the full profile, which is the one for large clusters.
 type renderedChart struct {
 	// objects are the roles, the admission policies and the ConfigMap of the installation.
 	objects []*unstructured.Unstructured
@@ -41,7 +41,7 @@ func renderChart(ctx context.Context) (c renderedChart, err error) {
 	if err != nil {
 		return c, err
 	}
-	text, err := h.Template(ctx, "--values", filepath.Join(h.ChartDir(), "recommended.yaml"), "--set", "profile=full",
+	text, err := h.Template(ctx, "--set", "profile=full",
 		"--kube-version", "1.37.0", "--api-versions", "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy")
 	if err != nil {
 		return c, err

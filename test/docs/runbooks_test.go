@@ -106,7 +106,7 @@ func TestRunbooksFindTheirObjectsInBothProfiles(t *testing.T) {
 	for _, profile := range []string{"small", "full"} {
 		t.Run(profile, func(t *testing.T) {
 			t.Parallel()
-			runShell, blocks := shellWithRecommendedValues(t, profile), readCodeBlocks(t)
+			runShell, blocks := shellWithProfile(t, profile), readCodeBlocks(t)
 			for _, p := range docs.Runbooks() {
 				if profile == "small" {
 					p = p.InSmallProfile()
@@ -121,14 +121,14 @@ func TestRunbooksFindTheirObjectsInBothProfiles(t *testing.T) {
 	}
 }
 
-// shellWithRecommendedValues starts an API server of its own, because the profiles use the same names.
-func shellWithRecommendedValues(t *testing.T, profile string) func(commands, input string) string {
+// shellWithProfile starts an API server of its own, because the profiles use the same names.
+func shellWithProfile(t *testing.T, profile string) func(commands, input string) string {
 	t.Helper()
 	h, err := helm.Find()
 	if err != nil {
 		t.Skip(err)
 	}
-	manifest, err := h.Template(t.Context(), "--no-hooks", "-f", filepath.Join(h.ChartDir(), "recommended.yaml"), "--set", "profile="+profile)
+	manifest, err := h.Template(t.Context(), "--no-hooks", "--set", "profile="+profile)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,7 +46,7 @@ func (env *testEnv) testInvalidInstallsFail(t *testing.T) {
 		{"etcd members that can't agree", []string{"--namespace", "elsewhere", "--set", "etcd.members=2"}, "value must be one of 1, 3, 5"},
 		{"etcd of two kinds", []string{"--namespace", "elsewhere", "--set", "etcd.ephemeral=true,etcd.endpoints={https://etcd.example.com:2379}"}, "give only one of the two"},
 		{"a volume too small", []string{"--namespace", "elsewhere", "--set", "etcd.storage.size=1Gi"}, "make it a fifth larger than the quota at least"},
-		{"one address for all servers", []string{"--namespace", "elsewhere", "--set", "server.advertise=mqtt.example.com:8883"}, "it must lead to one of them"},
+		{"one address for all servers", []string{"--namespace", "elsewhere", "--set", "profile=full,server.advertise=mqtt.example.com:8883"}, "it must lead to one of them"},
 		{"cert-manager where there is none", []string{"--namespace", "elsewhere", "--set", "certificates.provider=certManager"}, "install cert-manager first"},
 		{"a second installation in the namespace", []string{"--namespace", rollcallNamespace, "--set", "crds.enabled=false"}, "a namespace holds one"},
 		{"a second default installation", []string{"--namespace", "elsewhere"}, "set installation.default=false and crds.enabled=false"},

@@ -24,7 +24,7 @@ var trailingGrepPattern = regexp.MustCompile(`\| grep [^|]+\n?$`)
 // page, run for example: hack/e2e test '^TestDocs$/operations'
 func TestDocs(t *testing.T) {
 	env := requireCluster(t)
-	env.installDefaultChart(t, "--set", "agent.sever.enabled=true") // kubectl presence check fails without it
+	env.installFullProfile(t, "--set", "agent.sever.enabled=true") // kubectl presence check fails without it
 	env.heartbeatClients = &heartbeatClients{env: env}
 	for _, namespace := range []string{"im", "shop", "rollcall-b"} {
 		t.Cleanup(func() {

@@ -107,7 +107,7 @@ var guideSteps = []guideStep{
 	{"install.md", "helm uninstall", "Cleaned up"},
 	{"install.md", "kubectl delete pvc", ""},
 	{code: "kubectl delete namespace shop --wait=false && kubectl delete namespace rollcall-system && kubectl create namespace rollcall-system"},
-	{"gitops.md", "helm template rollcall charts/rollcall -n rollcall-system -f", ""},
+	{"gitops.md", "helm template rollcall charts/rollcall -n rollcall-system --set profile", ""},
 	awaitRollcall,
 	{"gitops.md", "helm template rollcall charts/rollcall -n rollcall-system --set crds", "Cleaned up"},
 }

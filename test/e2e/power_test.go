@@ -73,7 +73,7 @@ func TestPower(t *testing.T) {
 	}
 	env := requireCluster(t)
 	env.requireFaultInjector(t)
-	env.installDefaultChart(t)
+	env.installFullProfile(t)
 	env.startClientsAndWatchers(t)
 	env.runScenario(t, "an agent is stopped where port 10250 is closed", testAgentStopped)
 	env.runScenario(t, "gossip is blocked over UDP", testGossipUDPBlocked)

@@ -28,7 +28,7 @@ const (
 	firstServerPod = "rollcall-server-0"
 )
 
-// TestRunbooks runs the commands of the runbooks on the recommended installation. TestDocs runs them in the full
+// TestRunbooks runs the commands of the runbooks on the default installation. TestDocs runs them in the full
 // profile.
 func TestRunbooks(t *testing.T) {
 	env := requireCluster(t)
@@ -41,7 +41,7 @@ func TestRunbooks(t *testing.T) {
 	if _, err := env.runCommand(t.Context(), "", "env", "GOBIN="+tools, "go", "install", crictlPackage); err != nil {
 		t.Fatal(err)
 	}
-	env.installRecommended(t)
+	env.installDefaults(t)
 	if err := env.applyManifest(t.Context(), docs.RunbookManifests); err != nil {
 		t.Fatal(err)
 	}
@@ -119,8 +119,8 @@ func (env *testEnv) mustGetFirstServerPod(t *testing.T) *corev1.Pod {
 	return pod
 }
 
-// installRecommended installs the chart with the recommended values, until the test ends.
-func (env *testEnv) installRecommended(t *testing.T) {
+// installDefaults installs the chart with its default values, until the test ends.
+func (env *testEnv) installDefaults(t *testing.T) {
 	t.Helper()
 	t.Cleanup(func() {
 		if *keepOnFailure && t.Failed() {
@@ -139,7 +139,7 @@ func (env *testEnv) installRecommended(t *testing.T) {
 		}
 	})
 	chart, began := filepath.Join(env.repoRoot, "charts", "rollcall"), time.Now()
-	args := []string{"install", releaseName, chart, "--namespace", rollcallNamespace, "--create-namespace", "--wait", "-f", filepath.Join(chart, "recommended.yaml")}
+	args := []string{"install", releaseName, chart, "--namespace", rollcallNamespace, "--create-namespace", "--wait"}
 	if _, err := env.runCommand(t.Context(), "", env.helm, append(args, helmArgsFromFlags(t)...)...); err != nil {
 		t.Fatal(err)
 	}

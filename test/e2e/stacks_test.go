@@ -80,7 +80,7 @@ spec:
 `))
 
 // TestStacks follows docs/stacks.md, deadlocks servers, and reads their stacks as `why` says. It needs the lab. With
-// -installed, Rollcall must have the recommended values.
+// -installed, Rollcall must have the default values.
 func TestStacks(t *testing.T) {
 	env := requireCluster(t)
 	env.requireFaultInjector(t)
@@ -96,7 +96,7 @@ func TestStacks(t *testing.T) {
 		})
 	}
 	if !*useExistingInstall {
-		env.mustRunScript(t, "helm install rollcall charts/rollcall -n rollcall-system --create-namespace -f charts/rollcall/recommended.yaml --wait")
+		env.mustRunScript(t, "helm install rollcall charts/rollcall -n rollcall-system --create-namespace --wait")
 		undoLater("helm uninstall rollcall -n rollcall-system --wait")
 	}
 	env.mustRunScript(t, fmt.Sprintf("kubectl create namespace %s; kubectl label namespace %[1]s pod-security.kubernetes.io/enforce=restricted", stacksNamespace))

@@ -15,7 +15,7 @@ import (
 // Rollcall.
 func TestFaults(t *testing.T) {
 	env := requireCluster(t)
-	env.installDefaultChart(t, "--set", "server.http.enabled=true")
+	env.installFullProfile(t, "--set", "server.http.enabled=true")
 	t.Run("strangers-read-nothing", env.testStrangersReadNothing)
 	env.startClientsAndWatchers(t)
 	env.lookups = env.newLookupBackEnd(t)
@@ -108,11 +108,15 @@ func (env *testEnv) installedImage(t *testing.T) string {
 	return env.getRollcallPod(t, releaseName+"-server-0").Spec.Containers[0].Image
 }
 
-// installDefaultChart installs the chart with its default values and records how long it takes. When the test
-// ends, it uninstalls the chart. Only values, and the flags -image and -set, change the defaults.
-func (env *testEnv) installDefaultChart(t *testing.T, values ...string) {
+// fullProfileValues give each part pods of its own. The tests of heartbeat servers need no severer and no Presences of Services.
+const fullProfileValues = "profile=full,agent.sever.enabled=false,agent.sever.handover=false,controller.watchServices=false"
+
+// installFullProfile installs the chart with fullProfileValues and records how long it takes. When the test
+// ends, it uninstalls the chart. values, and the flags -image and -set, take precedence.
+func (env *testEnv) installFullProfile(t *testing.T, values ...string) {
 	t.Helper()
 	began := time.Now()
+	values = append([]string{"--set", fullProfileValues}, values...)
 	took := env.installChart(t, values...)
 	t.Logf("helm install with the values %q took %s. Everything was Ready after %s", values, formatSeconds(took), formatSeconds(time.Since(began)))
 	if out, err := env.runCommand(t.Context(), "", env.helm, "test", releaseName, "--namespace", rollcallNamespace); err != nil {

@@ -72,14 +72,14 @@ func runGuideCommands(t *testing.T, text, dir string, env ...string) {
 	}
 }
 
-// renderServers returns the pod and the Service of the heartbeat servers, with the recommended values and more.
+// renderServers returns the pod and the Service of the heartbeat servers.
 func renderServers(t *testing.T, helmArgs ...string) (corev1.PodSpec, corev1.ServiceSpec) {
 	t.Helper()
 	h, err := helm.Find()
 	if err != nil {
 		t.Skip(err)
 	}
-	manifests := strings.Split(must(h.Template(t.Context(), append([]string{"-f", h.ChartDir() + "/recommended.yaml"}, helmArgs...)...))(t), "\n---\n")
+	manifests := strings.Split(must(h.Template(t.Context(), helmArgs...))(t), "\n---\n")
 	decode := func(kind, name string, object any) {
 		i := slices.IndexFunc(manifests, func(m string) bool { return strings.Contains(m, "kind: "+kind+"\nmetadata:\n  name: "+name+"\n") })
 		if i < 0 {

@@ -65,7 +65,7 @@ func runHelmCommands(t *testing.T, c *cluster) {
 	if _, err := c.tryHelm(t, "install", "rollcall", chart, "--set", "logLevel=loud"); err == nil || !strings.Contains(err.Error(), "logLevel") {
 		t.Fatalf("got %v, want the schema to refuse logLevel", err)
 	}
-	c.helm(t, "install", "rollcall", chart, "--create-namespace", "--set", "profile=small,observeOnly=true")
+	c.helm(t, "install", "rollcall", chart, "--create-namespace", "--set", "observeOnly=true")
 	waitForAdmissionPolicies(t, c)
 
 	_, err := c.testRelease(t, "rollcall-check")

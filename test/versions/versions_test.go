@@ -69,8 +69,8 @@ func testProfiles(t *testing.T, version, apiServerPath string) {
 				t.Fatalf("the API server has the version %s", info.GitVersion)
 			}
 			c.createDefaultStorageClass(t)
-			// Hooks would wait for pods, so the API server only checks them.
-			c.helm(t, "install", "rollcall", filepath.Join(repoRoot, "charts", "rollcall"), "--create-namespace", "--no-hooks", "--set", "profile="+profile)
+			// Hooks would wait for pods, so the API server only checks them. Readiness gates add policies to check.
+			c.helm(t, "install", "rollcall", filepath.Join(repoRoot, "charts", "rollcall"), "--create-namespace", "--no-hooks", "--set", "controller.readinessGates=true,profile="+profile)
 			checkHooks(t, c)
 
 			waitForAdmissionPolicies(t, c)

@@ -22,10 +22,10 @@ const (
 	// recommended is the command in the README.
 	recommended  installation = "recommended"
 	notInstalled installation = "none"
-	// withExtras are the Helm values with which Rollcall may restart pods and hand requests over, and watches all Services.
-	withExtras installation = "controller.evictServers=true,controller.watchServices=true,agent.sever.handover=true"
-	// withoutTolerations has handover, and keeps agents and severers off nodes with a taint.
-	withoutTolerations installation = "agent.sever.handover=true,agent.tolerations=null"
+	// withExtras are the Helm values with which Rollcall may restart pods, and watches all Services.
+	withExtras installation = "controller.evictServers=true,controller.watchServices=true"
+	// withoutTolerations keeps agents and severers off nodes with a taint.
+	withoutTolerations installation = "agent.tolerations=null"
 	// lastRelease is the chart and the image that hack/e2e has built in bin/e2e-release.
 	lastRelease installation = "released"
 	// unknownInstallation must be replaced before the next case.
@@ -33,7 +33,11 @@ const (
 )
 
 // basicInstall is the command to which the installations add their values. It also works with the last release.
-const basicInstall = "helm install rollcall charts/rollcall -n " + systemNamespace + " --create-namespace --set profile=small,agent.sever.handover=true --wait"
+const basicInstall = "helm install rollcall charts/rollcall -n " + systemNamespace + " --create-namespace --wait --set " + basicValues
+
+// basicValues leave all settings to the Presences of the cases, and allow handover and readiness gates.
+const basicValues = "profile=small,agent.sever.enabled=true,agent.sever.handover=true,controller.readinessGates=true," +
+	"controller.watchServices=false,controller.derivedSettings=null,controller.preStopSeconds=0"
 
 // profile is the chart's value of that name.
 type profile int
@@ -42,11 +46,6 @@ const (
 	small profile = iota
 	full
 )
-
-// helmValues returns the values for a profile with the severer.
-func (p profile) helmValues() string {
-	return [...]string{small: "profile=small", full: "profile=full,agent.sever.enabled=true"}[p]
-}
 
 // rank is the order in which the installations get their turn.
 func (i installation) rank() int {
@@ -73,8 +72,8 @@ func (c *cluster) install(ctx context.Context, want installation, tc *testCase) 
 		command, ownValues = inReadme, ""
 	}
 	c.installed, c.installedProfile = want, tc.profile
-	if tc.profile != small {
-		command += " --set " + tc.profile.helmValues()
+	if tc.profile == full {
+		command += " --set profile=full"
 	}
 	if want == lastRelease {
 		command = "cd bin/e2e-release && " + command + " --set image.tag=released"
@@ -85,7 +84,7 @@ func (c *cluster) install(ctx context.Context, want installation, tc *testCase) 
 			}
 		}
 	}
-	if tc.profile == full { // only the small profile acts on failed nodes by default
+	if want != recommended || tc.profile == full { // by default, Rollcall only advises on failed nodes
 		command += fmt.Sprintf(`
 kubectl wait presence/nodes -n %[1]s --for create
 kubectl patch presence nodes -n %[1]s --type merge -p '{"spec": {"nodes": {"failover": {"mode": "Automatic"}}}}'`, systemNamespace)
@@ -119,10 +118,11 @@ func (c *cluster) podsWith(ctx context.Context, part string) ([]corev1.Pod, erro
 	return c.ownPods(ctx, part)
 }
 
-// startUpgrade begins to upgrade the last release to this checkout. It doesn't wait for the new pods.
+// startUpgrade begins to upgrade the last release to this checkout. It doesn't wait for the new pods. It passes
+// no values, because the chart must keep the profile and the severer by itself.
 func startUpgrade(ctx context.Context, s *side) error {
 	s.installed = unknownInstallation
-	return s.run(ctx, "helm upgrade rollcall charts/rollcall -n %s --set %s", systemNamespace, s.installedProfile.helmValues())
+	return s.run(ctx, "helm upgrade rollcall charts/rollcall -n %s --reset-values", systemNamespace)
 }
 
 // waitForUpgrade waits until all of Rollcall's pods are new.
