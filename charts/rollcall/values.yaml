@@ -352,7 +352,7 @@ rbac:
 endpointSlices:
   # -- What keeps a failed pod out of service in its EndpointSlices. `Policy`: a MutatingAdmissionPolicy (Kubernetes 1.36). `Webhook`: the controllers. `Off`: nothing, so pods need the label or the readiness gate. `auto`: `Policy` if the cluster supports it, otherwise `Webhook`; `Off` without `admissionPolicy.enabled`.
   admission: auto
-  # -- Port of the webhook in the controllers' pods. The API server must be able to reach it. The default is the kubelet's port, which firewalls such as that of a private GKE cluster leave open.
+  # -- Port of the webhooks in the controllers' pods, for EndpointSlices and for the `preStop` hook. The API server must be able to reach it. The default is the kubelet's port, which firewalls such as that of a private GKE cluster leave open.
   webhookPort: 10250
 
 admissionPolicy:

@@ -138,7 +138,7 @@ func controllerCommand() *cobra.Command {
 	f.StringVar(&o.nodeFailoverMode, "node-failover-mode", "", "keep nodes.failover.mode of the Presence nodes at this `mode`: Automatic, Advise or Off")
 	f.StringVar(&o.derivedSettings, "derived-settings", "", "settings of the derived Presences in mode Automatic: failover, followEndpoints, overload and rebalance of spec.servers, as `JSON`")
 	f.BoolVar(&o.watchServices, "watch-services", false, "derive a Presence from each Service. It advises, unless the label rollcall.dev/mode of the Service or its namespace is Automatic or Off")
-	f.DurationVar(&o.preStopDelay, "prestop-delay", 0, "length of the preStop hook that the chart's MutatingAdmissionPolicy or the webhook adds to new pods of labelled Services; 0: none")
+	f.DurationVar(&o.preStopDelay, "prestop-delay", 0, "length of the preStop hook that the webhook adds to new pods of labelled Services; 0: none")
 	f.BoolVar(&o.observeOnly, "observe-only", false, "only record what would be done, whatever the modes of Presences say. Rollcall's own heartbeat servers still fail over")
 	f.StringVar(&o.replicaID, "id", hostname, "`name` of this replica's pod, and its name in the election of the leader")
 	f.StringVar(&o.readers, "readers", "", "`namespaces`, IP addresses and CIDRs that may read recordings and evidence directly from --http, comma separated. Others must go through the API server")

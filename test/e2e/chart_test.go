@@ -119,7 +119,6 @@ func (env *testEnv) uninstallChart(t *testing.T) {
 // allowedLeftoverPattern matches objects that may remain after an uninstall: those that are documented, and
 // those that every namespace has.
 var allowedLeftoverPattern = regexp.MustCompile(`^(configmap/kube-root-ca.crt|serviceaccount/default|persistentvolumeclaim/data-.*|(presence|failover).rollcall.dev/.*` +
-	`|mutatingadmissionpolicy(binding)?.admissionregistration.k8s.io/rollcall-cache-.*` +
 	`|customresourcedefinition.apiextensions.k8s.io/.*|apiservice.apiregistration.k8s.io/.*|namespace/.*|event.*)$`)
 
 // leftoverObjects lists objects that should be deleted: all in Rollcall's namespace, and cluster-scoped ones with

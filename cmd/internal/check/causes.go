@@ -107,8 +107,9 @@ func (c *checker) explainNotDiverted(ctx context.Context, isAnnotated bool) erro
 	case isAnnotated && hasWebhook:
 		port := listenAddress[strings.LastIndexByte(listenAddress, ':')+1:]
 		return &fault{
-			cause: "The API server doesn't reach Rollcall's webhook on port " + port + " of the controllers' pods, so the hung pod stays in its Service.",
-			fix: "Open that port from the control plane to the pods, or set the Helm value endpointSlices.webhookPort to an open one. " +
+			cause: "The API server probably doesn't reach Rollcall's webhook on port " + port + " of the controllers' pods, so the hung pod stays in its Service.",
+			fix: "If the cluster has the MutatingAdmissionPolicy rollcall-out-of-service, the webhook isn't the cause: run helm upgrade to restore its binding. " +
+				"Otherwise open that port from the control plane to the pods, or set the Helm value endpointSlices.webhookPort to an open one. " +
 				"If the control plane reaches no pods, as on EKS with an overlay network, run kubectl presence adopt for your Services, or upgrade to Kubernetes 1.36.",
 		}
 	case isAnnotated:

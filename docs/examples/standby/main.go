@@ -3,7 +3,7 @@
 // primary. If the old primary was only suspended and resumes, the ledger refuses its writes,
 // because its token is older.
 //
-//	standby -id pair-a -other pair-b -ledger http://ledger:8080
+//	standby -id pair:a -other pair:b -ledger http://ledger:8080
 //
 // docs/mqtt-clients.md shows the volumes and the permission that its pod needs.
 package main
