@@ -79,11 +79,8 @@ type Config struct {
 	// DivertsInSlices is true if an admission policy or webhook marks endpoints as not ready while an
 	// annotation of their EndpointSlice lists their pods: see v1alpha1.OutOfServiceAnnotation.
 	DivertsInSlices bool
-	// NodeFailover enables automatic failover in the default Presence that tracks nodes, when that Presence
-	// is created. An existing Presence isn't changed.
-	NodeFailover bool
-	// NodeFailoverMode overrides NodeFailover unless it is empty. The leader keeps that Presence in this mode, also
-	// if a user changes it.
+	// NodeFailoverMode is the mode in which the leader keeps the default Presence that tracks nodes, also if a user
+	// changes it. If it is empty, that Presence starts in mode Advise.
 	NodeFailoverMode v1alpha1.FailoverMode
 	// WatchServices gives each Service a derived Presence. Without it, the leader deletes the derived ones.
 	WatchServices bool

@@ -53,11 +53,7 @@ func (l leaderTask) run(ctx context.Context) error {
 
 // ensureDefaultPresences creates the default Presences.
 func (c *Controllers) ensureDefaultPresences(ctx context.Context) error {
-	ensure := defaults.Ensure
-	if c.cfg.NodeFailover && c.cfg.NodeFailoverMode == "" {
-		ensure = defaults.EnsureWithNodeFailover
-	}
-	if err := ensure(ctx, c.manager.GetClient(), c.apiRetrier, c.cfg.Logger, c.cfg.Namespace); err != nil && ctx.Err() == nil {
+	if err := defaults.Ensure(ctx, c.manager.GetClient(), c.apiRetrier, c.cfg.Logger, c.cfg.Namespace); err != nil && ctx.Err() == nil {
 		c.cfg.Logger.Error("The default Presences could not be created", "error", err)
 	}
 	return nil

@@ -30,19 +30,7 @@ const (
 // Ensure creates the default Presences that don't exist yet. If the API server doesn't answer, it
 // tries again until the context ends.
 func Ensure(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string) error {
-	return createIfMissing(ctx, c, r, logger, newServersPresence(namespace), newNodesPresence(namespace))
-}
-
-// EnsureWithNodeFailover is like Ensure, but if it creates the Presence that tracks nodes, it sets the
-// failover mode to Automatic.
-func EnsureWithNodeFailover(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string) error {
-	automatic := newNodesPresence(namespace)
-	automatic.Spec.Nodes.Failover.Mode = v1alpha1.ModeAutomatic
-	return createIfMissing(ctx, c, r, logger, newServersPresence(namespace), automatic)
-}
-
-func createIfMissing(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, presences ...*v1alpha1.Presence) error {
-	for _, p := range presences {
+	for _, p := range []*v1alpha1.Presence{newServersPresence(namespace), newNodesPresence(namespace)} {
 		err := r.Do(ctx, "defaultPresence", func(ctx context.Context) error { return c.Create(ctx, p.DeepCopy()) })
 		switch {
 		case apierrors.IsAlreadyExists(err):

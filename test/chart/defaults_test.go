@@ -103,7 +103,11 @@ func TestValuesOfTheFullProfileChooseIt(t *testing.T) {
 func TestTheDefaultProfileUsesAnEtcdElsewhere(t *testing.T) {
 	t.Parallel()
 	const endpoint = "https://etcd.example.com:2379"
-	containers := longRunningContainers(t, renderDefaults(t, "--set", "etcd.endpoints={"+endpoint+"}"), "StatefulSet", "rollcall-server")
+	r := renderDefaults(t, "--set", "etcd.endpoints={"+endpoint+"}")
+	if r.hasObject("RoleBinding", "rollcall-member") {
+		t.Error("the controller may delete pods, although none has an etcd")
+	}
+	containers := longRunningContainers(t, r, "StatefulSet", "rollcall-server")
 	if len(containers) != 2 {
 		t.Errorf("the pods have %d containers, want a heartbeat server and a controller", len(containers))
 	}

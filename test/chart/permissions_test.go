@@ -58,7 +58,7 @@ func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 		{"controller", []string{"patch rollcall.dev/presences/status", "create rollcall.dev/failovers", "patch /pods", "watch networking.k8s.io/ingresses", "watch discovery.k8s.io/endpointslices", "patch discovery.k8s.io/endpointslices", "update /configmaps " + releaseNamespace, "get /pods/proxy " + releaseNamespace},
 			[]string{"patch rollcall.dev/failovers", "patch /services", "create discovery.k8s.io/endpointslices", "delete discovery.k8s.io/endpointslices"}},
 		{"server", []string{"watch rollcall.dev/presences", "create authorization.k8s.io/subjectaccessreviews"}, []string{"list /pods", "list /nodes", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
-		{"agent", []string{"watch rollcall.dev/presences", "watch /pods", "watch /configmaps " + releaseNamespace}, []string{"patch /pods", "update /configmaps " + releaseNamespace, "list /services", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
+		{"agent", []string{"watch rollcall.dev/presences", "watch /pods " + releaseNamespace, "watch /configmaps " + releaseNamespace}, []string{"list /pods", "patch /pods", "update /configmaps " + releaseNamespace, "list /services", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
 		{"sever", []string{"watch rollcall.dev/failovers", "patch rollcall.dev/failovers/status"}, []string{"patch /pods", "create rollcall.dev/failovers", "patch rollcall.dev/presences/status"}},
 	} {
 		t.Run(tt.component, func(t *testing.T) {

@@ -28,8 +28,6 @@ func (m *memo[T]) get(key string, compute func() (T, error)) (T, error) {
 const (
 	baseValues      = "--values=testdata/base.yaml"
 	recommendedFile = "../../charts/rollcall/recommended.yaml"
-	// recommendedValues undo baseValues.
-	recommendedValues = "--values=" + recommendedFile + ",testdata/small.yaml"
 )
 
 // renderChart is like renderDefaults, but starts from baseValues: the full profile without optional features.

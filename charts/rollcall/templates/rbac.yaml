@@ -1,9 +1,10 @@
 {{- /* config/rbac has the roles; hack/chart copies them. */}}
+{{- $hasMembers := and (include "rollcall.small" . | eq "true") (include "rollcall.etcd.own" . | eq "true") }}
 {{- range splitList "\n---\n" (.Files.Get "files/roles.yaml") }}
 {{- $role := fromYaml . }}
 {{- $name := trimPrefix "rollcall-" $role.metadata.name }}
 {{- $part := list $ $name }}
-{{- if and (or (ne $name "sever") (include "rollcall.severs" $)) (or (ne $name "tainter") $.Values.controller.taintNodes) (or (ne $name "deriver") $.Values.controller.watchServices) (or (ne $name "marker") (include "rollcall.marksNodes" $)) (or (ne $name "evicter") $.Values.controller.evictServers) (or (ne $name "gatekeeper") (include "rollcall.gates" $)) (or (ne $name "diverter") (include "rollcall.slices.admission" $)) (or (ne $name "workload-reader") (include "rollcall.prestop.admission" $)) (or (ne $name "member") (include "rollcall.small" $)) }}
+{{- if and (or (ne $name "sever") (include "rollcall.severs" $)) (or (ne $name "tainter") $.Values.controller.taintNodes) (or (ne $name "deriver") $.Values.controller.watchServices) (or (ne $name "marker") (include "rollcall.marksNodes" $)) (or (ne $name "evicter") $.Values.controller.evictServers) (or (ne $name "gatekeeper") (include "rollcall.gates" $)) (or (ne $name "diverter") (include "rollcall.slices.admission" $)) (or (ne $name "workload-reader") (include "rollcall.prestop.admission" $)) (or (ne $name "member") $hasMembers) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -61,7 +62,7 @@ subjects:
   {{- range $part := concat (list "agent" "server" "controller") (ternary (list "sever") list (and (include "rollcall.severs" . | eq "true") .Values.agent.sever.askKernel)) }}
   - {kind: ServiceAccount, name: {{ include "rollcall.name" (list $ $part) }}, namespace: {{ $.Release.Namespace }}}
   {{- end }}
-{{- range $role := concat (list "keeper" "prober") (ternary (list "member") list (include "rollcall.small" . | eq "true")) }}
+{{- range $role := concat (list "keeper" "prober") (ternary (list "member") list $hasMembers) }}
 {{- $part := list $ $role }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

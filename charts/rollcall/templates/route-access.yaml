@@ -12,6 +12,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   {{- include "rollcall.clusterMetadata" $reviewer | nindent 2 }}
+  {{- include "rollcall.beforeAll" . | nindent 2 }}
 rules:
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
   - {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
@@ -20,6 +21,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   {{- include "rollcall.clusterMetadata" $reviewer | nindent 2 }}
+  {{- include "rollcall.beforeAll" . | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "rollcall.clusterName" $reviewer }}}
 subjects:
   {{- range uniq $accounts }}
@@ -31,6 +33,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   {{- include "rollcall.clusterMetadata" $relay | nindent 2 }}
+  {{- include "rollcall.beforeAll" . | nindent 2 }}
 rules:
   - {nonResourceURLs: [/metrics, /requests], verbs: [get]}
 ---
@@ -38,6 +41,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   {{- include "rollcall.clusterMetadata" $relay | nindent 2 }}
+  {{- include "rollcall.beforeAll" . | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "rollcall.clusterName" $relay }}}
 subjects:
   - {kind: ServiceAccount, name: {{ include "rollcall.account" $controller }}, namespace: {{ .Release.Namespace }}}
