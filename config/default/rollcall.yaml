@@ -9,11 +9,33 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: priority
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 value: 900000000
 preemptionPolicy: Never
 description: Rollcall, which must outlive what it watches
+---
+# Source: rollcall/templates/agent/sever.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: rollcall-sever
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: sever
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: rollcall
+      app.kubernetes.io/instance: rollcall
+      app.kubernetes.io/component: sever
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 8080}]
 ---
 # Source: rollcall/templates/networkpolicies.yaml
 apiVersion: networking.k8s.io/v1
@@ -25,17 +47,17 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/name: rollcall
       app.kubernetes.io/instance: rollcall
-      app.kubernetes.io/component: controller
+      app.kubernetes.io/component: server
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 8080}]
+    - ports: [{port: 8090}]
     # No selector matches the API server. The webhook only computes an answer from the request.
     - ports: [{port: 10250}]
 ---
@@ -49,8 +71,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   podSelector:
     matchLabels:
@@ -73,8 +95,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   podSelector:
     matchLabels:
@@ -102,15 +124,15 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/name: rollcall
       app.kubernetes.io/instance: rollcall
-      app.kubernetes.io/component: etcd
-  policyTypes: [Ingress, Egress]
+      app.kubernetes.io/component: server
+  policyTypes: [Ingress]
   ingress:
     # Clients.
     - ports: [{port: 2379}]
@@ -142,61 +164,9 @@ spec:
             matchLabels:
               app.kubernetes.io/name: rollcall
               app.kubernetes.io/instance: rollcall
-              app.kubernetes.io/component: etcd
+              app.kubernetes.io/component: server
     # Metrics and health.
     - ports: [{port: 2381}]
-  egress:
-    - ports: [{port: 2379}, {port: 2380}]
-      to:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: rollcall
-              app.kubernetes.io/instance: rollcall
-              app.kubernetes.io/component: etcd
-    # DNS.
-    - ports: [{port: 53}, {port: 53, protocol: UDP}]
----
-# Source: rollcall/templates/controller/deployment.yaml
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: rollcall-controller
-  namespace: rollcall-system
-  labels:
-    app.kubernetes.io/name: rollcall
-    app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
-spec:
-  maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: rollcall
-      app.kubernetes.io/instance: rollcall
-      app.kubernetes.io/component: controller
----
-# Source: rollcall/templates/etcd/statefulset.yaml
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: rollcall-etcd
-  namespace: rollcall-system
-  labels:
-    app.kubernetes.io/name: rollcall
-    app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
-spec:
-  maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: rollcall
-      app.kubernetes.io/instance: rollcall
-      app.kubernetes.io/component: etcd
 ---
 # Source: rollcall/templates/server/statefulset.yaml
 apiVersion: policy/v1
@@ -208,8 +178,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -229,22 +199,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
----
-# Source: rollcall/templates/etcd/statefulset.yaml
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: rollcall-etcd
-  namespace: rollcall-system
-  labels:
-    app.kubernetes.io/name: rollcall
-    app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
-automountServiceAccountToken: false
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: v1
@@ -256,22 +212,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
-  annotations: {argocd.argoproj.io/sync-wave: "-1"}
----
-# Source: rollcall/templates/rbac.yaml
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: rollcall-server
-  namespace: rollcall-system
-  labels:
-    app.kubernetes.io/name: rollcall
-    app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -284,8 +226,22 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: rollcall-sever
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: sever
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/installation.yaml
@@ -301,10 +257,18 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 data:
   release: rollcall
+  # An upgrade keeps these where the values say "auto".
+  features: |
+    profile: small
+    severer: true
+    handover: true
+    watchServices: true
+    preStop: true
+    readinessGates: false
 ---
 # Source: rollcall/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -318,8 +282,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: crds
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   group: rollcall.dev
   names:
@@ -939,6 +903,24 @@ spec:
                           How long a pod must have been silent. If the pod sent anything on any connection in this time, all
                           its connections stay open.
                         type: string
+                      sparesDelivered:
+                        description: Those of the addresses whose connections stay open
+                          if the pod has received a request, and not answered it.
+                        items:
+                          maxLength: 64
+                          type: string
+                        maxItems: 4096
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      sparesWaiting:
+                        description: Those of the addresses whose connections stay open
+                          if a client waits on them.
+                        items:
+                          maxLength: 64
+                          type: string
+                        maxItems: 4096
+                        type: array
+                        x-kubernetes-list-type: atomic
                     required:
                     - addresses
                     - renewedAt
@@ -1078,7 +1060,7 @@ spec:
                     type: string
                   runningRequestsAfter:
                     description: 'The same for a request that the server has read. Absent:
-                      60s.'
+                      60s for a GET or a HEAD. The others stay open.'
                     type: string
                   stuckAfter:
                     description: |-
@@ -1172,8 +1154,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: crds
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   group: rollcall.dev
   names:
@@ -1449,9 +1431,10 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       severAfter:
                         description: |-
-                          How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
-                          Presence in mode Automatic get 4s instead, or 8s on a frozen node. If a pod's Presence sets a longer
-                          servers.failover.sever.after, that time applies.
+                          How long the node must be silent before all connections are closed, also those with a running request. If a
+                          pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s. If a pod has
+                          a Presence in mode Automatic, its idle connections close after 4s, or 8s on a frozen node. If the node is
+                          only cut off or frozen, requests get the deadlines of servers.failover.sever.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -1726,8 +1709,9 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           runningRequestsAfter:
                             description: |-
-                              The deadline for requests that the server has read, if it is longer than sever.after. At most 1h.
-                              Absent: 60s. Not for heartbeat servers.
+                              The deadline for requests that the server has read, if it is longer than sever.after. Such a request
+                              can still run after its reset, and overwrite newer data. At most 1h. Absent: a GET or a HEAD gets 60s,
+                              and all others stay open. Not for heartbeat servers.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -3485,12 +3469,12 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
-    resourceNames: [rollcall-out-of-service.rollcall-system]
+    resourceNames: [rollcall-out-of-service.rollcall-system,zzzz-rollcall-prestop.rollcall-system]
     verbs: [get, patch]
 ---
 # Source: rollcall/templates/installation.yaml
@@ -3505,9 +3489,27 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 rules: []
+---
+# Source: rollcall/templates/prestop/permission.yaml
+# The leader keeps a copy of the webhook for pods, which names the namespaces with labelled Services.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-namespace-selector.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: namespace-selector
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+rules:
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingwebhookconfigurations]
+    resourceNames: [zzzz-rollcall-prestop.rollcall-system]
+    verbs: [list, watch, patch]
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3518,8 +3520,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3633,8 +3635,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3654,13 +3656,62 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
+  name: rollcall-deriver.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: deriver
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+rules:
+  - apiGroups:
+    - rollcall.dev
+    resources:
+    - presences
+    verbs:
+    - patch
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-workload-reader.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: workload-reader
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+rules:
+  - apiGroups:
+    - apps
+    resources:
+    - deployments
+    - statefulsets
+    verbs:
+    - get
+    - list
+    - watch
+  - apiGroups:
+    - apps
+    resources:
+    - replicasets
+    verbs:
+    - get
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
   name: rollcall-keeper.rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3699,13 +3750,34 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
+  name: rollcall-member.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: member
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+rules:
+  - apiGroups:
+    - ""
+    resources:
+    - pods
+    verbs:
+    - get
+    - delete
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
   name: rollcall-server.rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3753,8 +3825,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3768,7 +3840,6 @@ rules:
   - apiGroups:
     - ""
     resources:
-    - pods
     - nodes
     verbs:
     - get
@@ -3784,8 +3855,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: prober
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3795,6 +3866,77 @@ rules:
     verbs:
     - list
     - watch
+  - apiGroups:
+    - ""
+    resources:
+    - pods
+    verbs:
+    - list
+    - watch
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-sever.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: sever
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+rules:
+  - apiGroups:
+    - rollcall.dev
+    resources:
+    - failovers
+    verbs:
+    - get
+    - list
+    - watch
+  - apiGroups:
+    - rollcall.dev
+    resources:
+    - failovers/status
+    verbs:
+    - patch
+  - apiGroups:
+    - rollcall.dev
+    resources:
+    - presences
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - ""
+    resources:
+    - pods
+    verbs:
+    - get
+    - list
+    - watch
+  - apiGroups:
+    - ""
+    resources:
+    - services
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - discovery.k8s.io
+    resources:
+    - endpointslices
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - events.k8s.io
+    resources:
+    - events
+    verbs:
+    - create
+    - patch
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3805,8 +3947,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: reporter
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3828,8 +3970,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: client
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3848,8 +3990,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3869,8 +4011,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: view
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -3888,8 +4030,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: edit
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -3908,13 +4050,61 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: admin
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [rollcall.dev]
     resources: [presences/clients]
     verbs: [connect, impersonate, watch]
+---
+# Source: rollcall/templates/route-access.yaml
+# Each part asks the API server whose token a request has, and what RBAC allows that user.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-reviewer.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: reviewer
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+rules:
+  - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+  - {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
+---
+# Source: rollcall/templates/route-access.yaml
+# The controller passes requests of kubectl on to the other parts, because the API server's proxy forwards no token.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-relay.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: relay
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+rules:
+  - {nonResourceURLs: [/metrics, /requests], verbs: [get]}
+---
+# Source: rollcall/templates/route-access.yaml
+# Bind this role to the ServiceAccount of your Prometheus, with a ClusterRoleBinding.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-metrics.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: metrics
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+rules:
+  - {nonResourceURLs: [/metrics], verbs: [get]}
 ---
 # Source: rollcall/templates/certificates/cabundle.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3925,11 +4115,26 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-certificates.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
+---
+# Source: rollcall/templates/prestop/permission.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: rollcall-namespace-selector.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: namespace-selector
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-namespace-selector.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3940,8 +4145,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-controller.rollcall-system}
 subjects:
@@ -3956,12 +4161,12 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-server.rollcall-system}
 subjects:
-  - {kind: ServiceAccount, name: rollcall-server, namespace: rollcall-system}
+  - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3972,12 +4177,44 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-agent.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-agent, namespace: rollcall-system}
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: rollcall-sever.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: sever
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-sever.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-sever, namespace: rollcall-system}
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: rollcall-deriver.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: deriver
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-deriver.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3988,10 +4225,60 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-diverter.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: rollcall-workload-reader.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: workload-reader
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-workload-reader.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
+---
+# Source: rollcall/templates/route-access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: rollcall-reviewer.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: reviewer
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-reviewer.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
+  - {kind: ServiceAccount, name: rollcall-agent, namespace: rollcall-system}
+  - {kind: ServiceAccount, name: rollcall-sever, namespace: rollcall-system}
+---
+# Source: rollcall/templates/route-access.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: rollcall-relay.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: relay
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-relay.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
 ---
@@ -4007,8 +4294,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 rules:
   - apiGroups: [rollcall.dev]
     resources: [presences/nodes]
@@ -4024,8 +4311,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 rules:
   # RBAC can't restrict "create" to names.
   - apiGroups: [""]
@@ -4051,19 +4338,14 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: uninstall
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [rollcall-uninstall, rollcall-installation]
     verbs: [get, list, watch]
-  # Without it, new pods get no readiness gate: see admission-gates.yaml.
-  - apiGroups: [rbac.authorization.k8s.io]
-    resources: [rolebindings]
-    resourceNames: [rollcall-gates]
-    verbs: [delete]
 ---
 # Source: rollcall/templates/admission.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -4075,8 +4357,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-installation}
 subjects:
   - {kind: ServiceAccount, name: rollcall-installation, namespace: rollcall-system}
@@ -4091,8 +4373,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-certificates}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
@@ -4107,8 +4389,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: uninstall
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-uninstall}
 subjects:
@@ -4126,14 +4408,15 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: reporter
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-reporter.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-agent, namespace: rollcall-system}
   - {kind: ServiceAccount, name: rollcall-server, namespace: rollcall-system}
   - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
+  - {kind: ServiceAccount, name: rollcall-sever, namespace: rollcall-system}
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -4145,8 +4428,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-keeper.rollcall-system}
 subjects:
@@ -4162,12 +4445,29 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: prober
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-prober.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-agent, namespace: rollcall-system}
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: rollcall-member
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: member
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-member.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
 ---
 # Source: rollcall/templates/endpointslices/service.yaml
 # The ready controllers, which serve the webhooks for EndpointSlices and for pods.
@@ -4180,13 +4480,15 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: webhook
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   selector:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: controller
+    app.kubernetes.io/component: server
+    # Rollcall removes a pod on a dead node within seconds. Kubernetes takes most of a minute.
+    rollcall.dev/accepting: "true"
   ports:
     - {name: https, port: 443, targetPort: webhook}
 ---
@@ -4202,14 +4504,14 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: webhook-fallback
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: controller
+    app.kubernetes.io/component: server
   ports:
     - {name: https, port: 443, targetPort: webhook}
 ---
@@ -4223,8 +4525,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   clusterIP: None
   # Members must find each other before they are ready.
@@ -4232,7 +4534,7 @@ spec:
   selector:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: etcd
+    app.kubernetes.io/component: server
   ports:
     - {name: client, port: 2379, targetPort: client}
     - {name: peer, port: 2380, targetPort: peer}
@@ -4249,8 +4551,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   type: ClusterIP
   selector:
@@ -4275,8 +4577,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -4298,8 +4600,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   selector:
     matchLabels:
@@ -4314,8 +4616,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.7.0"
-        helm.sh/chart: rollcall-0.7.0
+        app.kubernetes.io/version: "0.8.0"
+        helm.sh/chart: rollcall-0.8.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4351,7 +4653,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: "ghcr.io/rollcall-dev/rollcall:0.7.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.8.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4424,6 +4726,7 @@ spec:
             defaultMode: 0440
             sources:
               - serviceAccountToken: {audience: rollcall, expirationSeconds: 3600, path: token}
+              - serviceAccountToken: {audience: rollcall-routes, expirationSeconds: 3600, path: relay-token}
         - name: tls
           secret:
             secretName: rollcall-agent-tls
@@ -4433,35 +4736,36 @@ spec:
             secretName: rollcall-gossip
             defaultMode: 0440
 ---
-# Source: rollcall/templates/controller/deployment.yaml
+# Source: rollcall/templates/agent/sever.yaml
+# This is separate from the agent, so that the agent needs none of these privileges. The namespace
+# must allow hostPath volumes and its capabilities: Pod Security level "privileged".
 apiVersion: apps/v1
-kind: Deployment
+kind: DaemonSet
 metadata:
-  name: rollcall-controller
+  name: rollcall-sever
   namespace: rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/component: sever
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
-  replicas: 2
-  strategy:
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:
     matchLabels:
       app.kubernetes.io/name: rollcall
       app.kubernetes.io/instance: rollcall
-      app.kubernetes.io/component: controller
+      app.kubernetes.io/component: sever
+  updateStrategy:
+    rollingUpdate: {maxUnavailable: 1}
   template:
     metadata:
       labels:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
-        app.kubernetes.io/component: controller
-        app.kubernetes.io/version: "0.7.0"
-        helm.sh/chart: rollcall-0.7.0
+        app.kubernetes.io/component: sever
+        app.kubernetes.io/version: "0.8.0"
+        helm.sh/chart: rollcall-0.8.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4471,7 +4775,7 @@ spec:
         linkerd.io/inject: disabled
         sidecar.istio.io/inject: "false"
     spec:
-      serviceAccountName: rollcall-controller
+      serviceAccountName: rollcall-sever
       # Without this, a Service called rollcall would set ROLLCALL_SERVICE_HOST, and Rollcall reads all
       # variables that begin with ROLLCALL_ as settings.
       enableServiceLinks: false
@@ -4485,62 +4789,57 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       nodeSelector:
         kubernetes.io/os: linux
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
-          matchLabelKeys: ["pod-template-hash"]
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: rollcall
-              app.kubernetes.io/instance: rollcall
-              app.kubernetes.io/component: controller
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          nodeTaintsPolicy: Honor
-          matchLabelKeys: ["pod-template-hash"]
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: rollcall
-              app.kubernetes.io/instance: rollcall
-              app.kubernetes.io/component: controller
       affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: rollcall
-                    app.kubernetes.io/instance: rollcall
-                    app.kubernetes.io/component: controller
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+                  - {key: type, operator: NotIn, values: [virtual-kubelet]}
+      tolerations:
+        - operator: Exists
+      terminationGracePeriodSeconds: 10
+      # The severer can copy a socket only from a process of its own PID namespace.
+      hostPID: true
       containers:
-        - name: controller
-          image: "ghcr.io/rollcall-dev/rollcall:0.7.0"
+        - name: sever
+          image: "ghcr.io/rollcall-dev/rollcall:0.8.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            # Root, because other users lose the capabilities when the program starts.
+            runAsNonRoot: false
+            runAsUser: 0
+            runAsGroup: 0
+            # The default SELinux context can't enter the network namespaces of other pods, or close sockets.
+            seLinuxOptions: {type: "spc_t"}
+            # The default profiles forbid looking into the node's other processes.
+            appArmorProfile: {type: Unconfined}
+            capabilities:
+              drop: [ALL]
+              # SYS_ADMIN: enter the network namespace of a server's pod.
+              # NET_ADMIN: make the kernel close a connection there.
+              # SYS_PTRACE: open the node's own network namespace, for its conntrack table.
+              # SYS_PTRACE and DAC_READ_SEARCH: see which process of a pod holds a connection.
+              # NET_RAW and NET_BIND_SERVICE: follow a connection, and take it over.
+              # NET_RAW: attach the eBPF program that counts requests.
+              add: [NET_ADMIN, SYS_ADMIN, SYS_PTRACE, DAC_READ_SEARCH, NET_RAW, NET_BIND_SERVICE]
           args:
-            - controller
-            - --id=$(POD_NAME)
-            - --namespace=$(POD_NAMESPACE)
-            - --default-installation=true
-            - --divert-in-slices
-            - --webhook-listen=:10250
-            - --webhook-cert=/etc/rollcall/webhook/tls.crt
-            - --webhook-key=/etc/rollcall/webhook/tls.key
-            - --recording-time=1h
-            - --recording-memory=64Mi
-            # If there are too few agents, the leader observes servers too.
+            - sever
             - --node=$(NODE_NAME)
             - --zone=$(POD_ZONE)
+            - --namespace=$(POD_NAMESPACE)
+            - --default-installation=true
+            - --netns=/run/netns
+            - --node-netns=/host/ns/net
+            - --proc=/host/proc
+            - --handover
+            - --servers=rollcall.rollcall-system.svc.cluster.local:8883
             - --token-file=/var/run/secrets/rollcall/token
+            - --count-requests
+            - --cgroups=/host/cgroup
             - --tls
             - --tls-ca=/etc/rollcall/tls/ca.crt
             - --tls-server-name=rollcall.rollcall-system.svc.cluster.local
@@ -4565,15 +4864,8 @@ spec:
             # Newer versions of Kubernetes copy this label from the node to the pod. Otherwise it is empty.
             - name: POD_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-            - name: ROLLCALL_ETCD
-              value: https://rollcall-etcd-0.rollcall-etcd.rollcall-system.svc.cluster.local:2379,https://rollcall-etcd-1.rollcall-etcd.rollcall-system.svc.cluster.local:2379,https://rollcall-etcd-2.rollcall-etcd.rollcall-system.svc.cluster.local:2379
-            - {name: ROLLCALL_ETCD_CA, value: /etc/rollcall/etcd/ca.crt}
-            - {name: ROLLCALL_ETCD_CERT, value: /etc/rollcall/etcd/tls.crt}
-            - {name: ROLLCALL_ETCD_KEY, value: /etc/rollcall/etcd/tls.key}
           ports:
-            # kubectl presence finds the port by this name.
             - {name: http, containerPort: 8080}
-            - {name: webhook, containerPort: 10250}
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
@@ -4586,204 +4878,39 @@ spec:
             failureThreshold: 3
           resources:
             limits:
-              memory: 1Gi
+              memory: 128Mi
             requests:
-              cpu: 50m
-              memory: 96Mi
+              cpu: 100m
+              memory: 48Mi
           volumeMounts:
+            # HostToContainer: also see the namespaces of pods that start later.
+            - {name: netns, mountPath: /run/netns, readOnly: true, mountPropagation: HostToContainer}
+            - {name: node-ns, mountPath: /host/ns, readOnly: true}
+            - {name: proc, mountPath: /host/proc, readOnly: true}
+            # The cgroups of other pods show what keeps their servers from running. A new cgroup is no
+            # mount, so this needs no propagation, which a node with private mounts would refuse.
+            - {name: cgroups, mountPath: /host/cgroup, readOnly: true}
             - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
-            - {name: client-tls, mountPath: /etc/rollcall/tls, readOnly: true}
-            - {name: webhook-tls, mountPath: /etc/rollcall/webhook, readOnly: true}
-            
-            - {name: etcd-client, mountPath: /etc/rollcall/etcd, readOnly: true}
+            - {name: tls, mountPath: /etc/rollcall/tls, readOnly: true}
       volumes:
         - name: token
           projected:
             defaultMode: 0440
             sources:
               - serviceAccountToken: {audience: rollcall, expirationSeconds: 3600, path: token}
-        - name: client-tls
+              - serviceAccountToken: {audience: rollcall-routes, expirationSeconds: 3600, path: relay-token}
+        - name: tls
           secret:
             secretName: rollcall-agent-tls
             defaultMode: 0440
-        - name: webhook-tls
-          secret:
-            secretName: rollcall-webhook-tls
-            defaultMode: 0440
-        - name: etcd-client
-          secret:
-            secretName: rollcall-etcd-client
-            defaultMode: 0440
----
-# Source: rollcall/templates/etcd/statefulset.yaml
-apiVersion: apps/v1
-kind: StatefulSet
-metadata:
-  name: rollcall-etcd
-  namespace: rollcall-system
-  labels:
-    app.kubernetes.io/name: rollcall
-    app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
-spec:
-  replicas: 3
-  serviceName: rollcall-etcd
-  # New members need each other to start.
-  podManagementPolicy: Parallel
-  # Keep the volumes when the release is uninstalled, because their data can't be recreated.
-  persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: rollcall
-      app.kubernetes.io/instance: rollcall
-      app.kubernetes.io/component: etcd
-  template:
-    metadata:
-      labels:
-        app.kubernetes.io/name: rollcall
-        app.kubernetes.io/instance: rollcall
-        app.kubernetes.io/component: etcd
-        app.kubernetes.io/version: "0.7.0"
-        helm.sh/chart: rollcall-0.7.0
-        istio.io/dataplane-mode: "none"
-        kuma.io/sidecar-injection: "disabled"
-        sidecar.istio.io/inject: "false"
-      annotations:
-        consul.hashicorp.com/connect-inject: "false"
-        kuma.io/sidecar-injection: disabled
-        linkerd.io/inject: disabled
-        sidecar.istio.io/inject: "false"
-    spec:
-      serviceAccountName: rollcall-etcd
-      # Without this, a Service called rollcall would set ROLLCALL_SERVICE_HOST, and Rollcall reads all
-      # variables that begin with ROLLCALL_ as settings.
-      enableServiceLinks: false
-      priorityClassName: rollcall-non-preempting.rollcall-system
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      nodeSelector:
-        kubernetes.io/os: linux
-      automountServiceAccountToken: false
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: rollcall
-              app.kubernetes.io/instance: rollcall
-              app.kubernetes.io/component: etcd
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: rollcall
-              app.kubernetes.io/instance: rollcall
-              app.kubernetes.io/component: etcd
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: rollcall
-                    app.kubernetes.io/instance: rollcall
-                    app.kubernetes.io/component: etcd
-      terminationGracePeriodSeconds: 30
-      containers:
-        - name: etcd
-          image: "gcr.io/etcd-development/etcd:v3.7.3"
-          imagePullPolicy: IfNotPresent
-          terminationMessagePolicy: FallbackToLogsOnError
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          command: [/usr/local/bin/etcd]
-          args:
-            - --advertise-client-urls=https://$(POD_NAME).rollcall-etcd.rollcall-system.svc.cluster.local:2379
-            - --auto-compaction-mode=periodic
-            - --auto-compaction-retention=1m
-            - --cert-file=/etc/etcd/tls/tls.crt
-            - --client-cert-auth=true
-            - --data-dir=/var/lib/etcd/data
-            - --initial-advertise-peer-urls=https://$(POD_NAME).rollcall-etcd.rollcall-system.svc.cluster.local:2380
-            - --initial-cluster=rollcall-etcd-0=https://rollcall-etcd-0.rollcall-etcd.rollcall-system.svc.cluster.local:2380,rollcall-etcd-1=https://rollcall-etcd-1.rollcall-etcd.rollcall-system.svc.cluster.local:2380,rollcall-etcd-2=https://rollcall-etcd-2.rollcall-etcd.rollcall-system.svc.cluster.local:2380
-            - --key-file=/etc/etcd/tls/tls.key
-            - --listen-client-urls=https://0.0.0.0:2379
-            - --listen-metrics-urls=http://0.0.0.0:2381
-            - --listen-peer-urls=https://0.0.0.0:2380
-            - --log-level=warn
-            - --max-request-bytes=1572864
-            - --name=$(POD_NAME)
-            - --peer-cert-allowed-hostname=rollcall-etcd.rollcall-system.svc.cluster.local
-            - --peer-cert-file=/etc/etcd/tls/tls.crt
-            - --peer-client-cert-auth=true
-            - --peer-key-file=/etc/etcd/tls/tls.key
-            - --peer-skip-client-san-verification=true
-            - --peer-trusted-ca-file=/etc/etcd/tls/ca.crt
-            - --quota-backend-bytes=8589934592
-            - --trusted-ca-file=/etc/etcd/tls/ca.crt
-            - --initial-cluster-state=new
-            - --initial-cluster-token=rollcall-system-rollcall-etcd
-          env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-          ports:
-            - {name: client, containerPort: 2379}
-            - {name: peer, containerPort: 2380}
-            - {name: metrics, containerPort: 2381}
-          startupProbe:
-            httpGet: {path: /livez, port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 300
-          livenessProbe:
-            httpGet: {path: /livez, port: metrics}
-            periodSeconds: 10
-            timeoutSeconds: 10
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 5
-          resources:
-            limits:
-              memory: 4Gi
-            requests:
-              cpu: 100m
-              memory: 256Mi
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/etcd}
-            - {name: etcd-tls, mountPath: /etc/etcd/tls, readOnly: true}
-      volumes:
-        - name: etcd-tls
-          secret:
-            secretName: rollcall-etcd-tls
-            defaultMode: 0440
-  volumeClaimTemplates:
-    - metadata:
-        name: data
-        labels:
-          app.kubernetes.io/name: rollcall
-          app.kubernetes.io/instance: rollcall
-          app.kubernetes.io/component: etcd
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: 10Gi}}
+        - name: cgroups
+          hostPath: {path: "/sys/fs/cgroup", type: Directory}
+        - name: node-ns
+          hostPath: {path: "/proc/1/ns", type: Directory}
+        - name: proc
+          hostPath: {path: "/proc", type: Directory}
+        - name: netns
+          hostPath: {path: "/run/netns", type: DirectoryOrCreate}
 ---
 # Source: rollcall/templates/server/statefulset.yaml
 apiVersion: apps/v1
@@ -4795,8 +4922,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   replicas: 3
   serviceName: rollcall-server
@@ -4813,20 +4940,21 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: server
-        app.kubernetes.io/version: "0.7.0"
-        helm.sh/chart: rollcall-0.7.0
+        app.kubernetes.io/version: "0.8.0"
+        helm.sh/chart: rollcall-0.8.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
         # The controller sets it to "false" while it moves the server's clients away.
         rollcall.dev/accepting: "true"
       annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: data
         consul.hashicorp.com/connect-inject: "false"
         kuma.io/sidecar-injection: disabled
         linkerd.io/inject: disabled
         sidecar.istio.io/inject: "false"
     spec:
-      serviceAccountName: rollcall-server
+      serviceAccountName: rollcall-controller
       # Without this, a Service called rollcall would set ROLLCALL_SERVICE_HOST, and Rollcall reads all
       # variables that begin with ROLLCALL_ as settings.
       enableServiceLinks: false
@@ -4871,9 +4999,85 @@ spec:
                     app.kubernetes.io/instance: rollcall
                     app.kubernetes.io/component: server
       terminationGracePeriodSeconds: 80
+      initContainers:
+        # Pulls the image first, because a new member must start soon after it is added to etcd.
+        - name: etcd-image
+          image: "gcr.io/etcd-development/etcd:v3.7.3"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          command: [/usr/local/bin/etcd, --version]
+        - name: etcd-member
+          image: "ghcr.io/rollcall-dev/rollcall:0.8.0"
+          imagePullPolicy: IfNotPresent
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args:
+            - etcd
+            - --namespace=$(POD_NAMESPACE)
+            - "--settings={\"advertise-client-urls\":\"https://$(POD_NAME).rollcall-server.rollcall-system.svc.cluster.local:2379\",\"auto-compaction-mode\":\"periodic\",\"auto-compaction-retention\":\"1m\",\"backend-batch-interval\":2000000000,\"client-transport-security\":{\"cert-file\":\"/etc/etcd/tls/tls.crt\",\"client-cert-auth\":true,\"key-file\":\"/etc/etcd/tls/tls.key\",\"trusted-ca-file\":\"/etc/etcd/tls/ca.crt\"},\"data-dir\":\"/var/lib/etcd/data\",\"heartbeat-interval\":200,\"initial-advertise-peer-urls\":\"https://$(POD_NAME).rollcall-server.rollcall-system.svc.cluster.local:2380\",\"initial-cluster\":\"rollcall-server-0=https://rollcall-server-0.rollcall-server.rollcall-system.svc.cluster.local:2380,rollcall-server-1=https://rollcall-server-1.rollcall-server.rollcall-system.svc.cluster.local:2380,rollcall-server-2=https://rollcall-server-2.rollcall-server.rollcall-system.svc.cluster.local:2380\",\"listen-client-urls\":\"https://0.0.0.0:2379\",\"listen-metrics-urls\":\"http://0.0.0.0:2381\",\"listen-peer-urls\":\"https://0.0.0.0:2380\",\"log-level\":\"warn\",\"max-request-bytes\":1572864,\"name\":\"$(POD_NAME)\",\"peer-transport-security\":{\"allowed-hostname\":[\"rollcall-etcd.rollcall-system.svc.cluster.local\"],\"cert-file\":\"/etc/etcd/tls/tls.crt\",\"client-cert-auth\":true,\"key-file\":\"/etc/etcd/tls/tls.key\",\"skip-client-san-verification\":true,\"trusted-ca-file\":\"/etc/etcd/tls/ca.crt\"},\"quota-backend-bytes\":8589934592}"
+            - --client-urls=rollcall-server-0=https://rollcall-server-0.rollcall-server.rollcall-system.svc.cluster.local:2379,rollcall-server-1=https://rollcall-server-1.rollcall-server.rollcall-system.svc.cluster.local:2379,rollcall-server-2=https://rollcall-server-2.rollcall-server.rollcall-system.svc.cluster.local:2379
+            - --out=/var/lib/etcd/etcd.yaml
+            - --log-level=info
+            - --log-format=json
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/etcd}
+            - {name: etcd-tls, mountPath: /etc/etcd/tls, readOnly: true}
+        - name: etcd
+          image: "gcr.io/etcd-development/etcd:v3.7.3"
+          imagePullPolicy: IfNotPresent
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          # The init container etcd-member writes this program. It runs etcd with less exact timers, to save wake-ups.
+          command: [/var/lib/etcd/start-etcd]
+          args:
+            - --config-file=/var/lib/etcd/etcd.yaml
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # With more processors, Go wakes a second thread for each timer and packet.
+            - {name: GOMAXPROCS, value: "1"}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          startupProbe:
+            # A startup probe and no readiness probe: heartbeat servers accept clients while etcd is down.
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 1
+            timeoutSeconds: 2
+            failureThreshold: 600
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 50m
+              memory: 64Mi
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/etcd}
+            - {name: etcd-tls, mountPath: /etc/etcd/tls, readOnly: true}
+          restartPolicy: Always
       containers:
         - name: server
-          image: "ghcr.io/rollcall-dev/rollcall:0.7.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.8.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4927,7 +5131,7 @@ spec:
             - name: POD_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: ROLLCALL_ETCD
-              value: https://rollcall-etcd-0.rollcall-etcd.rollcall-system.svc.cluster.local:2379,https://rollcall-etcd-1.rollcall-etcd.rollcall-system.svc.cluster.local:2379,https://rollcall-etcd-2.rollcall-etcd.rollcall-system.svc.cluster.local:2379
+              value: https://localhost:2379,https://rollcall-server-0.rollcall-server.rollcall-system.svc.cluster.local:2379,https://rollcall-server-1.rollcall-server.rollcall-system.svc.cluster.local:2379,https://rollcall-server-2.rollcall-server.rollcall-system.svc.cluster.local:2379
             - {name: ROLLCALL_ETCD_CA, value: /etc/rollcall/etcd/ca.crt}
             - {name: ROLLCALL_ETCD_CERT, value: /etc/rollcall/etcd/tls.crt}
             - {name: ROLLCALL_ETCD_KEY, value: /etc/rollcall/etcd/tls.key}
@@ -4950,13 +5154,96 @@ spec:
           lifecycle: {preStop: {sleep: {seconds: 5}}}
           resources:
             limits:
-              memory: 1Gi
+              memory: 512Mi
             requests:
-              cpu: 250m
-              memory: 256Mi
+              cpu: 100m
+              memory: 64Mi
           volumeMounts:
             - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
             - {name: tls, mountPath: /etc/rollcall/tls, readOnly: true}
+            
+            - {name: etcd-client, mountPath: /etc/rollcall/etcd, readOnly: true}
+        - name: controller
+          image: "ghcr.io/rollcall-dev/rollcall:0.8.0"
+          imagePullPolicy: IfNotPresent
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args:
+            - controller
+            - --id=$(POD_NAME)
+            - --namespace=$(POD_NAMESPACE)
+            - --default-installation=true
+            - --watch-services
+            - "--derived-settings={\"failover\":{\"handover\":\"HTTP\",\"handoverToLastPod\":true,\"onErrors\":true,\"onSlowAnswers\":true},\"followEndpoints\":{}}"
+            - --prestop-delay=5s
+            - --divert-in-slices
+            - --webhook-listen=:10250
+            - --webhook-cert=/etc/rollcall/webhook/tls.crt
+            - --webhook-key=/etc/rollcall/webhook/tls.key
+            - --recording-time=1h
+            - --recording-memory=64Mi
+            # If there are too few agents, the leader observes servers too.
+            - --node=$(NODE_NAME)
+            - --zone=$(POD_ZONE)
+            - --token-file=/var/run/secrets/rollcall/token
+            - --tls
+            - --tls-ca=/etc/rollcall/tls/ca.crt
+            - --tls-server-name=rollcall.rollcall-system.svc.cluster.local
+            - --tls-cert=/etc/rollcall/tls/tls.crt
+            - --tls-key=/etc/rollcall/tls/tls.key
+            - --log-level=info
+            - --log-format=json
+            - --http=:8090
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: POD_UID
+              valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: HOST_IP
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            # Newer versions of Kubernetes copy this label from the node to the pod. Otherwise it is empty.
+            - name: POD_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: ROLLCALL_ETCD
+              value: https://localhost:2379,https://rollcall-server-0.rollcall-server.rollcall-system.svc.cluster.local:2379,https://rollcall-server-1.rollcall-server.rollcall-system.svc.cluster.local:2379,https://rollcall-server-2.rollcall-server.rollcall-system.svc.cluster.local:2379
+            - {name: ROLLCALL_ETCD_CA, value: /etc/rollcall/etcd/ca.crt}
+            - {name: ROLLCALL_ETCD_CERT, value: /etc/rollcall/etcd/tls.crt}
+            - {name: ROLLCALL_ETCD_KEY, value: /etc/rollcall/etcd/tls.key}
+          ports:
+            # kubectl presence finds the port by this name.
+            - {name: controller-http, containerPort: 8090}
+            - {name: webhook, containerPort: 10250}
+          # A startup probe and no readiness probe: the heartbeat server in this pod accepts clients while the
+          # controller waits for the Kubernetes API.
+          startupProbe:
+            httpGet: {path: /readyz, port: controller-http}
+            periodSeconds: 1
+            timeoutSeconds: 2
+            failureThreshold: 600
+          livenessProbe:
+            httpGet: {path: /healthz, port: controller-http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 50m
+              memory: 64Mi
+          volumeMounts:
+            - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
+            - {name: client-tls, mountPath: /etc/rollcall/tls, readOnly: true}
+            - {name: webhook-tls, mountPath: /etc/rollcall/webhook, readOnly: true}
             
             - {name: etcd-client, mountPath: /etc/rollcall/etcd, readOnly: true}
       volumes:
@@ -4965,6 +5252,7 @@ spec:
             defaultMode: 0440
             sources:
               - serviceAccountToken: {audience: rollcall, expirationSeconds: 3600, path: token}
+              - serviceAccountToken: {audience: rollcall-routes, expirationSeconds: 3600, path: relay-token}
         - name: tls
           secret:
             secretName: rollcall-server-tls
@@ -4973,6 +5261,20 @@ spec:
           secret:
             secretName: rollcall-etcd-client
             defaultMode: 0440
+        - name: client-tls
+          secret:
+            secretName: rollcall-agent-tls
+            defaultMode: 0440
+        - name: webhook-tls
+          secret:
+            secretName: rollcall-webhook-tls
+            defaultMode: 0440
+        - name: etcd-tls
+          secret:
+            secretName: rollcall-etcd-tls
+            defaultMode: 0440
+        - name: data
+          emptyDir: {sizeLimit: 10Gi}
 ---
 # Source: rollcall/templates/certificates/creation.yaml
 apiVersion: batch/v1
@@ -4980,14 +5282,14 @@ kind: Job
 metadata:
   # The pod template of a Job can't be changed, so a different one needs a Job with another name.
   # The name also has the revision. So each "helm upgrade" creates missing certificates again.
-  name: rollcall-certificates-1906203d
+  name: rollcall-certificates-1f20e1d9
   namespace: rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   backoffLimit: 20
   template:
@@ -4996,8 +5298,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: certificates
-        app.kubernetes.io/version: "0.7.0"
-        helm.sh/chart: rollcall-0.7.0
+        app.kubernetes.io/version: "0.8.0"
+        helm.sh/chart: rollcall-0.8.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -5021,7 +5323,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: certificates
-          image: "ghcr.io/rollcall-dev/rollcall:0.7.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.8.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -5036,7 +5338,7 @@ spec:
             - --server-names=rollcall.rollcall-system.svc.cluster.local,*.rollcall-server.rollcall-system.svc.cluster.local,rollcall,rollcall.rollcall-system,rollcall.rollcall-system.svc,*.rollcall-server.rollcall-system.svc,localhost
             - --etcd-names=rollcall-etcd.rollcall-system.svc.cluster.local,*.rollcall-etcd.rollcall-system.svc.cluster.local,rollcall-etcd.rollcall-system.svc,*.rollcall-etcd.rollcall-system.svc,localhost,127.0.0.1,::1,*.rollcall-server.rollcall-system.svc.cluster.local
             - --webhook-names=rollcall-webhook.rollcall-system.svc,rollcall-webhook-fallback.rollcall-system.svc
-            - --webhook-configuration=rollcall-out-of-service.rollcall-system
+            - --webhook-configuration=rollcall-out-of-service.rollcall-system,zzzz-rollcall-prestop.rollcall-system
             - --namespace=rollcall-system
             - --log-level=info
             - --log-format=json
@@ -5055,8 +5357,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   schedule: "41 */6 * * *"
   concurrencyPolicy: Forbid
@@ -5073,8 +5375,8 @@ spec:
             app.kubernetes.io/name: rollcall
             app.kubernetes.io/instance: rollcall
             app.kubernetes.io/component: certificates
-            app.kubernetes.io/version: "0.7.0"
-            helm.sh/chart: rollcall-0.7.0
+            app.kubernetes.io/version: "0.8.0"
+            helm.sh/chart: rollcall-0.8.0
             istio.io/dataplane-mode: "none"
             kuma.io/sidecar-injection: "disabled"
             sidecar.istio.io/inject: "false"
@@ -5098,7 +5400,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: certificates
-              image: "ghcr.io/rollcall-dev/rollcall:0.7.0"
+              image: "ghcr.io/rollcall-dev/rollcall:0.8.0"
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
@@ -5113,96 +5415,13 @@ spec:
                 - --server-names=rollcall.rollcall-system.svc.cluster.local,*.rollcall-server.rollcall-system.svc.cluster.local,rollcall,rollcall.rollcall-system,rollcall.rollcall-system.svc,*.rollcall-server.rollcall-system.svc,localhost
                 - --etcd-names=rollcall-etcd.rollcall-system.svc.cluster.local,*.rollcall-etcd.rollcall-system.svc.cluster.local,rollcall-etcd.rollcall-system.svc,*.rollcall-etcd.rollcall-system.svc,localhost,127.0.0.1,::1,*.rollcall-server.rollcall-system.svc.cluster.local
                 - --webhook-names=rollcall-webhook.rollcall-system.svc,rollcall-webhook-fallback.rollcall-system.svc
-                - --webhook-configuration=rollcall-out-of-service.rollcall-system
+                - --webhook-configuration=rollcall-out-of-service.rollcall-system,zzzz-rollcall-prestop.rollcall-system
                 - --namespace=rollcall-system
                 - --log-level=info
                 - --log-format=json
               resources:
                 requests: {cpu: 10m, memory: 32Mi}
                 limits: {memory: 128Mi}
----
-# Source: rollcall/templates/etcd/defragmentation.yaml
-# Compaction frees space inside etcd's file. Defragmentation returns it to the volume. A member
-# doesn't answer during that time, so it handles one member after the other.
-apiVersion: batch/v1
-kind: CronJob
-metadata:
-  name: rollcall-etcd-defragmentation
-  namespace: rollcall-system
-  labels:
-    app.kubernetes.io/name: rollcall
-    app.kubernetes.io/instance: rollcall
-    app.kubernetes.io/component: etcd-defragmentation
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
-spec:
-  schedule: "17 3 * * *"
-  concurrencyPolicy: Forbid
-  startingDeadlineSeconds: 3600
-  successfulJobsHistoryLimit: 1
-  failedJobsHistoryLimit: 1
-  jobTemplate:
-    spec:
-      backoffLimit: 2
-      activeDeadlineSeconds: 3600
-      template:
-        metadata:
-          labels:
-            app.kubernetes.io/name: rollcall
-            app.kubernetes.io/instance: rollcall
-            app.kubernetes.io/component: etcd-defragmentation
-            app.kubernetes.io/version: "0.7.0"
-            helm.sh/chart: rollcall-0.7.0
-            istio.io/dataplane-mode: "none"
-            kuma.io/sidecar-injection: "disabled"
-            sidecar.istio.io/inject: "false"
-          annotations:
-            consul.hashicorp.com/connect-inject: "false"
-            kuma.io/sidecar-injection: disabled
-            linkerd.io/inject: disabled
-            sidecar.istio.io/inject: "false"
-        spec:
-          restartPolicy: Never
-          serviceAccountName: rollcall-etcd
-          automountServiceAccountToken: false
-          enableServiceLinks: false
-          nodeSelector:
-            kubernetes.io/os: linux
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 65532
-            runAsGroup: 65532
-            fsGroup: 65532
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile: {type: RuntimeDefault}
-          containers:
-            - name: etcdctl
-              image: "gcr.io/etcd-development/etcd:v3.7.3"
-              imagePullPolicy: IfNotPresent
-              terminationMessagePolicy: FallbackToLogsOnError
-              securityContext:
-                allowPrivilegeEscalation: false
-                readOnlyRootFilesystem: true
-                capabilities: {drop: [ALL]}
-              command: [/usr/local/bin/etcdctl]
-              args:
-                - defrag
-                - --endpoints=https://rollcall-etcd-0.rollcall-etcd.rollcall-system.svc.cluster.local:2379,https://rollcall-etcd-1.rollcall-etcd.rollcall-system.svc.cluster.local:2379,https://rollcall-etcd-2.rollcall-etcd.rollcall-system.svc.cluster.local:2379
-                - --command-timeout=10m
-                - --cacert=/etc/rollcall/etcd/ca.crt
-                - --cert=/etc/rollcall/etcd/tls.crt
-                - --key=/etc/rollcall/etcd/tls.key
-              resources:
-                requests: {cpu: 10m, memory: 32Mi}
-                limits: {memory: 128Mi}
-              volumeMounts:
-                
-                - {name: etcd-client, mountPath: /etc/rollcall/etcd, readOnly: true}
-          volumes:
-            - name: etcd-client
-              secret:
-                secretName: rollcall-etcd-client
-                defaultMode: 0440
 ---
 # Source: rollcall/templates/endpointslices/webhook.yaml
 # Marks the endpoints of the pods that an EndpointSlice's annotation names. If both calls fail, the
@@ -5218,8 +5437,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: out-of-service
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
   annotations:
     # Otherwise AKS changes the namespaceSelector, and hides kube-system with its CoreDNS from the webhook.
     admissions.enforcer/disabled: "true"
@@ -5279,6 +5498,49 @@ webhooks:
           object.endpoints.exists(e, (!(!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) || noneIsReady && e.?conditions.?serving.orValue(true))
           && e.?targetRef.?uid.orValue('') in uids)))
 ---
+# Source: rollcall/templates/prestop/webhook.yaml
+# Gives new pods of labelled Services a preStop hook. If the call fails, the pod starts without it.
+#
+# The leader adds a copy of this webhook for the namespaces in which only a Service has the label. An
+# upgrade keeps that copy, and the caBundle.
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: zzzz-rollcall-prestop.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: prestop
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+  annotations:
+    # Otherwise AKS changes the namespaceSelector, and hides kube-system with its CoreDNS from the webhook.
+    admissions.enforcer/disabled: "true"
+webhooks:
+  - name: namespaces.prestop.rollcall.dev
+    admissionReviewVersions: [v1]
+    clientConfig:
+      service: {name: rollcall-webhook, namespace: rollcall-system, port: 443, path: /pods}
+    failurePolicy: Ignore
+    reinvocationPolicy: IfNeeded
+    sideEffects: None
+    timeoutSeconds: 2
+    namespaceSelector:
+      matchExpressions:
+        - {key: kubernetes.io/metadata.name, operator: NotIn, values: ["rollcall-system"]}
+        - {key: rollcall.dev/mode, operator: In, values: [Automatic, automatic]}
+    objectSelector:
+      matchExpressions:
+        - {key: app.kubernetes.io/name, operator: NotIn, values: [rollcall]}
+    rules:
+      - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE]}
+    matchConditions:
+      # The second line is true while the installation exists (see admission.yaml).
+      - name: is-a-replica
+        expression: >-
+          object.metadata.?ownerReferences.orValue([]).exists(o, o.?controller.orValue(false) && o.apiVersion == 'apps/v1' && o.kind in ['ReplicaSet', 'StatefulSet'])
+          && authorizer.serviceAccount('rollcall-system', 'rollcall-installation').group('rollcall.dev').resource('presences').subresource('nodes').namespace('rollcall-system').check('own').allowed()
+---
 # Source: rollcall/templates/admission.yaml
 # Each installation has this policy. They are identical, so they don't conflict.
 apiVersion: admissionregistration.k8s.io/v1
@@ -5289,8 +5551,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: nodes
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5323,8 +5585,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5348,6 +5610,54 @@ spec:
         'a Presence in the namespace of a Rollcall installation belongs to that one: give it the label rollcall.dev/installation: ' + request.namespace
       reason: Forbidden
 ---
+# Source: rollcall/templates/agent/sever.yaml
+# RBAC can't restrict fields. This policy does: in the status of a Failover, a severer can only
+# report how many connections it has closed. So a compromised node can't move clients.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: rollcall-sever.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: sever
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [rollcall.dev]
+        apiVersions: ["*"]
+        resources: [failovers/status]
+        operations: [UPDATE]
+  matchConditions:
+    - name: by-the-severer
+      expression: request.userInfo.username == 'system:serviceaccount:rollcall-system:rollcall-sever'
+  validations:
+    - expression: >-
+        object.status.?observedGeneration == oldObject.?status.?observedGeneration
+        && object.status.?receivers == oldObject.?status.?receivers
+        && object.status.?moved == oldObject.?status.?moved
+        && object.status.?movedBy == oldObject.?status.?movedBy
+        && object.status.?pending == oldObject.?status.?pending
+        && object.status.?lost == oldObject.?status.?lost
+        && object.status.?detectedAt == oldObject.?status.?detectedAt
+        && object.status.?decidedAt == oldObject.?status.?decidedAt
+        && object.status.?firstMovedAt == oldObject.?status.?firstMovedAt
+        && object.status.?completedAt == oldObject.?status.?completedAt
+        && object.status.?sever == oldObject.?status.?sever
+        && object.status.?handover == oldObject.?status.?handover
+        && object.status.?node == oldObject.?status.?node
+        && object.status.?cause == oldObject.?status.?cause
+        && object.status.?impact == oldObject.?status.?impact
+      message: "of a Failover's status the severer may write severed and the condition Severing only"
+      reason: Forbidden
+    - expression: >-
+        object.status.?conditions.orValue([]).filter(c, c.type != 'Severing') == oldObject.?status.?conditions.orValue([]).filter(c, c.type != 'Severing')
+      message: "of a Failover's conditions the severer may write Severing only"
+      reason: Forbidden
+---
 # Source: rollcall/templates/certificates/cabundle.yaml
 # They can't change anything else. With other rules, a webhook could change every object of the cluster.
 apiVersion: admissionregistration.k8s.io/v1
@@ -5358,8 +5668,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5405,8 +5715,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5445,8 +5755,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: deriver
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5465,7 +5775,8 @@ spec:
 ---
 # Source: rollcall/templates/controller/probe-lists.yaml
 # RBAC can't restrict a name to a prefix. This policy does: a controller can only write the lists of
-# pods that agents probe, and update the installation's ConfigMap.
+# pods that agents probe, and annotate the installation's ConfigMap. It can't change that one's data, because
+# the next upgrade grants the privileges that the data names.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -5474,8 +5785,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5492,7 +5803,8 @@ spec:
   validations:
     - expression: >-
         request.name.matches('^rollcall-probes[.-]') || request.name == 'rollcall-installation' && request.operation == 'UPDATE'
-      message: "Rollcall's controller may write only the ConfigMaps rollcall-probes.NODE, and update rollcall-installation"
+        && object.?data == oldObject.?data
+      message: "Rollcall's controller may write only the ConfigMaps rollcall-probes.NODE, and annotate rollcall-installation"
       reason: Forbidden
 ---
 # Source: rollcall/templates/endpointslices/restriction.yaml
@@ -5506,8 +5818,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5572,6 +5884,56 @@ spec:
       message: "Rollcall's controller may change only the annotation out-of-service.rollcall.dev/rollcall-system and the label rollcall.dev/resync of an EndpointSlice, not its endpoints"
       reason: Forbidden
 ---
+# Source: rollcall/templates/prestop/permission.yaml
+# It can't change anything else. With other rules, a webhook could change every object of the cluster.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: rollcall-namespace-selector.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: namespace-selector
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [admissionregistration.k8s.io]
+        apiVersions: [v1]
+        resources: [mutatingwebhookconfigurations]
+        operations: [UPDATE]
+  matchConditions:
+    - name: by-the-controller
+      expression: request.userInfo.username == 'system:serviceaccount:rollcall-system:rollcall-controller'
+  variables:
+    - name: originals
+      expression: oldObject.webhooks.filter(w, w.name != 'services.prestop.rollcall.dev')
+  validations:
+    # The first expression of the selector leaves out Rollcall's own namespace.
+    - expression: >-
+        has(object.webhooks) &&
+        object.metadata.?labels == oldObject.metadata.?labels &&
+        object.metadata.?annotations == oldObject.metadata.?annotations &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        object.webhooks.filter(w, w.name != 'services.prestop.rollcall.dev') == variables.originals &&
+        object.webhooks.all(w, variables.originals.exists(original,
+        w.?clientConfig == original.?clientConfig &&
+        w.?rules == original.?rules &&
+        w.?matchPolicy == original.?matchPolicy &&
+        w.?matchConditions == original.?matchConditions &&
+        w.?objectSelector == original.?objectSelector &&
+        w.?failurePolicy == original.?failurePolicy &&
+        w.?sideEffects == original.?sideEffects &&
+        w.?timeoutSeconds == original.?timeoutSeconds &&
+        w.?reinvocationPolicy == original.?reinvocationPolicy &&
+        w.?admissionReviewVersions == original.?admissionReviewVersions &&
+        w.?namespaceSelector.?matchExpressions[?0] == original.?namespaceSelector.?matchExpressions[?0]))
+      message: "Rollcall's controller may change only the namespaces of the webhook services.prestop.rollcall.dev"
+      reason: Forbidden
+---
 # Source: rollcall/templates/admission.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -5581,8 +5943,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: nodes
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   policyName: rollcall-nodes.rollcall-system
   validationActions: [Deny]
@@ -5596,10 +5958,25 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   policyName: rollcall-installation.rollcall-system
+  validationActions: [Deny]
+---
+# Source: rollcall/templates/agent/sever.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: rollcall-sever.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: sever
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+spec:
+  policyName: rollcall-sever.rollcall-system
   validationActions: [Deny]
 ---
 # Source: rollcall/templates/certificates/cabundle.yaml
@@ -5611,8 +5988,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   policyName: rollcall-certificates.rollcall-system
   validationActions: [Deny]
@@ -5626,8 +6003,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   policyName: rollcall-controller.rollcall-system
   validationActions: [Deny]
@@ -5641,8 +6018,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: deriver
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   policyName: rollcall-deriver.rollcall-system
   validationActions: [Deny]
@@ -5656,8 +6033,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   policyName: rollcall-keeper.rollcall-system
   validationActions: [Deny]
@@ -5671,8 +6048,23 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.7.0"
-    helm.sh/chart: rollcall-0.7.0
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
 spec:
   policyName: rollcall-diverter.rollcall-system
+  validationActions: [Deny]
+---
+# Source: rollcall/templates/prestop/permission.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: rollcall-namespace-selector.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: namespace-selector
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+spec:
+  policyName: rollcall-namespace-selector.rollcall-system
   validationActions: [Deny]

@@ -191,8 +191,8 @@ rules:
     resources: [presences]
     verbs: [get, list, watch] # how to probe servers
   - apiGroups: [""]
-    resources: [pods, nodes] # pods of other namespaces: for agents of earlier releases, during an upgrade
-    verbs: [get, list, watch] # the heartbeat servers, and the other agents
+    resources: [nodes]
+    verbs: [get, list, watch]
 ---
 # For agents, through a RoleBinding in the installation's namespace.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -203,6 +203,9 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list, watch] # the list of pods that the agent probes
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch] # the heartbeat servers, and the other agents
 ---
 # For the severer (SECURITY.md). The chart's ValidatingAdmissionPolicy restricts what it can
 # write to a status.

@@ -117,7 +117,7 @@ var onlyCallerLeaves = expectation{"only the caller leaves", func(o *outcome) er
 
 var chainColumns = []string{"case", "fault", "calls", "p99 before", "p99 at the end", "p99 back after", "failed requests", "Failovers"}
 
-var chainLegend = "Rollcall has `charts/rollcall/recommended.yaml`. Each pair of figures is **with the labels** / without them. " +
+var chainLegend = "Rollcall has the chart's defaults. Each pair of figures is **with the labels** / without them. " +
 	fmt.Sprintf("The p99 is back once it stays within %s of its earlier value, in windows of %.0f s. ", milliseconds(tailTolerance), tailWindow.Seconds()) +
 	"A failed request counts as never answered. "
 

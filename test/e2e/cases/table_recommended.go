@@ -79,7 +79,7 @@ func formatRecommended(selected []testCase, reports []report) string {
 	if len(measured) < len(recommendedCases()) {
 		return ""
 	}
-	return "Rollcall has `charts/rollcall/recommended.yaml`, and the default deadlines. Each pair of figures is **with the label** / without it. " +
+	return "Rollcall has the chart's defaults, and the default deadlines. Each pair of figures is **with the label** / without it. " +
 		"Each Service has two Node pods without a `preStop` of their own. Their probes for readiness and liveness, and their grace period, have the defaults. In the rollout, a request takes 0.3 s. " + scoreLegend +
 		fmt.Sprintf(" The percentiles cover the requests that began at least %.0f s after the fault, so they leave out clients that still wait. ", reliefTime.Seconds()) +
 		describeCommits(measured) + "\n\n" + results.Table(rows)

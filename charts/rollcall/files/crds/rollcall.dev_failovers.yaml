@@ -630,6 +630,25 @@ spec:
                           How long a pod must have been silent. If the pod sent anything on any connection in this time, all
                           its connections stay open.
                         type: string
+                      sparesDelivered:
+                        description: Those of the addresses whose connections stay
+                          open if the pod has received a request, and not answered
+                          it.
+                        items:
+                          maxLength: 64
+                          type: string
+                        maxItems: 4096
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      sparesWaiting:
+                        description: Those of the addresses whose connections stay
+                          open if a client waits on them.
+                        items:
+                          maxLength: 64
+                          type: string
+                        maxItems: 4096
+                        type: array
+                        x-kubernetes-list-type: atomic
                     required:
                     - addresses
                     - renewedAt
@@ -769,7 +788,7 @@ spec:
                     type: string
                   runningRequestsAfter:
                     description: 'The same for a request that the server has read.
-                      Absent: 60s.'
+                      Absent: 60s for a GET or a HEAD. The others stay open.'
                     type: string
                   stuckAfter:
                     description: |-

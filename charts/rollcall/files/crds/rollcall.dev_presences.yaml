@@ -280,9 +280,10 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       severAfter:
                         description: |-
-                          How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
-                          Presence in mode Automatic get 4s instead, or 8s on a frozen node. If a pod's Presence sets a longer
-                          servers.failover.sever.after, that time applies.
+                          How long the node must be silent before all connections are closed, also those with a running request. If a
+                          pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s. If a pod has
+                          a Presence in mode Automatic, its idle connections close after 4s, or 8s on a frozen node. If the node is
+                          only cut off or frozen, requests get the deadlines of servers.failover.sever.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -558,8 +559,9 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           runningRequestsAfter:
                             description: |-
-                              The deadline for requests that the server has read, if it is longer than sever.after. At most 1h.
-                              Absent: 60s. Not for heartbeat servers.
+                              The deadline for requests that the server has read, if it is longer than sever.after. Such a request
+                              can still run after its reset, and overwrite newer data. At most 1h. Absent: a GET or a HEAD gets 60s,
+                              and all others stay open. Not for heartbeat servers.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
