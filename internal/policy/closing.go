@@ -66,8 +66,9 @@ type Conn struct {
 	IsBegun bool
 	// OnlyReads is true if each open request is known to be a GET or a HEAD.
 	OnlyReads bool
-	// SendsMessages is true if the client expects no answer to its unread bytes.
-	SendsMessages bool
+	// GoesOnSending is true if the client has sent more while its earlier bytes were unread. A client that waits for each
+	// answer doesn't do that.
+	GoesOnSending bool
 	// Wait is how long the client has waited for any data. It is zero without a request.
 	Wait time.Duration
 }

@@ -60,7 +60,7 @@ func mqttPacketSize(data []byte) uint64 {
 		publish, typeBits, maxLengthSize = 0x30, 0xf0, 4
 		pingRequest, disconnect          = 0xc0, 0xe0
 	)
-	withPacketID := []byte{0x40, 0x50, 0x62, 0x70, 0x82, 0xa2} // the four acknowledgements, SUBSCRIBE and UNSUBSCRIBE
+	acknowledgements, subscriptions := []byte{0x40, 0x50, 0x62, 0x70}, []byte{0x82, 0xa2}
 	if len(data) == 0 {
 		return 0
 	}
@@ -72,7 +72,9 @@ func mqttPacketSize(data []byte) uint64 {
 	switch kind, body := data[0], data[1+lengthSize:]; {
 	case kind&typeBits == publish: // it begins with the length of its topic
 		isValid = len(body) >= 2 && 2+uint64(binary.BigEndian.Uint16(body)) <= length
-	case slices.Contains(withPacketID, kind):
+	case slices.Contains(acknowledgements, kind): // a longer one could be the "P" of an HTTP method
+		isValid = length >= 2 && length <= 4
+	case slices.Contains(subscriptions, kind):
 		isValid = length >= 2
 	case kind == pingRequest, kind == disconnect:
 		isValid = length == 0

@@ -27,6 +27,7 @@ var examples = []struct {
 	{"only the beginning of a frame", webSocketText[:5], false},
 	{"a frame and other bytes", webSocketText + "hello", false},
 	{"an HTTP request", "POST /doc HTTP/1.1\r\nHost: web\r\nUser-Agent: " + strings.Repeat("x", 100) + "\r\n\r\n", false},
+	{"an HTTP request with the size of an MQTT packet", "PUT /" + strings.Repeat("x", 82), false},
 	{"an HTTP/2 frame", "\x00\x00\x01\x01\x04\x00\x00\x00\x03\x83", false},
 	{"a TLS record", "\x17\x03\x03\x00\x02hi", false},
 	{"a command of Redis", "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n", false},

@@ -15,9 +15,8 @@ const (
 	// sendOnlySegmentRatio identifies a caller that only sends, such as a shipper of logs. It sends more than this many
 	// segments for each one that it gets, and doesn't wait for answers.
 	sendOnlySegmentRatio = 16
-	// messageSegmentRatio is the same for a caller that goes on sending while the server reads nothing. Less is enough
-	// then, because a large request would have come at once.
-	messageSegmentRatio = 4
+	// One request arrives within maxRequestSpan. From maxRequestSize on, its sender may be waiting for room in the socket.
+	maxRequestSpan, maxRequestSize = time.Second, 64 << 10
 	// maxControlFrameSize is enough for a TLS record with an HTTP/2 window update and ping.
 	maxControlFrameSize = 64
 	// maxHandshakeSegments is how many segments a server sends to set up TLS and HTTP/2.
@@ -79,7 +78,7 @@ func (c Conn) State() State {
 	switch {
 	case c.IsQueued:
 		return Unread
-	case c.isUpload():
+	case c.isUpload() && (c.Unread > 0 || c.SinceReceive <= c.SinceSend+margin): // otherwise it has got its answer
 		return Transfer
 	case c.Unread > 0:
 		return Unread
@@ -110,15 +109,16 @@ func (c Conn) HasBegunRequest() bool {
 // Describe is Meter.Describe for a connection that no Meter follows. unreadFor is how long its oldest unread byte has
 // waited.
 func (c Conn) Describe(unreadFor time.Duration) policy.Conn {
-	return policy.Conn{IsClient: c.isClient(), IsQueued: c.IsQueued, IsBegun: c.HasBegunRequest(), SendsMessages: c.sendsMessages(unreadFor)}
+	return policy.Conn{IsClient: c.isClient(), IsQueued: c.IsQueued, IsBegun: c.HasBegunRequest(), GoesOnSending: c.goesOnSending(unreadFor)}
 }
 
-// sendsMessages reports whether the caller expects no answer to its unread bytes. It has got few answers so far, and has
-// gone on sending for most of unreadFor. A caller that waits for an answer falls silent.
-func (c Conn) sendsMessages(unreadFor time.Duration) bool {
-	goesOnSending := unreadFor-c.SinceReceive > max(c.SinceReceive, time.Second)
-	return c.Unread > 0 && goesOnSending && c.SegmentsIn/messageSegmentRatio > c.SegmentsOut
+// goesOnSending reports whether the unread bytes are more than one request of a caller that waits for its answer.
+func (c Conn) goesOnSending(unreadFor time.Duration) bool {
+	return c.Unread >= maxRequestSize || c.Unread > 0 && c.SegmentsIn > 1 && unreadFor-c.SinceReceive > maxRequestSpan
 }
+
+// IsNeverAnswered reports whether the server has read data, and has never written any, as a collector of logs does.
+func (c Conn) IsNeverAnswered() bool { return c.Read > 0 && c.Written == 0 }
 
 // HasQueuedMessages reports whether the connection is in the accept queue, and its caller expects no answer. The caller
 // goes on sending, or has closed the connection right after its data.
@@ -127,7 +127,7 @@ func (c Conn) HasQueuedMessages() bool {
 		return false
 	}
 	// A socket that has sent nothing counts SinceSend from its handshake.
-	return c.sendsMessages(c.SinceSend) || c.HasCallerLeft && c.SinceReceive-c.SinceAck < PromptTime
+	return c.goesOnSending(c.SinceSend) || c.HasCallerLeft && c.SinceReceive-c.SinceAck < PromptTime
 }
 
 // HasInput reports whether the server has something to accept or to read.

@@ -22,7 +22,7 @@ func (m *Meter) Describe(c Conn) policy.Conn {
 		t = m.track(c)
 	}
 	described := policy.Conn{IsClient: c.isClient(), IsQueued: c.IsQueued, IsBegun: t.hasEarlierRequest || m.hasReadRequest(t)}
-	described.SendsMessages = t.sendsMessages(m.now.Sub(t.arrivedAt))
+	described.GoesOnSending = t.goesOnSending(m.now.Sub(t.arrivedAt))
 	if t.state.Waits() {
 		described.Wait = min(t.SinceSend, m.now.Sub(t.arrivedAt))
 	}
@@ -54,8 +54,9 @@ func (m *Meter) endsWithRequest(c trackedConn) bool {
 		return hasAnsweredNoneSince || c.lacksOneAnswer()
 	}
 	// The last request that a blocked server has read may be the one that blocks it, unless a signal is the cause. An
-	// earlier request counts only if it lacks an answer, and arrived shortly before the last one.
+	// earlier request counts only if no data has followed it, and it arrived shortly before the last one. Within one tick,
+	// a quick answer looks like a quick next request. The client's next request then shows that it had its answer.
 	age := m.reader.lastRequestAt.Sub(c.arrivedAt)
 	mayHaveBlockedServer := age < kernelTick && !m.port.IsStopped
-	return mayHaveBlockedServer || c.lacksOneAnswer() && age < policy.BlindTime
+	return mayHaveBlockedServer || c.SinceSend >= c.SinceReceive && age < policy.BlindTime
 }

@@ -55,9 +55,10 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	if !j.closeRateLimiter.hasGrantedInitialBurst {
 		size += int(order.FirstWave)
 	}
-	j.sampledClientConns, j.unpacedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
+	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
 	j.keptConns = keptConns{withObstacle: map[uint16]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
-	j.resetter, j.forwarded = j.severer.newResetter(order.PodUID, j.target.Pod, j.podSockets), forwardedRequests{dueClients: map[uint64]bool{}}
+	j.resetter.beginListing(j.target.Pod)
+	j.forwarded = map[uint16]*forwardedRequests{}
 	// undecided are the clients whose fate depends on the server's progress, which is known only after the whole scan.
 	var undecided []podconns.Conn
 	observerConns := 0
@@ -66,8 +67,8 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 		case c.State != sockets.Established:
 		case c.Caller == podconns.Observer:
 			observerConns++
-		case c.Caller == podconns.Sidecar && c.ReadQueue > 0 && checksProgress && len(j.forwarded.conns) < maxSampledConns:
-			j.forwarded.conns = append(j.forwarded.conns, c)
+		case c.Caller == podconns.Sidecar && c.ReadQueue > 0:
+			j.noteForwarded(c)
 		case c.Caller != podconns.Client:
 		case !checksProgress:
 			j.classifyClient(ctx, c, order)
@@ -87,7 +88,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 		return err
 	}
 	if !checksProgress && !isForHeartbeatServer(order) {
-		for _, s := range slices.Concat(j.sampledClientConns.items, j.unpacedConns) {
+		for _, s := range slices.Concat(j.sampledClientConns.items, j.reconnectedConns) {
 			j.resetter.examineOnce(ctx, s) // all connections close, but their unread requests must not run
 		}
 	}
@@ -116,8 +117,8 @@ func (j *severJob) classifyClient(ctx context.Context, c podconns.Conn, order *v
 		j.keptConns.byFate[fate]++
 	case j.keepsOpenForHandover(c.Socket, order, order.After != nil && j.stall.stillReads(c.Port, limitsOf(order).Deadline)):
 		j.keptConns.forHandover++
-	case j.recentlyClosedAddresses.contains(c.Remote), j.forwarded.dueClients[c.Cookie]:
-		j.unpacedConns = append(j.unpacedConns, c.Socket)
+	case j.recentlyClosedAddresses.contains(c.Remote):
+		j.reconnectedConns = append(j.reconnectedConns, c.Socket)
 	default:
 		j.sampledClientConns.offer(c.Socket)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -20,6 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/events"
+	"k8s.io/utils/ptr"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -44,6 +46,10 @@ const fieldOwner = client.FieldOwner("rollcall-sever")
 
 // servicesPerPage limits the memory for listing a large namespace.
 const servicesPerPage = 500
+
+// writtenByOthers selects the EndpointSlices that Kubernetes doesn't derive from the selector of a Service. The selector is
+// constant, so parsing can't fail.
+var writtenByOthers, _ = labels.Parse(discoveryv1.LabelManagedBy + "!=endpointslice-controller.k8s.io")
 
 // kubeCluster implements clusterAPI with the Kubernetes API. It watches only Failovers, and reads the other objects on
 // demand, when it closes connections. Instead of a long list, it uses another watch of this process if there is one.
@@ -144,7 +150,11 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 		if err := checkNoServiceRoutesToPod(&pod, services, order); err != nil {
 			return t, err
 		}
-		t.obstacleByPort = findObstacles(&pod, services, t.OtherPorts, order)
+		withoutSelector, err := k.readServicesWithoutSelector(ctx, &pod)
+		if err != nil {
+			return t, err
+		}
+		t.obstacleByPort = findObstacles(&pod, slices.Concat(services, withoutSelector), t.OtherPorts, order)
 	}
 	if needsReceivers {
 		t.receiverUID = order.Handover.ReceiverUID
@@ -168,6 +178,31 @@ func (k *kubeCluster) readServices(ctx context.Context, pod *corev1.Pod) ([]rout
 		}
 	}
 	return services, nil
+}
+
+// readServicesWithoutSelector returns the Services whose endpoints another program writes, if they list a pod. The
+// operators of some databases do that for their primary. Each Service has only its name and its ports.
+func (k *kubeCluster) readServicesWithoutSelector(ctx context.Context, pod *corev1.Pod) (all []routes.Service, _ error) {
+	var list discoveryv1.EndpointSliceList
+	if err := k.api.List(ctx, &list, client.InNamespace(pod.Namespace), client.MatchingLabelsSelector{Selector: writtenByOthers}); err != nil {
+		return nil, fmt.Errorf("list the endpoints of Services without a selector: %w", err)
+	}
+	slicesByService := map[string][]discoveryv1.EndpointSlice{}
+	for _, slice := range list.Items {
+		name := routes.ServiceNameOf(&slice)
+		slicesByService[name] = append(slicesByService[name], slice)
+	}
+	for _, name := range slices.Sorted(maps.Keys(slicesByService)) {
+		s := routes.Service{Service: &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: name}}, Slices: slicesByService[name]}
+		if isListed, _ := s.Find(pod); !isListed {
+			continue
+		}
+		for _, p := range s.Slices[0].Ports {
+			s.Spec.Ports = append(s.Spec.Ports, corev1.ServicePort{Name: ptr.Deref(p.Name, ""), Protocol: ptr.Deref(p.Protocol, "")})
+		}
+		all = append(all, s)
+	}
+	return all, nil
 }
 
 // findServices returns the Services that may select a pod.

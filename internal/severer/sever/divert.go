@@ -66,7 +66,7 @@ func checkNoServiceRoutesToPod(pod *corev1.Pod, services []routes.Service, order
 func findObstacles(pod *corev1.Pod, services []routes.Service, otherPorts []uint16, order *v1alpha1.SeverOrder) map[uint16]string {
 	obstacles := map[uint16]string{}
 	for _, s := range services {
-		if !routes.Selects(s.Service, pod) {
+		if len(s.Spec.Selector) > 0 && !routes.Selects(s.Service, pod) {
 			continue
 		}
 		name := s.Namespace + "/" + s.Name

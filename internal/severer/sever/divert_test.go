@@ -9,7 +9,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
+	"github.com/rollcall-dev/rollcall/agent/kube"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 )
@@ -110,5 +112,27 @@ func TestClientsStayUnlessEachServiceOfTheirPortHasAnotherPod(t *testing.T) {
 	}
 	if obstacles := findObstacles(pod, []routes.Service{service(1883, false)}, nil, &v1alpha1.SeverOrder{Divert: order.Divert}); len(obstacles) > 0 {
 		t.Errorf("a heartbeat server's own Service keeps its clients: %v", obstacles)
+	}
+}
+
+func TestAPrimaryWhoseOperatorWritesItsEndpointKeepsItsClients(t *testing.T) {
+	pod := newTestPod()
+	pod.Status.PodIPs = []corev1.PodIP{{IP: "10.0.0.1"}}
+	slice := func(service, manager string, port int32, addresses ...string) *discoveryv1.EndpointSlice {
+		s := &discoveryv1.EndpointSlice{Ports: []discoveryv1.EndpointPort{{Port: &port}}}
+		s.Namespace, s.Name, s.Labels = pod.Namespace, service, map[string]string{discoveryv1.LabelServiceName: service, discoveryv1.LabelManagedBy: manager}
+		for _, a := range addresses {
+			s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{Addresses: []string{a}})
+		}
+		return s
+	}
+	k := &kubeCluster{api: &kube.API{Client: fake.NewClientBuilder().WithObjects(
+		slice("primary", "an-operator", 5432, "10.0.0.1"), slice("all", "an-operator", 8008, "10.0.0.1", "10.0.0.2"),
+		slice("another", "an-operator", 9090, "10.0.0.2"), slice("selecting", "endpointslice-controller.k8s.io", 9187, "10.0.0.1"),
+	).Build()}}
+	services, err := k.readServicesWithoutSelector(t.Context(), pod)
+	obstacles := findObstacles(pod, services, nil, &v1alpha1.SeverOrder{After: &metav1.Duration{}})
+	if err != nil || len(obstacles) != 1 || obstacles[5432] == "" {
+		t.Errorf("got the obstacles %v and the error %v, want one for the primary's port", obstacles, err)
 	}
 }

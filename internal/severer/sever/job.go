@@ -95,10 +95,10 @@ type severJob struct {
 	lastPodCheckPassedAt    time.Time
 	lastPodCheckAttemptAt   time.Time
 	podSockets              podSockets
-	resetter                *resetter // belongs to the last listing
+	resetter                *resetter
 	sampledClientConns      reservoirSample[sockets.Socket]
-	unpacedConns            []sockets.Socket // those that the rate limit doesn't apply to; they aren't in sampledClientConns
-	forwarded               forwardedRequests
+	reconnectedConns        []sockets.Socket              // new connections from recentlyClosedAddresses; they aren't in sampledClientConns
+	forwarded               map[uint16]*forwardedRequests // by port
 	keptConns               keptConns
 	separatePorts           map[uint16]bool // nil until the server has made progress on another port
 	connLister              podconns.Lister
@@ -258,7 +258,7 @@ func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.Se
 	if order.After != nil {
 		pause = max(pause, sleepToListTimeRatio*j.severer.source.Since(now))
 	}
-	if j.sampledClientConns.offeredCount+len(j.unpacedConns) > 0 || j.keptConns.total() == 0 {
+	if j.sampledClientConns.offeredCount+len(j.reconnectedConns) > 0 || j.keptConns.total() == 0 {
 		return pause, j.closeConnectionBatch(ctx, order, now)
 	}
 	closed := j.closeStuckConnsOfFailedPod(ctx, order, now)
@@ -313,13 +313,10 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 
 // closeConnectionBatch closes as many connections as the rate limit allows, and records in the status how
 // many remain. Connections that end by themselves, such as kubelet probes, don't count as remaining.
-// Connections in unpacedConns are closed regardless of the rate limit.
+// Connections in reconnectedConns are closed regardless of the rate limit.
 func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
-	if err := j.discardForwarded(ctx); err != nil {
-		return err
-	}
 	closed, gone := 0, 0
-	for _, s := range j.unpacedConns {
+	for _, s := range j.reconnectedConns {
 		switch err := j.reset(ctx, order, s); {
 		case err == nil:
 			closed++
@@ -327,11 +324,11 @@ func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.Sev
 			return err
 		}
 	}
-	unpaced := closed
-	j.unpacedConns = nil
+	reconnected := closed
+	j.reconnectedConns = nil
 	defer func() {
-		j.sampledClientConns.offeredCount -= closed - unpaced + gone
-		j.closeRateLimiter.consume(closed - unpaced)
+		j.sampledClientConns.offeredCount -= closed - reconnected + gone
+		j.closeRateLimiter.consume(closed - reconnected)
 		j.recordClosedBatch(closed, j.sampledClientConns.offeredCount+j.keptConns.total(), now)
 	}()
 	if len(j.sampledClientConns.items) == 0 {

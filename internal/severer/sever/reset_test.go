@@ -1,6 +1,7 @@
 package sever
 
 import (
+	"errors"
 	"net/netip"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -60,12 +62,14 @@ func TestAResetMakesNothingRunLateAndLosesNoMessage(t *testing.T) {
 		{"an unread request", nil, nil, "discarded", "discarded"},
 		{"an unread POST", changes{open(handover.OpenRequests{MayWrite: true})}, nil, "discarded", "discarded"},
 		{"an unread request in the accept queue", changes{func(s *severFixture) { s.clients[0].Inode = 0 }}, nil, "discarded", "discarded"},
-		{"requests in a pipeline", changes{segments(500, 500)}, goOnSending, "discarded", "discarded"},
-		{"the lines of a log", changes{segments(500, 0)}, goOnSending, "reset", "reset"},
+		{"messages or a pipeline of requests", changes{segments(500, 500)}, goOnSending, "open", "open"},
+		{"a full socket", changes{func(s *severFixture) { s.clients[0].ReadQueue = 1 << 17 }}, staySilent, "open", "open"},
+		{"the lines of a log", changes{segments(500, 0), func(s *severFixture) { s.clients[0].TCPInfo.BytesAcked = 0 }}, goOnSending, "reset", "reset"},
 		{"a WebSocket's message", changes{func(s *severFixture) { s.unread = "\x81\x82maskhi" }}, nil, "reset", "reset"},
 		{"a running request", changes{readAll}, nil, "open", "open"},
 		{"an upload", changes{segments(500, 1)}, staySilent, "open", "open"},
-		{"a running request, and then more", changes{readAll, segments(500, 500)}, afterSeconds(2, goOnSending), "open", "open"},
+		{"an upload that has got its answer", changes{idle, segments(500, 1)}, nil, "reset", "reset"},
+		{"a running request, and then one more", changes{readAll, segments(500, 500)}, inSecond(3, goOnSending), "open", "open"},
 		{"a running GET", changes{readAll, open(handover.OpenRequests{IsRead: true})}, nil, "open", "reset"},
 		{"a POST that streams its answer", changes{idle, open(handover.OpenRequests{MayWrite: true, IsRead: true})}, nil, "open", "open"},
 		{"a running request with runningRequestsAfter", changes{readAll, withSetting}, nil, "open", "reset"},
@@ -93,11 +97,29 @@ func TestAResetMakesNothingRunLateAndLosesNoMessage(t *testing.T) {
 	}
 }
 
-// afterSeconds returns a change of one connection that does nothing in its first calls.
-func afterSeconds(seconds int, change func(int, *sockets.Socket)) func(int, *sockets.Socket) {
+// inSecond returns a change of one connection that acts only in one of its calls.
+func inSecond(second int, change func(int, *sockets.Socket)) func(int, *sockets.Socket) {
 	return func(i int, c *sockets.Socket) {
-		if seconds--; seconds < 0 {
+		c.TCPInfo.TimeSinceLastReceive += time.Second
+		c.TCPInfo.TimeSinceLastSend += time.Second
+		if second--; second == 0 {
 			change(i, c)
+		}
+	}
+}
+
+func TestARequestThatArrivesAfterTheListingPostponesTheReset(t *testing.T) {
+	for name, change := range map[string]func(int, *sockets.Socket){
+		"it is unread": func(_ int, c *sockets.Socket) { c.ReadQueue, c.TCPInfo.BytesReceived = 10, c.TCPInfo.BytesReceived+10 },
+		"it was read":  func(_ int, c *sockets.Socket) { c.TCPInfo.BytesReceived += 10 },
+	} {
+		s := newUnansweredFixture(t, 1)
+		s.clients[0].ReadQueue, s.clients[0].TCPInfo.TimeSinceLastReceive = 0, time.Hour
+		listed, r := s.clients[0], s.severer.newResetter("pod-1", podconns.Pod{}, fakePodSockets{s})
+		r.examineOnce(t.Context(), listed)
+		s.updateConns(change)
+		if err := r.reset(t.Context(), listed); !errors.Is(err, sockets.ErrSocketGone) || s.ending() != "open" {
+			t.Errorf("%s: got the error %v, and the connection is %s", name, err, s.ending())
 		}
 	}
 }
@@ -113,13 +135,13 @@ func TestMessagesInTheAcceptQueueAreNotDiscardedWithARequest(t *testing.T) {
 	})
 }
 
-func TestARequestThatASidecarHasPassedOnEndsWithItsClient(t *testing.T) {
+func TestARequestThatASidecarHasPassedOnIsDiscardedBeforeItsClientGetsAReset(t *testing.T) {
 	for cannotDiscard, wantOpen := range map[bool]int{false: 0, true: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:15006", "127.0.0.6:3 10.0.0.1:1883")
 			s.redirects = []sockets.ConntrackEntry{{Source: s.clients[0].Remote, Destination: s.clients[1].Local, Backend: s.clients[0].Local}}
-			s.clients[0].ReadQueue, s.cannotDiscard = 0, cannotDiscard
-			s.clients[1].TCPInfo.BytesReceived = 1000
+			// The client looks idle, because the sidecar has answered a ping of HTTP/2 since its request.
+			s.clients[0].ReadQueue, s.clients[0].TCPInfo.TimeSinceLastReceive, s.cannotDiscard = 0, time.Hour, cannotDiscard
 			s.renewWatchingOrder(0, 3, nil)
 			s.renewWatchingOrder(100, 5, nil)
 			if open := s.openPorts(); len(open) != wantOpen {

@@ -4,45 +4,59 @@ import (
 	"context"
 	"errors"
 
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// forwardedRequests are the unread requests that a sidecar has passed to the server. They would outlast the reset of
-// their clients. No socket shows which client each belongs to, so the severer discards them all before the first reset.
+// forwardedRequests are the unread requests that a sidecar has passed to one port of the server. They would outlast the
+// reset of their clients, and no socket shows which client each belongs to. So they must all be gone before the first
+// client gets its reset.
 type forwardedRequests struct {
-	// conns are the sidecar's connections with unread bytes, at the last listing.
 	conns []podconns.Conn
-	// dueClients has the cookies of the clients that wait for these requests, and are due for their reset. The rate limit
-	// doesn't apply to them.
-	dueClients map[uint64]bool
+	// clientsFate is the result of discardForwarded, once it has run for these connections.
+	clientsFate *policy.Fate
 }
 
-// examineClient is resetter.examine for a client, whose request a sidecar may have passed on.
-func (j *severJob) examineClient(ctx context.Context, c podconns.Conn, described policy.Conn) policy.Conn {
-	if !c.EndsAtSidecar || described.IsBegun || described.Wait == 0 {
-		return j.resetter.examine(ctx, c.Socket, described)
+// noteForwarded adds a connection of the sidecar to the current listing.
+func (j *severJob) noteForwarded(c podconns.Conn) {
+	if j.forwarded[c.Port] == nil {
+		j.forwarded[c.Port] = &forwardedRequests{}
 	}
-	if described.IsBegun = !j.podSockets.CanDiscard(); !described.IsBegun {
-		j.forwarded.dueClients[c.Cookie] = true
+	if f := j.forwarded[c.Port]; len(f.conns) < maxSampledConns {
+		f.conns = append(f.conns, c)
 	}
-	return described
 }
 
-// discardForwarded resets the sidecar's connections to the server, unless the server has begun a request on them.
-func (j *severJob) discardForwarded(ctx context.Context) error {
-	if len(j.forwarded.dueClients) == 0 {
-		return nil
+// fateBehindSidecar returns the fate of a sidecar's client that is due for its reset.
+func (j *severJob) fateBehindSidecar(ctx context.Context, c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
+	f := j.forwarded[c.Port]
+	if f == nil {
+		return policy.Close
 	}
-	for _, c := range j.forwarded.conns {
-		if j.target.obstacleByPort[c.Port] != "" || j.resetter.examine(ctx, c.Socket, j.describe(c)).IsBegun {
-			continue
-		}
-		if err := j.resetter.reset(ctx, c.Socket); err != nil && !errors.Is(err, sockets.ErrSocketGone) {
-			return err
+	if f.clientsFate == nil {
+		f.clientsFate = new(j.discardForwarded(ctx, f.conns, order))
+	}
+	return *f.clientsFate
+}
+
+// discardForwarded resets those of the sidecar's connections that are due. It never returns Close, because only the next
+// listing shows that none is left.
+func (j *severJob) discardForwarded(ctx context.Context, conns []podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
+	clientsFate := policy.TooEarly
+	for _, c := range conns {
+		described := j.resetter.examine(ctx, c.Socket, j.describe(c))
+		described.IsClient = true // it stands for one
+		switch fate := j.stallFateOf(c.Port, described, order); {
+		case fate == policy.Close:
+			if err := j.resetter.reset(ctx, c.Socket); err != nil && !errors.Is(err, sockets.ErrSocketGone) {
+				j.log.Warn("Can't reset a connection from the sidecar to the server", "error", err)
+				return policy.Begun
+			}
+		case fate.IsDue():
+			clientsFate = fate
 		}
 	}
-	j.forwarded = forwardedRequests{}
-	return nil
+	return clientsFate
 }

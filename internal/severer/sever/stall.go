@@ -133,8 +133,12 @@ func (j *severJob) fateOf(ctx context.Context, c podconns.Conn, order *v1alpha1.
 	if order.After != nil {
 		described := j.describe(c)
 		fate = j.stallFateOf(c.Port, described, order)
-		if fate.IsDue() && order.ClientsPerSecond > 0 { // examining is expensive, so only do it before a reset
-			fate = j.stallFateOf(c.Port, j.examineClient(ctx, c, described), order)
+		// Examining is expensive, so only do it before a reset.
+		if fate.IsDue() && order.ClientsPerSecond > 0 && j.target.obstacleByPort[c.Port] == "" {
+			fate = j.stallFateOf(c.Port, j.resetter.examine(ctx, c.Socket, described), order)
+			if fate == policy.Close && c.EndsAtSidecar {
+				return j.fateBehindSidecar(ctx, c, order)
+			}
 		}
 	}
 	if fate.IsDue() && order.ClientsPerSecond == 0 {

@@ -103,7 +103,8 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 	if err != nil {
 		return found, 0, err
 	}
-	j.resetter, s.closable = j.severer.newResetter(order.PodUID, j.target.Pod, j.podSockets), nil
+	j.resetter.beginListing(j.target.Pod)
+	s.closable = nil
 	for _, c := range found.Overdue {
 		fate := limitsOf(order).FateAfter(c.HungFor, j.resetter.examine(ctx, c.Socket, podconns.Counters(c.Socket).Describe(c.UnreadFor)))
 		if fate == policy.Close && j.target.obstacleByPort[c.Local.Port()] == "" && !j.keepsOpenForHandover(c.Socket, order, false) {

@@ -362,15 +362,11 @@ func TestRequestsToANodeThatMayBeCutOffGetTheirTime(t *testing.T) {
 	pod := n.hosts[hostClient]
 	idle, undelivered, delivered := n.dial(pod, "tcp", failingService), n.dial(pod, "tcp", failingService), n.dial(pod, "tcp", "10.0.2.2:9090")
 	n.dial(n.hosts[hostOutside], "tcp", nodePort)
-	hasSentLast := func(s sockets.Socket) bool {
-		return s.Remote.Port() == 9090 && s.WriteQueue == 0 && s.TCPInfo.TimeSinceLastSend < s.TCPInfo.TimeSinceLastReceive
+	if _, err := delivered.Write([]byte("question")); err != nil {
+		t.Fatal(err)
 	}
 	harness.Eventually(t, "the pod has acknowledged a request", func() bool {
-		if slices.ContainsFunc(n.clientSockets(sockets.Established), hasSentLast) {
-			return true
-		}
-		_, _ = delivered.Write([]byte("question")) // the first may be in the same tick as the handshake
-		return false
+		return !slices.ContainsFunc(n.clientSockets(sockets.Established), func(s sockets.Socket) bool { return s.WriteQueue > 0 })
 	})
 	n.powerOffFailingPod()
 	if _, err := undelivered.Write([]byte("question")); err != nil {

@@ -73,7 +73,8 @@ func (t sweepTargets) spares(s sockets.Socket, pod netip.AddrPort) bool {
 	switch {
 	case s.State == sockets.SynSent || s.WriteQueue > 0: // the pod hasn't acknowledged the request
 		return t.sparesWaiting.contains(pod)
-	case s.TCPInfo.TimeSinceLastSend < s.TCPInfo.TimeSinceLastReceive: // the client has sent last
+	case s.TCPInfo.DataSegmentsSent > 0 && s.TCPInfo.TimeSinceLastSend <= s.TCPInfo.TimeSinceLastReceive:
+		// The client has sent last. Within one tick of the kernel's clock, it may have.
 		return t.sparesAny(pod)
 	}
 	return false
