@@ -10,8 +10,10 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -49,6 +51,12 @@ func newRelease(t *testing.T, revisions ...revision) *webCluster {
 				p.OwnerReferences = []metav1.OwnerReference{{Kind: r.kind, Name: r.owner, UID: types.UID(r.owner), Controller: new(true)}}
 			}
 		})
+	}
+	for i := len(revisions); i < 4; i++ {
+		name := fmt.Sprint("web-", i)
+		w.apply(core.ObjectUpdate{Pod: w.pods[name], Deleted: true})
+		delete(w.pods, name)
+		delete(w.reports, name)
 	}
 	w.syncSlice("shop", "web", nil)
 	w.runFor(10 * time.Second)
@@ -205,6 +213,77 @@ func TestAPodOfABadRevisionLeavesIfItHangs(t *testing.T) {
 
 func TestARevisionIsNotBlamedIfTheOldPodsFailToo(t *testing.T) {
 	w := newRelease(t, stable, stable, stable, canary)
+	for pod := range w.reports {
+		w.report(pod, serverErrors)
+	}
+	w.runFor(30 * time.Second)
+	if w.wantFailovers(); w.presences["web"].Status.Reason != v1alpha1.ReasonRequestsFail {
+		t.Errorf("the Presence has the reason %q", w.presences["web"].Status.Reason)
+	}
+}
+
+// New connections would get errors instead of a late answer.
+func TestAGoodPodDoesNotLeaveInFavourOfABadRevision(t *testing.T) {
+	for name, c := range map[string]struct {
+		revisions []revision
+		want      []string
+	}{
+		"it is the last good pod":    {[]revision{stable, canary}, nil},
+		"most of its peers are good": {[]revision{stable, stable, stable, canary}, []string{"web-0"}},
+	} {
+		for symptom, inject := range symptoms {
+			t.Run(name+", "+symptom, func(t *testing.T) {
+				w := newRelease(t, c.revisions...)
+				for i, r := range c.revisions {
+					if r == canary {
+						inject(w, fmt.Sprint("web-", i))
+					}
+				}
+				w.runFor(15 * time.Second)
+				w.wantBadRevision("web-b")
+				w.hang("web-0")
+				w.runFor(8 * time.Second)
+				if symptom == "answers are slow" { // slow answers are better than none
+					w.wantOut("in its pause", "web-0")
+				} else {
+					w.wantOut("in its pause", c.want...)
+				}
+			})
+		}
+	}
+}
+
+func TestThePodsOfABadRevisionDoNotCountTowardMinHealthy(t *testing.T) {
+	w := newRelease(t, stable, stable, canary, canary, canary)
+	for _, pod := range []string{"web-2", "web-3", "web-4"} {
+		w.report(pod, serverErrors)
+	}
+	w.runFor(15 * time.Second)
+	w.hang("web-0")
+	w.runFor(8 * time.Second)
+	w.wantFailovers()
+}
+
+func TestTheLastGoodPodStaysEvenWithoutMinHealthy(t *testing.T) {
+	w := newRelease(t, stable, canary)
+	w.changePresence("web", func(p *v1alpha1.Presence) {
+		p.Generation++
+		p.Spec.Servers.Failover.MinHealthy = intstr.FromString("0%")
+	})
+	w.report("web-1", serverErrors)
+	w.runFor(15 * time.Second)
+	w.report("web-0", wire.RequestCounts{Ended: 50, Abandoned: 50, OthersEnded: 40, OthersFailed: 40})
+	w.runFor(time.Second)
+	w.hang("web-0")
+	w.runFor(time.Minute)
+	w.wantFailovers()
+}
+
+func TestARevisionIsNoLongerBlamedOnceTheOldPodsFailToo(t *testing.T) {
+	w := newRelease(t, stable, stable, stable, canary)
+	w.report("web-3", serverErrors)
+	w.runFor(15 * time.Second)
+	w.wantBadRevision("web-b")
 	for pod := range w.reports {
 		w.report(pod, serverErrors)
 	}

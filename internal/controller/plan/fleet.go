@@ -84,9 +84,11 @@ func (f *fleetState) isInService(s *ServerState) bool {
 
 // hasHealthyServer reports whether a healthy server is in service.
 func (f *fleetState) hasHealthyServer() bool {
-	return slices.ContainsFunc(f.servers, func(s *ServerState) bool {
-		return s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && f.isInService(s)
-	})
+	return slices.ContainsFunc(f.servers, f.isHealthyAndInService)
+}
+
+func (f *fleetState) isHealthyAndInService(s *ServerState) bool {
+	return s.Verdict.State == verdict.Alive && !s.Verdict.FailsWithItsRevision() && !s.ExemptFromFailover && f.isInService(s)
 }
 
 func (f *fleetState) count(matches func(*ServerState) bool) (n int) {

@@ -33,9 +33,9 @@ func (a routingArea) contains(s *ServerState) bool {
 	return (a.node == "" || a.node == s.RoutingNode) && (a.zone == "" || a.zone == s.RoutingZone)
 }
 
-// takesLoad reports whether a server would get a share of the work of a server that leaves.
+// takesLoad reports whether a server would do a share of the work of a server that leaves.
 func takesLoad(s *ServerState) bool {
-	return !s.Verdict.State.IsFailed() && !s.OutOfService && !s.BeingReplaced && !s.CannotReceive
+	return !s.Verdict.State.IsFailed() && !s.Verdict.FailsWithItsRevision() && !s.OutOfService && !s.BeingReplaced && !s.CannotReceive
 }
 
 // receivingArea returns where the clients of a server go if it leaves: the smallest area around it that has

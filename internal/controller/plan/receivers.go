@@ -6,8 +6,6 @@ import (
 	"slices"
 	"sort"
 	"strings"
-
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
 const noReceiver = "no other server can receive clients now"
@@ -43,7 +41,7 @@ func (f *fleetState) receivers() receiverList {
 // isAvailable reports whether a server is healthy and in service. It can still be too slow to receive
 // clients.
 func (f *fleetState) isAvailable(s *ServerState) bool {
-	return s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && f.isInService(s) && !s.CannotReceive
+	return f.isHealthyAndInService(s) && !s.CannotReceive
 }
 
 func (f *fleetState) canReceive(s *ServerState) bool {

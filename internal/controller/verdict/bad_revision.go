@@ -12,16 +12,20 @@ import (
 type BadRevision struct {
 	// Description completes "the pods". It is empty for any other pod.
 	Description string `json:"Description"`
-	// WouldHaveFailed is true unless the pod is only slow, or stays for another reason too. Like a failed pod, it then
-	// is no peer, because its errors would hide those of an old pod.
+	// WouldHaveFailed is true if only its revision keeps the pod from counting as failed. Other pods aren't compared with
+	// such a pod, because its errors would hide theirs.
 	WouldHaveFailed bool `json:"WouldHaveFailed"`
 }
 
 // HasBadRevision reports whether Rollcall only reports the pod's trouble, because its revision may be the cause.
 func (v *Verdict) HasBadRevision() bool { return v.BadRevision.Description != "" }
 
-// blameRevision takes back the failure of a pod that still answers, if its revision is to blame. The pod then counts
-// toward no limit, and gets no Failover. Its evidence stays, so that it fails at once if another pod clears the revision.
+// FailsWithItsRevision reports whether a pod of a bad revision fails its requests. Such a pod is Alive, but adds no
+// capacity, so no other pod may leave in its favour.
+func (v *Verdict) FailsWithItsRevision() bool { return v.HasBadRevision() && LooksBroken(v) }
+
+// blameRevision takes back the failure of a pod that still answers, if its revision is to blame. The pod then doesn't count
+// as failed, and gets no Failover. Its evidence stays, so that it fails at once if another pod clears the revision.
 func (j *podJudge) blameRevision(v *Verdict, e *ServerEvidence, last Verdict) {
 	// A failed pod would stay failed for a while, even if it no longer stands out because a peer fails too.
 	stillFails := last.BadRevision.WouldHaveFailed && v.State == Alive && policy.HasManyFailures(&e.Kernel.Requests)
@@ -57,7 +61,8 @@ func (j *podJudge) isRevisionToBlame(v *Verdict, e *ServerEvidence, stillFails, 
 	case v.Reason == ReasonRequestsFail && v.Outlier.IsProven:
 		isBetter, standsOut = policy.FailsClearlyLess, true
 	case stillFails, LooksBroken(v):
-		isBetter = policy.FailsClearlyLess
+		// An older pod that pauses shows no good answers, but that doesn't clear the new revision.
+		isBetter, standsOut = policy.FailsClearlyLess, wasBlamed && !j.doesAnotherRevisionFail(e.Revision)
 	case v.Reason == ReasonSlowAnswers:
 		isBetter, standsOut = policy.IsClearlyQuicker, true
 	case failsOnlyProbes(v, e):
@@ -71,6 +76,18 @@ func (j *podJudge) isRevisionToBlame(v *Verdict, e *ServerEvidence, stillFails, 
 	}
 	inSame, inOlder := revisions.FindBetter(e.Revision, func(other *wire.RequestCounts) bool { return isBetter(other, &e.Kernel.Requests) })
 	return !inSame && (inOlder || standsOut)
+}
+
+// doesAnotherRevisionFail reports whether a pod of another revision fails many requests. It ignores a pod whose clients
+// mostly give up, because that pod may only pause.
+func (j *podJudge) doesAnotherRevisionFail(own policy.Revision) bool {
+	for i := range j.all {
+		e := &j.all[i]
+		if r := &e.Kernel.Requests; e.Revision != own && !e.Terminating && 2*r.Abandoned < r.Failed() && policy.HasManyFailures(r) {
+			return true
+		}
+	}
+	return false
 }
 
 // failsOnlyProbes reports whether a pod has failed because it answers probes late or with errors. The errors of a

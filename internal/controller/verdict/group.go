@@ -76,6 +76,7 @@ func (h *groupHealth) add(e *ServerEvidence, v *Verdict, votes *voteTally) {
 			name: e.Name, failedAt: v.FailedAt, clientsMoved: e.ClientsMoved,
 			unreachable: v.Reason == ReasonUnreachable, hasNoCapacity: AddsNoCapacity(v),
 		})
+	case v.FailsWithItsRevision(): // it is neither failed nor healthy
 	case v.State == Alive, v.State == Suspect && len(votes.ok) >= votes.quorum():
 		h.healthy++
 	case v.Reason == ReasonCannotProbe: // the probe has a problem, and not the server
