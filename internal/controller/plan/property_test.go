@@ -78,7 +78,7 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 				t.Fatalf("the order of the servers matters:\n%s", dd)
 			}
 			slices.Reverse(fleet)
-			if brake.FailoverStopped && (len(d.Moves) > 0 || len(d.ServersToReadmit) > 0) {
+			if brake.FailoverStopped && (len(d.Moves) > 0 || len(d.ServersToReadmit) > 0 && p.Mode == plan.ModeAutomatic) {
 				t.Fatalf("failover is stopped, but the plan is %+v", d)
 			}
 			checkDecision(t, p, fleet, missed, d)

@@ -8,13 +8,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// Servers return in every mode. Otherwise a server that Rollcall has taken out of service would stay out when failover
-// is switched off.
-
-// putsBack reports whether a server that is out of service returns whatever its state. A pause must end any harm that
-// Rollcall does, so only a user's own drain outlasts it.
+// putsBack reports whether a server that is out of service returns whatever its state. A pause, and the modes Advise and
+// Off, must end any harm that Rollcall does. So only a user's own drain outlasts them.
 func (p *Policy) putsBack(s *ServerState) bool {
-	return s.OutOfService && !s.Drained && (p.IsPaused || s.IsPaused || s.WasPutBack)
+	return s.OutOfService && !s.Drained && (p.Mode != ModeAutomatic || p.IsPaused || s.IsPaused || s.WasPutBack)
 }
 
 // hasRecovered reports whether a server works again, and only a finished Failover of Rollcall keeps it out of service.
