@@ -158,14 +158,15 @@ func (c *Core) minDecisionInterval() time.Duration {
 func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision {
 	objectsChanged := c.objectsChanged || c.inventory == nil
 	c.inventory, c.objectsChanged = c.inventoryBuilder().Inventory(), false
-	// A leader may find the status of a time without one, but only when it begins.
-	lacksLeader := (c.leaderTerm == 0 || c.lastJudgeResult == nil) && presence.LacksLeader(now, c.inventory, c.objects)
 	r := c.judge.Evaluate(assess.Input{
 		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory, ObjectsChanged: objectsChanged, SkipsNothing: c.skipsNothing,
 		PodStatusWriteForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.problem(), WorkloadsRequiringLabel: c.workloadSelectors.workloadsRequiringLabel(),
 		RecentRestarts: c.evictions.RecentRestarts(now, c.objects), FindDependency: c.objects.FindDependency, IsNodeRetiring: c.objects.IsNodeRetiring,
-		PodsWithIP: c.objects.PodsWithIP, LacksLeader: lacksLeader,
+		PodsWithIP: c.objects.PodsWithIP,
 	})
+	if c.arePodsPutBack(r) {
+		c.judge.NotePutBack()
+	}
 	c.lastJudgeResult = r
 	wanted, leaving, next := c.desiredEffects(r)
 	start, stop, nextRepeatAt := c.inflightEffects.diff(now, wanted)
@@ -279,6 +280,16 @@ func (c *Core) standbyEffects(r *assess.Result, statuses presence.Input) (wanted
 	}
 	writes, next := c.presence.Decide(statuses)
 	return slices.Concat(wanted, writes, c.preemptDeadLeader(r)), next
+}
+
+// arePodsPutBack reports whether the pods have returned to service for lack of etcd and a leader.
+func (c *Core) arePodsPutBack(r *assess.Result) bool {
+	// A controller that leads from its first decision must check once, because it has missed the time without a leader.
+	if c.leaderTerm != 0 && c.lastJudgeResult != nil || !presence.LacksLeader(r.Controller.Now, r.Inventory, c.objects) {
+		return false
+	}
+	// If this controller doesn't put the pods back itself, another one may have. Then no pod is left to put back.
+	return r.Controller.StoreUnavailableFor >= verdict.PutBackAfter || len(serving.PutBackAll(r, c.endpoints, c.cfg.Installation.Namespace)) == 0
 }
 
 // effectsAfterWarmup returns the effects that are only safe once the leader has received all reports about

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -389,4 +390,96 @@ func TestAControllerThatAloneLosesEtcdLeavesThePodsToTheLeader(t *testing.T) {
 	w.wantOut("within a minute without a leader", "web-0")
 	w.runFor(70 * time.Second)
 	w.wantOut("after two minutes without a leader")
+}
+
+func (w *webCluster) setMode(mode v1alpha1.FailoverMode) {
+	w.changePresence("web", func(p *v1alpha1.Presence) { p.Generation++; p.Spec.Servers.Failover.Mode = mode })
+}
+
+func TestOnlyTheModeAutomaticKeepsAPodOut(t *testing.T) {
+	for _, divert := range divertModes {
+		for _, mode := range []v1alpha1.FailoverMode{v1alpha1.ModeAdvise, v1alpha1.ModeOff} {
+			for fault, inject := range faults {
+				if fault == "its node is dead" {
+					continue // see TestANodesFailoverKeepsAPodOutInTheModeAdvise
+				}
+				t.Run(fmt.Sprint(divert, ", ", mode, ", ", fault), func(t *testing.T) {
+					w := newWebCluster(t, divert)
+					w.drain("web-3")
+					w.changePresence("web", func(p *v1alpha1.Presence) { p.Generation++; p.Spec.Servers.Failover.MaxServers.StrVal = "75%" })
+					inject(w)
+					w.runFor(12 * time.Second)
+					w.wantOut("in the mode Automatic", "web-0", "web-3")
+					w.setMode(mode)
+					for range 60 {
+						w.runFor(time.Second)
+						w.wantOut("in the new mode", "web-3")
+					}
+					w.setMode(v1alpha1.ModeAutomatic)
+					w.runFor(12 * time.Second)
+					w.wantOut("in the mode Automatic again", "web-0", "web-3")
+				})
+			}
+		}
+	}
+}
+
+// The Presence of nodes has the mode Automatic, and no label excludes the pod.
+func TestANodesFailoverKeepsAPodOutInTheModeAdvise(t *testing.T) {
+	w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
+	faults["its Failover has ended"](w)
+	faults["its node is dead"](w)
+	clear(w.routingWritesBy)
+	w.setMode(v1alpha1.ModeAdvise)
+	w.runFor(2 * time.Minute)
+	if w.wantOut("in the mode Advise", "web-0"); len(w.routingWritesBy) > 0 {
+		t.Errorf("the controllers have changed the EndpointSlice: %v", w.routingWritesBy)
+	}
+}
+
+func TestShortOutagesOfEtcdPutNoPodBack(t *testing.T) {
+	for name, outages := range map[string]func(w *webCluster){
+		"an outage and a slow election": func(w *webCluster) {
+			w.loseEtcd(w.first, w.second)
+			w.runFor(50 * time.Second)
+			w.first.etcdLostAt, w.second.etcdLostAt = time.Time{}, time.Time{}
+			w.runFor(15 * time.Second)
+		},
+		"two outages": func(w *webCluster) {
+			w.loseEtcd(w.first, w.second)
+			w.runFor(40 * time.Second)
+			w.restoreEtcd(w.first)
+			w.runFor(time.Second)
+			w.loseEtcd(w.first, w.second)
+			w.runFor(40 * time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
+			faults["its Failover has ended"](w)
+			clear(w.routingWritesBy)
+			outages(w)
+			w.restoreEtcd(w.second)
+			w.runFor(30 * time.Second)
+			if w.wantFailovers("web-0"); len(w.routingWritesBy) > 0 {
+				t.Errorf("the controllers have changed the EndpointSlice: %v", w.routingWritesBy)
+			}
+		})
+	}
+}
+
+func TestTheTimeWithoutALeaderRestartsAfterALeaderThatWasWarmingUp(t *testing.T) {
+	w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
+	faults["its Failover has ended"](w)
+	w.loseEtcd(w.first, w.second)
+	w.runFor(40 * time.Second)
+	for name := range w.presences {
+		w.changePresence(name, func(p *v1alpha1.Presence) {
+			meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionReady).Reason = v1alpha1.ReasonWarmingUp
+		})
+	}
+	w.runFor(70 * time.Second)
+	w.wantOut("within a minute of the next test for a leader", "web-0")
+	w.runFor(10 * time.Second)
+	w.wantOut("after that minute")
 }

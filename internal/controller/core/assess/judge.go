@@ -94,9 +94,7 @@ type Input struct {
 	IsLeader bool
 	// StoreUnavailableFor is how long etcd hasn't answered.
 	StoreUnavailableFor time.Duration
-	// LacksLeader is true if no controller has led for verdict.PutBackAfter.
-	LacksLeader bool
-	Inventory   *cluster.Inventory
+	Inventory           *cluster.Inventory
 	// FindDependency returns the Service or the pod that has an address.
 	FindDependency func(address netip.AddrPort, namespace string) cluster.Dependency
 	// PodsWithIP returns the pods that have an address.
@@ -132,9 +130,6 @@ func (j *Judge) Evaluate(in Input) *Result {
 		DuplicateClients:    j.cfg.Evidence.DuplicateClients(),
 		Directives:          maps.Clone(j.cfg.Evidence.Directives()),
 		PutBackAt:           j.lastResult.PutBackAt,
-	}
-	if in.LacksLeader {
-		r.PutBackAt = in.Now
 	}
 	if in.SkipsNothing {
 		j.shortcuts, j.observers.pool = nil, nil

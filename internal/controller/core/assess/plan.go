@@ -121,6 +121,9 @@ func (s *groupSteps) wereClientsMoved(server, incarnation string) bool {
 	return !slices.ContainsFunc(s.failoversByServer[server], func(fo *v1alpha1.Failover) bool { return !failover.IsFinished(fo) })
 }
 
+// NotePutBack records in the last Result that the pods are back in service for lack of etcd and a leader.
+func (j *Judge) NotePutBack() { j.lastResult.PutBackAt = j.lastResult.Controller.Now }
+
 // WasPutBack reports whether the pods of a Failover have returned to service while etcd was away. They are judged afresh
 // then, because they may have recovered long ago. fo can be nil.
 func (j *Judge) WasPutBack(r *Result, fo *v1alpha1.Failover) bool {

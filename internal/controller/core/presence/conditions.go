@@ -37,6 +37,10 @@ func (s statusEditor) set(kind string, status metav1.ConditionStatus, reason, ca
 
 // report sets a condition to the reason and the message of a problem.
 func (s statusEditor) report(kind string, status metav1.ConditionStatus, p problem.Problem) {
+	// LacksLeader reads from Ready how long etcd has been away. So that time must restart even if Ready is False already.
+	if c := meta.FindStatusCondition(s.Conditions, kind); c != nil && kind == v1alpha1.ConditionReady && p.Reason == v1alpha1.ReasonStoreAway && c.Reason != p.Reason {
+		c.LastTransitionTime = s.now
+	}
 	meta.SetStatusCondition(&s.Conditions, metav1.Condition{
 		Type: kind, Status: status, Reason: p.Reason, Message: s.listProblem(kind, p),
 		ObservedGeneration: s.generation, LastTransitionTime: s.now,
