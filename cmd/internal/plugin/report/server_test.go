@@ -178,6 +178,16 @@ func TestStuckFailoverMovesOnlySomeClients(t *testing.T) {
 	}
 }
 
+func TestWhyRepeatsTheSeverersReasonForOpenRequests(t *testing.T) {
+	const advice = "To reset the others too, set servers.failover.sever.runningRequestsAfter."
+	conditions := append(plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""),
+		metav1.Condition{Type: v1alpha1.ConditionSevering, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonRequestsRunning, Message: advice})
+	fo := plugintest.NewFailover("web-1-x", v1alpha1.FailoverOverloaded, plugintest.Now, v1alpha1.FailoverStatus{Moved: 3, Pending: 4, Conditions: conditions})
+	if got := describeFailoverProgress(&fo); !strings.HasSuffix(got, "4 are left. "+advice) {
+		t.Error(got)
+	}
+}
+
 func TestServerStateComesFromPresenceStatus(t *testing.T) {
 	judging := metav1.Condition{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonJudging}
 	full := make([]v1alpha1.MemberStatus, v1alpha1.MaxNotAlive)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
@@ -260,8 +261,16 @@ func (r *Server) describeOutOfService() string {
 	return out
 }
 
-// describeFailoverProgress returns a sentence about the progress of a running Failover.
+// describeFailoverProgress says how far a running Failover has come, and why connections stay beyond the deadline.
 func describeFailoverProgress(fo *v1alpha1.Failover) string {
+	severing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering)
+	if severing != nil && (severing.Reason == v1alpha1.ReasonRequestsRunning || severing.Reason == v1alpha1.ReasonNotDiverted) {
+		return describeClientCounts(fo) + " " + severing.Message
+	}
+	return describeClientCounts(fo)
+}
+
+func describeClientCounts(fo *v1alpha1.Failover) string {
 	switch {
 	case fo.ClosesStuckConnections():
 		return fmt.Sprintf("Failover %s closes only the connections that wait for a hung process: %d have left, %d still wait. The pod stays in service.", fo.Name, fo.Status.Moved, fo.Status.Pending)
