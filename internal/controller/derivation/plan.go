@@ -11,6 +11,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/optout"
 )
 
 // Plan is what differs in one namespace. Until the Planner learns of a change, the next plan has it too, except
@@ -71,8 +72,8 @@ func presenceSelector(p *v1alpha1.Presence) string {
 	return "presence/" + p.Name
 }
 
-// selectors returns the selectors that a plan needs, by name. There are none in a namespace where no Presence
-// names a Service and no Service may get a Presence.
+// selectors returns the selectors that a plan needs, by name. A Presence's own selector matters only if it can
+// take pods from a derived Presence, or overrule the mode of a Service.
 func (p *Planner) selectors(ns *namespace) map[string]metav1.LabelSelector {
 	all := map[string]metav1.LabelSelector{}
 	addService := func(s *corev1.Service) {
@@ -81,11 +82,12 @@ func (p *Planner) selectors(ns *namespace) map[string]metav1.LabelSelector {
 		}
 	}
 	derives := len(p.candidates(ns)) > 0
+	hasOptOut := slices.ContainsFunc(slices.Collect(maps.Values(ns.services)), func(s *corev1.Service) bool { return optout.Of(s).KeepsClients() })
 	for _, presence := range ns.presences {
 		switch servers := presence.Spec.Servers; {
 		case servers.Service != "" && p.cfg.Installation.Owns(presence):
 			addService(ns.services[servers.Service])
-		case servers.Service == "" && derives:
+		case servers.Service == "" && (derives || hasOptOut):
 			all[presenceSelector(presence)] = servers.Selector
 		}
 	}
