@@ -47,7 +47,7 @@ const (
 	// Set it to Automatic, Advise or Off. A namespace with such a label gets this Event too.
 	EventUnknownMode = "UnknownMode"
 	// EventUnknownSpelling (Warning on a Service): a key for mode, failover or prestop has an unknown value, another
-	// spelling, or the wrong place. It can still opt out, but never in. The namespace or one pod with that key gets this
+	// spelling, or the wrong place. It can still opt out, but never in. The namespace, workload or pod with that key gets this
 	// Event too.
 	EventUnknownSpelling = "UnknownSpelling"
 	// EventUnknownInstallation (Warning on a Service): the label rollcall.dev/installation names a namespace in which

@@ -18,11 +18,11 @@ type Mistake struct {
 	Message string
 }
 
-// Mistakes returns the mistakes of a namespace, a Service or a *corev1.Pod, sorted by their messages.
+// Mistakes returns the mistakes of an object that Of reads, sorted by their messages.
 func Mistakes(o metav1.Object) (all []Mistake) {
 	for _, e := range entriesOf(o) {
-		// Helm and Kustomize often copy the labels of a Service to its pods.
-		isCopy := e.isOnPod && e.isLabel && e.key == v1alpha1.ModeLabel && e.mode() == v1alpha1.ModeAutomatic
+		// Helm and Kustomize often copy the labels of a Service to its workload and pods.
+		isCopy := e.place != onServiceOrNamespace && e.isLabel && e.key == v1alpha1.ModeLabel && e.mode() == v1alpha1.ModeAutomatic
 		if !isCopy && (!e.isInPlace() || e.mode() == "") {
 			all = append(all, Mistake{IsUnknownMode: e.isInPlace() && e.key == v1alpha1.ModeLabel, Message: e.explain()})
 		}

@@ -1,5 +1,5 @@
-// Package optout reads what the owner of a namespace, a Service or a pod allows Rollcall to do. No other package reads
-// the keys rollcall.dev/mode, rollcall.dev/failover and rollcall.dev/prestop.
+// Package optout reads what the owner of a namespace, a Service, a workload or a pod allows Rollcall to do. No other
+// package reads the keys rollcall.dev/mode, rollcall.dev/failover and rollcall.dev/prestop.
 //
 // An opt-out that Rollcall doesn't understand counts as one, and is reported as a Mistake. It may have an unknown value,
 // or a key in another case. It may be an annotation in place of a label or the reverse, or be on another kind of object.
@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -25,7 +26,7 @@ type Choice struct {
 	PreStopOff  bool
 }
 
-// Of reads a namespace, a Service or a *corev1.Pod.
+// Of reads a namespace, a Service, a Deployment, a StatefulSet or a pod.
 func Of(o metav1.Object) Choice {
 	var c Choice
 	for _, e := range entriesOf(o) {
@@ -99,14 +100,33 @@ func documentedKey(key string) string {
 // entry is one label or annotation that stands for a documented key.
 type entry struct {
 	key, value, documentedKey string
-	isLabel, isOnPod          bool
+	isLabel                   bool
+	place                     place
+}
+
+// place is the kind of object that has an entry.
+type place uint8
+
+const (
+	onServiceOrNamespace place = iota
+	onPod
+	onWorkload // no key belongs there
+)
+
+func placeOf(o metav1.Object) place {
+	switch o.(type) {
+	case *corev1.Pod:
+		return onPod
+	case *appsv1.Deployment, *appsv1.StatefulSet:
+		return onWorkload
+	}
+	return onServiceOrNamespace
 }
 
 func entriesOf(o metav1.Object) (all []entry) {
-	_, isPod := o.(*corev1.Pod)
 	add := func(from map[string]string, isLabel bool) {
 		for _, key := range Keys(from) {
-			all = append(all, entry{key, from[key], documentedKey(key), isLabel, isPod})
+			all = append(all, entry{key, from[key], documentedKey(key), isLabel, placeOf(o)})
 		}
 	}
 	add(o.GetLabels(), true)
@@ -116,8 +136,10 @@ func entriesOf(o metav1.Object) (all []entry) {
 
 // isInPlace reports whether the key is spelled and placed as documented.
 func (e entry) isInPlace() bool {
-	belongsOnPod := e.documentedKey == v1alpha1.PreStopAnnotation
-	return e.key == e.documentedKey && e.isOnPod == belongsOnPod && e.isLabel != belongsOnPod
+	if e.key == v1alpha1.PreStopAnnotation {
+		return e.place == onPod && !e.isLabel
+	}
+	return e.key == e.documentedKey && e.place == onServiceOrNamespace && e.isLabel
 }
 
 // mode returns "" for a value that the key doesn't have. YAML reads Off as false, so false means Off too.

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -20,8 +21,13 @@ func object(text string) metav1.Object {
 			metav1.SetMetaDataAnnotation(&meta, key, value)
 		}
 	}
-	if words[0] == "pod" {
+	switch words[0] {
+	case "pod":
 		return &corev1.Pod{ObjectMeta: meta}
+	case "deployment":
+		return &appsv1.Deployment{ObjectMeta: meta}
+	case "statefulset":
+		return &appsv1.StatefulSet{ObjectMeta: meta}
 	}
 	return &corev1.Service{ObjectMeta: meta}
 }
@@ -45,6 +51,7 @@ func TestAnUnknownOptOutCountsAndIsReported(t *testing.T) {
 		{"pod annotation rollcall.dev/prestop=off", preStopOff, ""},
 		{"pod annotation rollcall.dev/prestop-added=5s", Choice{}, ""},
 		{"pod label rollcall.dev/mode=Automatic", Choice{}, ""},
+		{"deployment label rollcall.dev/mode=Automatic", Choice{}, ""},
 
 		{"service label rollcall.dev/mode=auto", advise, `label rollcall.dev/mode="auto" here, and takes it for the mode Advise`},
 		{"service label rollcall.dev/mode=", advise, "mode Advise"},
@@ -61,6 +68,9 @@ func TestAnUnknownOptOutCountsAndIsReported(t *testing.T) {
 		{"pod annotation rollcall.dev/pre-stop=Off", preStopOff, "adds no preStop hook"},
 		{"pod label rollcall.dev/prestop=Off", preStopOff, "use the annotation"},
 		{"pod label rollcall.dev/mode=Off", off, "on the Service or its namespace"},
+		{"deployment label rollcall.dev/mode=Off", off, "on the Service or its namespace"},
+		{"deployment annotation rollcall.dev/prestop=Off", preStopOff, "on the pod template"},
+		{"statefulset label rollcall.dev/failover=Off", failoverOff, "moves no clients"},
 	} {
 		t.Run(c.object, func(t *testing.T) {
 			o := object(c.object)

@@ -53,10 +53,9 @@ func PodOf(p *corev1.Pod) Pod {
 		p = p.DeepCopy()
 		isRefused = !TakeBack(p) || isRefused
 	}
-	choice := optout.Of(p)
 	return Pod{
-		Workload:  workloadRefOf(p),
-		OptsOut:   choice.PreStopOff || choice.KeepsClients(),
+		Workload:  WorkloadRefOf(p),
+		OptsOut:   optsOut(p),
 		OwnEnding: ownEndingOf(&p.Spec),
 		IsRefused: isRefused,
 		HasClaim:  slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }),
@@ -64,6 +63,11 @@ func PodOf(p *corev1.Pod) Pod {
 			return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })
 		}),
 	}
+}
+
+func optsOut(o metav1.Object) bool {
+	choice := optout.Of(o)
+	return choice.PreStopOff || choice.KeepsClients()
 }
 
 // ownEndingOf counts a grace period of 30 s as silence, because the API server fills that in before any admission.
@@ -98,8 +102,9 @@ func hasProbeWithGrace(c corev1.Container) bool {
 	})
 }
 
-// workloadRefOf finds a Deployment by the name of its ReplicaSet, which ends with the hash of the template.
-func workloadRefOf(p *corev1.Pod) WorkloadRef {
+// WorkloadRefOf returns the workload of a pod, or the zero value. It finds a Deployment by the name of its ReplicaSet,
+// which ends with the hash of the template.
+func WorkloadRefOf(p *corev1.Pod) WorkloadRef {
 	owner, hash := metav1.GetControllerOfNoCopy(p), p.Labels[appsv1.DefaultDeploymentUniqueLabelKey]
 	switch {
 	case owner == nil || owner.APIVersion != appsv1.SchemeGroupVersion.String():
@@ -115,6 +120,7 @@ func workloadRefOf(p *corev1.Pod) WorkloadRef {
 // one that wasn't found.
 type Workload struct {
 	WorkloadRef
+	OptsOut   bool
 	HasOnePod bool
 	// EndsAllAtOnce is true if a rollout may delete the last old pod before a new one is ready.
 	EndsAllAtOnce bool
@@ -125,10 +131,10 @@ type Workload struct {
 func WorkloadOf(o metav1.Object) Workload {
 	switch o := o.(type) {
 	case *appsv1.StatefulSet:
-		return Workload{WorkloadRef: WorkloadRef{StatefulSet, o.Name}, HasOnePod: countOf(o.Spec.Replicas) == 1}
+		return Workload{WorkloadRef: WorkloadRef{StatefulSet, o.Name}, OptsOut: optsOut(o), HasOnePod: countOf(o.Spec.Replicas) == 1}
 	case *appsv1.Deployment:
 		replicas := countOf(o.Spec.Replicas)
-		return Workload{WorkloadRef{Deployment, o.Name}, replicas == 1, maxUnavailable(o.Spec.Strategy, replicas) >= replicas}
+		return Workload{WorkloadRef{Deployment, o.Name}, optsOut(o), replicas == 1, maxUnavailable(o.Spec.Strategy, replicas) >= replicas}
 	}
 	return Workload{}
 }
@@ -160,7 +166,7 @@ func maxUnavailable(s appsv1.DeploymentStrategy, replicas int) int {
 // So the reasons against any hook come before those against only Rollcall's.
 func Eligibility(p Pod, w Workload) v1alpha1.PreStopEligibility {
 	switch {
-	case p.OptsOut:
+	case p.OptsOut, w.OptsOut:
 		return v1alpha1.PreStopOptedOut
 	case p.OwnEnding == v1alpha1.PreStopOwnHook:
 		return v1alpha1.PreStopOwnHook

@@ -9,16 +9,27 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/optout"
+	"github.com/rollcall-dev/rollcall/internal/prestop"
 )
 
 // objection is an opt-out that holds for some pods, whichever other Services select them.
 type objection struct {
 	optout.Choice
-	service *corev1.Service // nil if the pods themselves opt out
+	// source is the Service or the workload that opts out. It is nil if the pods themselves do.
+	source     Object
+	sourceName string // such as "the Service web"
 }
 
-// objections returns the opt-outs of the pods and of their Services. Only a Service's own labels count: a Service
-// without labels must not undo that another one overrides the namespace.
+// service returns the name of the Service that opts out, or "".
+func (o objection) service() string {
+	if s, isService := o.source.(*corev1.Service); isService {
+		return s.Name
+	}
+	return ""
+}
+
+// objections returns the opt-outs of the pods, their workloads and their Services. Only a Service's own labels count: a
+// Service without labels must not undo that another one overrides the namespace.
 func (ns *namespace) objections(cohorts []*cohort) (all []objection) {
 	add := func(o objection) {
 		if o.KeepsClients() && !slices.Contains(all, o) {
@@ -28,12 +39,21 @@ func (ns *namespace) objections(cohorts []*cohort) (all []objection) {
 	for _, c := range cohorts {
 		for _, selector := range c.selectors {
 			if name, isService := strings.CutPrefix(selector, serviceSelector("")); isService {
-				add(objection{optout.Of(ns.services[name]), ns.services[name]})
+				add(objection{optout.Of(ns.services[name]), ns.services[name], "the Service " + name})
 			}
 		}
-		add(objection{Choice: optout.Of(c.anyPod())})
+		if workload, name := ns.workloadOf(c); workload != nil {
+			add(objection{optout.Of(workload), workload, name})
+		}
+		add(objection{Choice: optout.Of(c.anyPod()), sourceName: "some of its pods"})
 	}
 	return all
+}
+
+// workloadOf returns the Deployment or StatefulSet of a cohort, or nil, and its name for a message.
+func (ns *namespace) workloadOf(c *cohort) (_ Object, name string) {
+	ref := prestop.WorkloadRefOf(c.anyPod())
+	return ns.workloads[ref], "the " + ref.Kind + " " + ref.Name
 }
 
 // choice returns what the labels of the namespace say.
@@ -74,16 +94,13 @@ func (c *candidate) reportOverruling(ns *namespace, notices *noticeList) {
 
 // notice reports the objection on the object that it overrules.
 func (o objection) notice(overruled Object, name string) Notice {
-	n, source := Notice{Object: overruled, Reason: v1alpha1.EventModeOverruled}, "some of its pods"
-	if o.service != nil {
-		n.Related, source = o.service, "the Service "+o.service.Name
-	}
+	n := Notice{Object: overruled, Related: o.source, Reason: v1alpha1.EventModeOverruled}
 	key := v1alpha1.ModeLabel + "=" + string(o.Mode)
 	if o.Mode != v1alpha1.ModeAdvise && o.Mode != v1alpha1.ModeOff {
 		n.Reason, key = v1alpha1.EventFailoverOff, v1alpha1.FailoverLabel+"=Off"
 	}
 	n.Message = fmt.Sprintf("%s on %s overrules the mode Automatic of %s, so Rollcall moves no clients. An opt-out holds for a pod in all its Services. "+
-		"Remove it, or use a Service that selects none of these pods.", key, source, name)
+		"To have the clients moved, remove the opt-out from %[2]s, or use a Service that selects none of these pods.", key, o.sourceName, name)
 	return n
 }
 
@@ -92,7 +109,7 @@ func (o objection) notice(overruled Object, name string) Notice {
 func (ns *namespace) overrulingService(p *v1alpha1.Presence, cohorts []*cohort) string {
 	for _, o := range ns.objectionsToOwn(p, cohorts) {
 		if overrules(o, p) {
-			return o.service.Name
+			return o.service()
 		}
 	}
 	return ""
@@ -106,13 +123,13 @@ func (ns *namespace) objectionsToOwn(p *v1alpha1.Presence, cohorts []*cohort) []
 		return nil
 	}
 	return slices.DeleteFunc(ns.objections(cohorts), func(o objection) bool {
-		return o.service == nil || o.Mode != v1alpha1.ModeAdvise && o.Mode != v1alpha1.ModeOff
+		return o.service() == "" || o.Mode != v1alpha1.ModeAdvise && o.Mode != v1alpha1.ModeOff
 	})
 }
 
 // overrules is false for a Presence with a selector, which replaces the labels of all Services of its pods.
 func overrules(o objection, p *v1alpha1.Presence) bool {
-	return p.Spec.Servers.Service != "" && p.Spec.Servers.Service != o.service.Name
+	return p.Spec.Servers.Service != "" && p.Spec.Servers.Service != o.service()
 }
 
 // reportOwnPresence says which one wins where a user's Presence and the label of a Service disagree.
@@ -123,9 +140,9 @@ func (ns *namespace) reportOwnPresence(p *v1alpha1.Presence, cohorts []*cohort, 
 		case overrules(o, p):
 			notices.add(o.notice(p, "the Presence "+p.Name))
 		case !isOverruled:
-			notices.add(Notice{Object: o.service, Related: p, Reason: v1alpha1.EventModeOverruled, Message: fmt.Sprintf(
+			notices.add(Notice{Object: o.source, Related: p, Reason: v1alpha1.EventModeOverruled, Message: fmt.Sprintf(
 				"The Presence %s overrules the mode %s of the Service %s, so Rollcall can move its clients. To stop that, delete the Presence or change its mode.",
-				p.Name, o.Mode, o.service.Name)})
+				p.Name, o.Mode, o.service())})
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -69,6 +70,35 @@ func TestAMistakeOfPodsIsReportedOnce(t *testing.T) {
 	c.expect("a second pod has it", "")
 }
 
+func TestAnOptOutOnAWorkloadCountsAndIsReported(t *testing.T) {
+	for kind, workload := range map[string]func(metav1.ObjectMeta) metav1.Object{
+		"Deployment":  func(meta metav1.ObjectMeta) metav1.Object { return &appsv1.Deployment{ObjectMeta: meta} },
+		"StatefulSet": func(meta metav1.ObjectMeta) metav1.Object { return &appsv1.StatefulSet{ObjectMeta: meta} },
+	} {
+		t.Run(kind, func(t *testing.T) {
+			pod := replica("a1", "a", "/a")
+			owner := &pod.OwnerReferences[0]
+			if owner.APIVersion, owner.Name = "apps/v1", "app-a"; kind == "StatefulSet" {
+				owner.Kind, owner.Name = kind, "app"
+			}
+			c := newFakeCluster(t, watching, service("web", "app=web", "/mode=Automatic"), pod, workload(inShop("other", "/mode=Off")))
+			c.expectModes("another workload opts out", "web.derived Automatic")
+			c.put(workload(inShop("app", "/mode=Automatic")))
+			c.expect("Helm has copied the Service's label", "")
+			c.put(annotated(workload(inShop("app", "")), "/prestop=Off"))
+			c.expect("it opts out of the hook", "UnknownSpelling app, UnknownSpelling web")
+			c.expectMessage("On the " + kind + ` app: Rollcall doesn't know the annotation rollcall.dev/prestop="Off"`)
+			c.put(workload(inShop("app", "/mode=Off")))
+			c.expectModes("it is Off")
+			c.expectMessage("rollcall.dev/mode=Off on the " + kind + " app overrules the mode Automatic of the Service web")
+			c.put(workload(inShop("app", "/failover=Off")))
+			c.expectModes("it opts out of failover", "web.derived Advise")
+			c.put(workload(inShop("app", "")))
+			c.expectModes("the label is removed", "web.derived Automatic")
+		})
+	}
+}
+
 func TestAnAnnotationThatIsAddedLaterOptsOut(t *testing.T) {
 	c := newFakeCluster(t, watching, shop("/mode=Automatic"), service("web", "app=web", ""), replica("a1", "a", "/a"))
 	c.expectModes("start", "web.derived Automatic")
@@ -90,6 +120,7 @@ func TestAUsersPresenceReplacesOnlyTheLabelOfItsService(t *testing.T) {
 		{"all Services are Off", byService("own", "web", ""), "/mode=Off", "/mode=Off", "Advise", "overrules"},
 		{"failover=Off doesn't apply", byService("own", "web", ""), "", "/failover=Off", "Automatic", ""},
 		{"a selector replaces all labels", bySelector("own", "app=web", ""), "", "/mode=Advise", "Automatic", "The Presence own overrules the mode Advise of the Service other"},
+		{"a selector, and all Services are Off", bySelector("own", "app=web", ""), "/mode=Off", "/mode=Off", "Automatic", "The Presence own overrules the mode Off of the Service web"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.presence.Spec.Servers.Failover.Mode = v1alpha1.ModeAutomatic

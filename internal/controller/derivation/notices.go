@@ -14,7 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/optout"
 )
 
-// Object is a Namespace, a Service, a pod or a Presence.
+// Object is a Namespace, a Service, a workload, a pod or a Presence.
 type Object interface {
 	metav1.Object
 	runtime.Object
@@ -94,6 +94,10 @@ func (p *Planner) reportLabels(ns *namespace, selected map[string][]*cohort, not
 			pod := c.anyPod()
 			notices.addMistakes(pod, pod, "")
 			notices.addMistakes(s, pod, "On pods of this Service: ")
+			if workload, name := ns.workloadOf(c); workload != nil {
+				notices.addMistakes(workload, workload, "")
+				notices.addMistakes(s, workload, "On "+name+": ")
+			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(ns.presences)) {

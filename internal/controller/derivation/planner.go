@@ -45,7 +45,7 @@ type namespace struct {
 	services  map[string]*corev1.Service
 	presences map[string]*v1alpha1.Presence // of servers, and of all installations
 	pods      podIndex
-	workloads map[prestop.WorkloadRef]prestop.Workload
+	workloads map[prestop.WorkloadRef]Object
 	// written are the settings that the caller has written, by the UID of the Presence. They have the paths
 	// and headers of probes, which cached Presences lack.
 	written  map[types.UID]*v1alpha1.ServiceSettings
@@ -67,7 +67,7 @@ func (p *Planner) namespaceOf(o metav1.Object) (string, *namespace) {
 	}
 	if p.namespaces[name] == nil {
 		p.namespaces[name] = &namespace{
-			services: map[string]*corev1.Service{}, presences: map[string]*v1alpha1.Presence{}, workloads: map[prestop.WorkloadRef]prestop.Workload{},
+			services: map[string]*corev1.Service{}, presences: map[string]*v1alpha1.Presence{}, workloads: map[prestop.WorkloadRef]Object{},
 		}
 	}
 	return name, p.namespaces[name]
@@ -83,7 +83,9 @@ func (p *Planner) Put(o metav1.Object) {
 		changed = ns.pods.put(o)
 	case *appsv1.Deployment, *appsv1.StatefulSet:
 		w := prestop.WorkloadOf(o)
-		changed, ns.workloads[w.WorkloadRef] = ns.workloads[w.WorkloadRef] != w, w
+		old := ns.workloads[w.WorkloadRef]
+		ns.workloads[w.WorkloadRef] = o.(Object)
+		changed = old == nil || !sameMetadata(old, o) || prestop.WorkloadOf(old) != w
 	case *corev1.Namespace:
 		changed, ns.object = ns.object == nil || !sameMetadata(ns.object, o), o
 	case *corev1.Service:

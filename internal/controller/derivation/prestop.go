@@ -14,7 +14,7 @@ func (ns *namespace) preStopEligibility(specs []*podSpec) v1alpha1.PreStopEligib
 		return ""
 	}
 	newest := slices.MaxFunc(specs, func(a, b *podSpec) int { return a.createdAt.Compare(b.createdAt) }).preStop
-	workload := ns.workloads[newest.Workload]
+	workload := prestop.WorkloadOf(ns.workloads[newest.Workload])
 	if workload.EndsAllAtOnce {
 		return v1alpha1.PreStopAllAtOnce // status.protection needs this reason, even if the pod has another
 	}

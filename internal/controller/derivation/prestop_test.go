@@ -32,6 +32,8 @@ func TestTheStatusSaysWhetherNewPodsGetTheHook(t *testing.T) {
 	expect("a pod without its Deployment", v1alpha1.PreStopUnknownWorkload)
 	c.put(deployment("{replicas: 2, strategy: {rollingUpdate: {maxSurge: 25%, maxUnavailable: 25%}}}"))
 	expect("a rolling update", v1alpha1.PreStopEligible)
+	c.put(annotated(deployment("{replicas: 2, strategy: {rollingUpdate: {maxSurge: 1}}}"), "/prestop=Off"))
+	expect("the Deployment opts out", v1alpha1.PreStopOptedOut)
 	recreated := deployment("{replicas: 2, strategy: {type: Recreate}}")
 	c.put(recreated)
 	expect("Recreate", v1alpha1.PreStopAllAtOnce)

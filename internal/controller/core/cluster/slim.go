@@ -31,9 +31,9 @@ func StripUnusedFields(o any) (any, error) {
 		meta.Labels, meta.Annotations = pickWithOptOuts(o.Labels, v1alpha1.InstallationLabel), pickWithOptOuts(o.Annotations)
 		return &corev1.Namespace{TypeMeta: o.TypeMeta, ObjectMeta: meta}, nil
 	case *appsv1.Deployment:
-		return &appsv1.Deployment{TypeMeta: o.TypeMeta, ObjectMeta: nameOnly(o), Spec: appsv1.DeploymentSpec{Replicas: o.Spec.Replicas, Strategy: o.Spec.Strategy}}, nil
+		return &appsv1.Deployment{TypeMeta: o.TypeMeta, ObjectMeta: slimWorkloadMeta(o), Spec: appsv1.DeploymentSpec{Replicas: o.Spec.Replicas, Strategy: o.Spec.Strategy}}, nil
 	case *appsv1.StatefulSet:
-		return &appsv1.StatefulSet{TypeMeta: o.TypeMeta, ObjectMeta: nameOnly(o), Spec: appsv1.StatefulSetSpec{Replicas: o.Spec.Replicas}}, nil
+		return &appsv1.StatefulSet{TypeMeta: o.TypeMeta, ObjectMeta: slimWorkloadMeta(o), Spec: appsv1.StatefulSetSpec{Replicas: o.Spec.Replicas}}, nil
 	case *discoveryv1.EndpointSlice:
 		return slimEndpointSlice(o), nil
 	case *v1alpha1.Presence:
@@ -46,8 +46,11 @@ func StripUnusedFields(o any) (any, error) {
 	return o, nil
 }
 
-func nameOnly(o metav1.Object) metav1.ObjectMeta {
-	return metav1.ObjectMeta{Namespace: o.GetNamespace(), Name: o.GetName(), ResourceVersion: o.GetResourceVersion()}
+func slimWorkloadMeta(o metav1.Object) metav1.ObjectMeta {
+	return metav1.ObjectMeta{
+		Namespace: o.GetNamespace(), Name: o.GetName(), ResourceVersion: o.GetResourceVersion(), UID: o.GetUID(),
+		Labels: pickWithOptOuts(o.GetLabels()), Annotations: pickWithOptOuts(o.GetAnnotations()),
+	}
 }
 
 func slimPresence(p *v1alpha1.Presence) *v1alpha1.Presence {
