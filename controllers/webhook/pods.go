@@ -21,12 +21,18 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/prestop"
 )
 
-// fromWatchCache lets the API server answer a list from its own cache.
-const fromWatchCache = "0"
+const (
+	// fromWatchCache lets the API server answer a list from its own cache. It then ignores the list's limit.
+	fromWatchCache = "0"
+	// oldestVersion does the same with NotOlderThan, and the limit holds.
+	oldestVersion = "1"
+	// maxSiblings is how many pods of a ReplicaSet the webhook reads for each new pod.
+	maxSiblings = 10
+)
 
 // PodHandler returns the webhook that gives new pods of labelled Services a preStop hook of the given length. It allows
 // every request. It reads from the API server, because a cache may lack a Service that was created with its pods, or the
-// refusal of the last pod.
+// refusal of the last pod. Its answers show what it has read, so the caller must keep other pods away from it.
 func PodHandler(config *rest.Config, installation v1alpha1.Installation, delay time.Duration) (_ http.Handler, err error) {
 	config = rest.CopyConfig(config)
 	config.QPS = -1 // new pods wait for these requests, and the API server has its own limit
@@ -76,7 +82,7 @@ func (r podReviewer) review(ctx context.Context, request admission.Request) admi
 	}
 }
 
-// decide returns "" if no label asks for the hook.
+// decide returns "" if no label asks for the hook, or if the pod or its workload opts out.
 func (r podReviewer) decide(ctx context.Context, namespace string, pod *corev1.Pod) (v1alpha1.PreStopEligibility, error) {
 	ns, err := r.api.CoreV1().Namespaces().Get(ctx, namespace, metav1.GetOptions{})
 	if err != nil {
@@ -93,6 +99,9 @@ func (r podReviewer) decide(ctx context.Context, namespace string, pod *corev1.P
 	workload, err := r.readWorkload(ctx, namespace, facts.Workload)
 	if err != nil {
 		return "", fmt.Errorf("reading its workload: %w", err)
+	}
+	if workload.OptsOut {
+		return "", nil
 	}
 	if prestop.Eligibility(facts, workload) == v1alpha1.PreStopEligible {
 		if facts.IsRefused, err = r.isRefused(ctx, namespace, metav1.GetControllerOfNoCopy(pod).Name); err != nil {
@@ -119,6 +128,9 @@ func (r podReviewer) readWorkload(ctx context.Context, namespace string, ref pre
 
 // isRefused reports whether the cluster has refused a pod of a ReplicaSet. The next revision tries the hook again, because
 // the cause may have been another, such as a quota.
+//
+// A few pods are enough to tell, because a policy usually refuses a revision from its first pod on. If they miss a later
+// refusal, the ReplicaSet fails once more, and its condition then shows that.
 func (r podReviewer) isRefused(ctx context.Context, namespace, replicaSet string) (bool, error) {
 	rs, err := r.api.AppsV1().ReplicaSets(namespace).Get(ctx, replicaSet, metav1.GetOptions{})
 	if err != nil {
@@ -131,8 +143,9 @@ func (r podReviewer) isRefused(ctx context.Context, namespace, replicaSet string
 	if err != nil {
 		return false, err
 	}
-	pods, err := r.metadata.Resource(corev1.SchemeGroupVersion.WithResource("pods")).Namespace(namespace).
-		List(ctx, metav1.ListOptions{ResourceVersion: fromWatchCache, LabelSelector: selector.String()})
+	pods, err := r.metadata.Resource(corev1.SchemeGroupVersion.WithResource("pods")).Namespace(namespace).List(ctx, metav1.ListOptions{
+		LabelSelector: selector.String(), Limit: maxSiblings, ResourceVersion: oldestVersion, ResourceVersionMatch: metav1.ResourceVersionMatchNotOlderThan,
+	})
 	if err != nil {
 		return false, err
 	}

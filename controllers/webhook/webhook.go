@@ -2,8 +2,8 @@
 // service in their EndpointSlices, on clusters without MutatingAdmissionPolicies. That one must behave like the chart's
 // policy: test/chart runs the same table against both.
 //
-// An answer depends only on the request and the Kubernetes API. So every controller serves the webhooks, without etcd, a
-// cache or leadership.
+// An answer depends only on the request and the Kubernetes API. So the handlers need no etcd, no cache and no
+// leadership.
 package webhook
 
 import (
