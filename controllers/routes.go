@@ -39,6 +39,19 @@ func (c *Controllers) SplitCallers(admitted, others http.Handler) http.Handler {
 	return c.routeGuard.Split(admitted, others)
 }
 
+// RefusePods keeps pods away from a webhook, unless they are readers or forward the API server's calls. To recognize
+// those, it needs Handle on httpPort. Until the controller knows all pods, it refuses every caller.
+func (c *Controllers) RefusePods(webhook http.Handler, httpPort int) http.Handler {
+	guarded := c.routeGuard.RefusePods(webhook, httpPort)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if c.cachedPods.store.Load() == nil {
+			http.Error(w, "the controller is still reading the pods", http.StatusServiceUnavailable)
+			return
+		}
+		guarded.ServeHTTP(w, r)
+	})
+}
+
 func (c *Controllers) newRouteGuard() (*guard.Guard, error) {
 	list, err := readers.Parse(c.cfg.Readers)
 	if err != nil {

@@ -298,3 +298,25 @@ func TestRoutesAnswerOnlyAPIServerAndReaders(t *testing.T) {
 		}
 	})
 }
+
+func TestTheWebhookRefusesPodsButNotTheAPIServer(t *testing.T) {
+	env, tn := newTestEnvWithTunnel(t)
+	tn.source.Store(new(func() string { return "127.2.0.3" }))
+	env.addRunningPod("default", "stranger", "127.2.0.1")
+	env.addRunningPod("kube-system", "konnectivity-agent", "127.2.0.3")
+	c := env.startRoutedController("one", env.configWithRoles("rollcall-controller", "rollcall-keeper"))
+	env.waitUntilReady(c.Controllers)
+	port, _ := strconv.Atoi(c.port)
+	expect := func(caller string, c *Controllers, source string, want int) {
+		t.Helper()
+		server := httptest.NewServer(c.RefusePods(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "patch") }), port))
+		defer server.Close()
+		if status, body := getFrom(t, source, server.URL, proxyHeaders); status != want || strings.Contains(body, "patch") != (want == http.StatusOK) {
+			t.Errorf("%s gets %d %q, want %d", caller, status, body, want)
+		}
+	}
+	expect("a Konnectivity agent", c.Controllers, "127.2.0.3", http.StatusOK)
+	expect("an API server whose address no search finds", c.Controllers, "127.1.0.1", http.StatusOK)
+	expect("another pod", c.Controllers, "127.2.0.1", http.StatusForbidden)
+	expect("a pod that calls a starting controller", &Controllers{routeGuard: c.routeGuard}, "127.2.0.1", http.StatusServiceUnavailable)
+}

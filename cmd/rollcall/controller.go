@@ -77,7 +77,7 @@ func controllerCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			webhookHandler, err := newWebhookHandler(config, o.installation(), o.preStopDelay)
+			webhooks, err := newWebhookRoutes(config, o.installation(), o.preStopDelay)
 			if err != nil {
 				return err
 			}
@@ -88,7 +88,7 @@ func controllerCommand() *cobra.Command {
 				if err := httpServer.reviewTokens(config, log); err != nil {
 					return err
 				}
-				group.Go(func() error { return o.serveWebhook(ctx, webhookHandler, log) })
+				group.Go(func() error { return o.serveWebhook(ctx, webhooks, log) })
 				group.Go(func() error { return idle.Run(ctx, time.Second, log) })
 				// Watch for uninstallation before connecting to etcd, because Rollcall may be uninstalled
 				// while etcd is down.
@@ -120,6 +120,7 @@ func controllerCommand() *cobra.Command {
 					manager.Handle(httpServer.ServeMux)
 					manager.HandleRelay(httpServer.ServeMux, o.relayTokenFile)
 					httpServer.trustAddresses(manager.SplitCallers)
+					webhooks.openPods(manager, o.httpAddress)
 					httpServer.setReadyCheck(manager.Ready)
 					endStartup()
 					return manager.Run(ctx)

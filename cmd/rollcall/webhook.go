@@ -8,12 +8,15 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/pflag"
 	"k8s.io/client-go/rest"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/controllers"
 	"github.com/rollcall-dev/rollcall/controllers/webhook"
 	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 )
@@ -39,18 +42,40 @@ func (o *webhookOptions) validate(c *flagValidator) {
 	c.require("webhook-key", o.keyFile)
 }
 
-// newWebhookHandler returns the routes of the webhook. Without a preStopDelay, it has none for pods.
-func newWebhookHandler(config *rest.Config, installation v1alpha1.Installation, preStopDelay time.Duration) (http.Handler, error) {
-	mux := http.NewServeMux()
-	mux.Handle(webhook.Path, webhook.Handler(installation.Namespace))
+// webhookRoutes are the routes of the webhook.
+type webhookRoutes struct {
+	*http.ServeMux
+	pods http.Handler
+	// guardedPods is nil until the controller can check callers.
+	guardedPods atomic.Pointer[http.Handler]
+}
+
+// newWebhookRoutes adds no route for pods without a preStopDelay.
+func newWebhookRoutes(config *rest.Config, installation v1alpha1.Installation, preStopDelay time.Duration) (_ *webhookRoutes, err error) {
+	routes := &webhookRoutes{ServeMux: http.NewServeMux()}
+	routes.Handle(webhook.Path, webhook.Handler(installation.Namespace))
 	if preStopDelay > 0 {
-		pods, err := webhook.PodHandler(config, installation, preStopDelay)
-		if err != nil {
+		if routes.pods, err = webhook.PodHandler(config, installation, preStopDelay); err != nil {
 			return nil, fmt.Errorf("creating the webhook's client: %w", err)
 		}
-		mux.Handle("POST /pods", pods)
+		routes.HandleFunc("POST /pods", routes.servePods)
 	}
-	return mux, nil
+	return routes, nil
+}
+
+// openPods opens the route for pods to the callers that the controller admits. httpAddress is the value of --http.
+func (routes *webhookRoutes) openPods(c *controllers.Controllers, httpAddress string) {
+	_, text, _ := net.SplitHostPort(httpAddress)
+	port, _ := strconv.Atoi(text) // without --http, the controller recognizes no Konnectivity agent
+	routes.guardedPods.Store(new(c.RefusePods(routes.pods, port)))
+}
+
+func (routes *webhookRoutes) servePods(w http.ResponseWriter, r *http.Request) {
+	if guarded := routes.guardedPods.Load(); guarded != nil {
+		(*guarded).ServeHTTP(w, r)
+		return
+	}
+	http.Error(w, errStarting.Error(), http.StatusServiceUnavailable)
 }
 
 // serveWebhook serves the webhook until ctx ends, if --webhook-listen is set.

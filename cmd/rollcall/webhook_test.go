@@ -53,7 +53,7 @@ func TestControllerWithoutEtcdServesTheWebhook(t *testing.T) {
 	go func() {
 		ended <- run(ctx, []string{
 			"controller", "--namespace", "im", "--etcd", "http://" + silentEtcd.Addr().String(), "--kubeconfig", kubeconfig, "--log-level", "error",
-			"--divert-in-slices", "--webhook-listen", free.Addr().String(), "--webhook-cert", cert, "--webhook-key", key,
+			"--divert-in-slices", "--prestop-delay", "5s", "--webhook-listen", free.Addr().String(), "--webhook-cert", cert, "--webhook-key", key,
 		}, nil)
 	}()
 
@@ -71,6 +71,13 @@ func TestControllerWithoutEtcdServesTheWebhook(t *testing.T) {
 		answer, _ := io.ReadAll(response.Body)
 		return strings.Contains(string(answer), `"patchType":"JSONPatch"`)
 	})
+	response, err := client.Post("https://"+free.Addr().String()+"/pods", "application/json", strings.NewReader(review))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if response.Body.Close(); response.StatusCode != http.StatusServiceUnavailable {
+		t.Errorf("the route for pods answers with %d before the controller can check its callers", response.StatusCode)
+	}
 	cancel()
 	if status := <-ended; status != 0 {
 		t.Errorf("status %d after the end of its context", status)

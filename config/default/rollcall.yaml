@@ -58,7 +58,8 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 8090}]
-    # No selector matches the API server. The webhook only computes an answer from the request.
+    # No selector matches the API server. The webhook for EndpointSlices only computes an answer from the
+    # request. The webhook for pods reads from the API server, so it refuses calls from other pods.
     - ports: [{port: 10250}]
 ---
 # Source: rollcall/templates/networkpolicies.yaml

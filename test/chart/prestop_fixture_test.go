@@ -49,6 +49,8 @@ type preStopFixture struct {
 	// probe gets the hook.
 	probe         *corev1.Pod
 	isWebhookDown atomic.Bool
+	// refusesCaller makes the webhook answer as if it took the API server for a pod.
+	refusesCaller atomic.Bool
 	webhookCalls  atomic.Int64
 }
 
@@ -109,6 +111,10 @@ func (f *preStopFixture) install(t *testing.T) {
 	routeWebhookTo(t, chartsWebhook.(map[string]any), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if f.webhookCalls.Add(1); f.isWebhookDown.Load() {
 			panic(http.ErrAbortHandler)
+		}
+		if f.refusesCaller.Load() {
+			http.Error(w, "the webhook answers no pods", http.StatusForbidden)
+			return
 		}
 		handler.ServeHTTP(w, r)
 	}))

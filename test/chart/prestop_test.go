@@ -255,6 +255,10 @@ func TestARefusalKeepsTheHookFromTheRestOfARevision(t *testing.T) {
 func TestPodsStartWhileTheWebhookIsDown(t *testing.T) {
 	f := newPreStopFixture(t)
 	f.install(t)
+	f.refusesCaller.Store(true)
+	if f.getsHook(t, f.probe) {
+		t.Error("the pod has a hook, although the webhook refuses the API server")
+	}
 	f.isWebhookDown.Store(true)
 	if f.getsHook(t, f.probe) {
 		t.Error("the pod has a hook")

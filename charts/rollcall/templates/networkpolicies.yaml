@@ -21,7 +21,8 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- if include "rollcall.webhook" . }}
-    # No selector matches the API server. The webhook only computes an answer from the request.
+    # No selector matches the API server. The webhook for EndpointSlices only computes an answer from the
+    # request. The webhook for pods reads from the API server, so it refuses calls from other pods.
     - ports: [{port: {{ int .Values.endpointSlices.webhookPort }}}]
     {{- end }}
 ---

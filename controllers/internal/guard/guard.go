@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/time/rate"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/cache"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
@@ -29,6 +30,8 @@ const (
 	proxyHeader = "X-Forwarded-Uri"
 	// repeatsParameter counts how often a request has followed the action readers.Repeat.
 	repeatsParameter = "repeats"
+	// RefusePods remembers maxAdmitted addresses for admittedLifetime. Otherwise it would look at all pods for each new pod.
+	maxAdmitted, admittedLifetime = 256, time.Second
 )
 
 // Config configures a Guard. Only Readers is optional.
@@ -91,6 +94,30 @@ func (g *Guard) Split(admitted, others http.Handler) http.Handler {
 		default:
 			others.ServeHTTP(w, r)
 		}
+	})
+}
+
+// RefusePods protects a webhook. It refuses a pod, unless that is a reader or a search on httpPort finds it, such as a
+// Konnectivity agent. Other addresses pass without a search: the API server calls a webhook through its Service, and
+// so may have an address that no search finds.
+func (g *Guard) RefusePods(next http.Handler, httpPort int) http.Handler {
+	admitted, warnings := cache.NewLRUExpireCache(maxAdmitted), &rate.Sometimes{Interval: time.Minute}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		remote, _ := netip.ParseAddrPort(r.RemoteAddr) // no pod has an invalid address
+		if _, isAdmitted := admitted.Get(remote.Addr()); !isAdmitted {
+			request := readers.Request{Caller: readers.Identify(remote.Addr(), g.cfg.Pods), ArrivedAt: time.Now(), ClaimsProxy: true}
+			if request.Caller.IsPod() {
+				if action, _ := g.decide(r.Context(), request, httpPort); action != readers.Answer {
+					warnings.Do(func() {
+						g.cfg.Logger.Warn("The webhook refuses a call from a pod. If that pod forwards the API server's calls, add its namespace to controller.readers", "address", remote.Addr())
+					})
+					http.Error(w, "the webhook answers no pods", http.StatusForbidden)
+					return
+				}
+			}
+			admitted.Add(remote.Addr(), true, admittedLifetime)
+		}
+		next.ServeHTTP(w, r)
 	})
 }
 

@@ -43,6 +43,9 @@ func Identify(address netip.Addr, all iter.Seq[*corev1.Pod]) Caller {
 	return c
 }
 
+// IsPod reports whether the status of a pod has the caller's address.
+func (c Caller) IsPod() bool { return len(c.pods) > 0 }
+
 // normalize returns an address in the form that the status of a pod has.
 func normalize(address netip.Addr) netip.Addr { return address.Unmap().WithZone("") }
 
