@@ -50,10 +50,10 @@ func addedTo(p *corev1.Pod) (seconds int64, names []string) {
 	return seconds, strings.Split(list, ",")
 }
 
-// HasAddedHook reports whether Rollcall has given the pod its hooks.
-func HasAddedHook(p *corev1.Pod) bool {
+// HasAddedHook reports whether a container's hook is Rollcall's.
+func HasAddedHook(p *corev1.Pod, container string) bool {
 	_, names := addedTo(p)
-	return len(names) > 0
+	return slices.Contains(names, container)
 }
 
 // TakeBack undoes Apply, and keeps what other admission has changed since. It returns false if that admission has changed

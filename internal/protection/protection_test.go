@@ -127,6 +127,18 @@ func TestTheLineSaysWhyRollcallAddsNoHook(t *testing.T) {
 	if got := Describe(f).Message; !strings.Contains(got, "Rollcall adds none, because the pods or their probes set a grace period. ") {
 		t.Errorf("got %s", got)
 	}
+	if got := Describe(f).Instructions; !strings.Contains(got, "without a preStop hook") {
+		t.Errorf("pods without a hook get the step: %s", got)
+	}
+}
+
+func TestTheLineNamesTheOwnHooksUnderWhichClientsStay(t *testing.T) {
+	f := labelled()
+	f.AddedDelay, f.Replacement = 0, UnknownReplacement
+	const want = "if the rollout keeps another pod ready. They usually stay if the hook does more than sleep and then stop the server."
+	if got := Describe(f).Message; !strings.HasSuffix(got, want) {
+		t.Errorf("got %s", got)
+	}
 }
 
 // With these limits, the table of kubectl presence check has 80 columns for names of 17 characters.

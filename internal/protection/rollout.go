@@ -74,7 +74,7 @@ func (f *Facts) duringPreStop() outcome {
 	case f.HasOldConnections:
 		return stay(limit{tag: "old", because: "many are older than the label or the severer", step: rollOutOnce})
 	}
-	o := outcome{brief: "HTTP clients move", clause: "clients of plain HTTP and gRPC move near the end of the pods' preStop hook if it only sleeps"}
+	o := outcome{brief: "HTTP clients move", clause: "clients of plain HTTP and gRPC move near the end of the pods' preStop hook"}
 	if f.AddedDelay > 0 {
 		o.clause = "clients of plain HTTP and gRPC move during Rollcall's preStop hook of " + formatDuration(f.AddedDelay)
 	}
@@ -83,6 +83,9 @@ func (f *Facts) duringPreStop() outcome {
 		if f.isAlone() {
 			o.brief = "depends on strategy" // a single pod often has Recreate
 		}
+	}
+	if f.AddedDelay == 0 {
+		o.clause += ". They usually stay if the hook does more than sleep and then stop the server"
 	}
 	return o
 }

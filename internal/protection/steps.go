@@ -36,7 +36,7 @@ var (
 	useRollingUpdate = step{rankOutage, "rolling update", "Give the Deployment the strategy RollingUpdate with maxUnavailable: 0, if old and new pods may run side by side."}
 	addSecondPod     = step{rankOutage, "add a pod", "Run a second pod, if each pod can serve each client."}
 
-	addPreStop        = step{rankRollout, "add a preStop", "Unless the strategy is Recreate, let each container sleep 5 s longer in its preStop hook, within a longer grace period."}
+	addPreStop        = step{rankRollout, "add a preStop", "Unless the strategy is Recreate, give each container without a preStop hook one that sleeps for 5 s. Add 5 s to the grace period."}
 	lengthenPreStop   = step{rankRollout, "longer preStop", "Let the preStop hook sleep for at least 5 s, within a longer grace period."}
 	addReadinessProbe = step{rankRollout, "add a probe", "Give the container a readiness probe, ideally with httpGet or grpc."}
 

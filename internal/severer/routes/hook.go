@@ -25,13 +25,10 @@ const drainTime = 4 * time.Second
 // stay for most of it. If the length is unknown, the hook counts as the longest possible one. Until then, the clients get
 // what they would get without Rollcall. Rollcall's hook is left out, because all of it is meant for the move.
 func KeepHooks(stripped, pod *corev1.Pod) {
-	if prestop.HasAddedHook(pod) {
-		return
-	}
 	grace := ptr.Deref(pod.DeletionGracePeriodSeconds, ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds))
 	keep := func(kept, all []corev1.Container) []corev1.Container {
 		for _, c := range all {
-			if c.Lifecycle == nil || c.Lifecycle.PreStop == nil {
+			if c.Lifecycle == nil || c.Lifecycle.PreStop == nil || prestop.HasAddedHook(pod, c.Name) {
 				continue
 			}
 			i := slices.IndexFunc(kept, func(k corev1.Container) bool { return k.Name == c.Name })
@@ -62,7 +59,7 @@ func secondsOf(hook *corev1.LifecycleHandler) float64 {
 	case len(command) == 3 && slices.Contains([]string{"sh", "ash", "bash", "dash"}, path.Base(command[0])) && shellFlags.MatchString(command[1]):
 		script = command[2]
 	}
-	match := onlySleep.FindStringSubmatch(script)
+	match := timedScript.FindStringSubmatch(script)
 	if match == nil {
 		return math.Inf(1)
 	}
@@ -70,16 +67,26 @@ func secondsOf(hook *corev1.LifecycleHandler) float64 {
 	return number * map[string]float64{"": 1, "s": 1, "m": 60, "h": 3600}[match[2]]
 }
 
+// These are the parts of a script whose length is known.
+const (
+	beforeProgram = `\s*(?:exec\s+)?(?:[\w/]*/)?`
+	sleepCommand  = beforeProgram + `sleep\s+(\d+(?:\.\d+)?)([smh]?)`
+	// stopCommand sends a signal, or tells a well-known server to stop.
+	stopCommand = beforeProgram + `(?:kill|pkill|killall|(?:nginx|openresty)` + arguments + ` -s (?:quit|stop)|` +
+		`(?:apachectl|apache2ctl|httpd|caddy|catalina\.sh)` + arguments + ` (?:graceful-)?stop)` + arguments + `(?:\s*\|\|\s*true)?`
+	arguments = `(?: [^;&|\n]*)?`
+)
+
 var (
 	shellFlags = regexp.MustCompile(`^-[a-z]*c[a-z]*$`)
-	// onlySleep matches no script that goes on after its sleep, because the rest may wait for the clients to finish.
-	onlySleep = regexp.MustCompile(`^\s*(?:exec\s+)?(?:[\w/]*/)?sleep\s+(\d+(?:\.\d+)?)([smh]?)[\s;]*$`)
+	// timedScript matches a sleep, which only a stopCommand may follow. Any other command may wait for the clients to finish.
+	timedScript = regexp.MustCompile(`^` + sleepCommand + `(?:\s*(?:;|&&|\n)` + stopCommand + `)?[\s;]*$`)
 )
 
 // hookLength returns how long a port stays open after the deletion of a pod that has been through KeepHooks.
 //
-// That depends on the container with the port. If none declares it, the longest hook counts. So it does for a native
-// sidecar, which ends after all other containers.
+// That is the hook of the container that declares the port. If no container declares it, the longest hook counts. The
+// longest hook also counts for the port of a native sidecar, because a sidecar ends after all other containers.
 func hookLength(pod *corev1.Pod, port uint16) (longest time.Duration) {
 	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
 	if i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool {

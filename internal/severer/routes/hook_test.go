@@ -49,6 +49,13 @@ func TestClientsMoveNearTheEndOfAPodsOwnHook(t *testing.T) {
 		{"a sleep that outlasts the grace period", serverWith("exec: {command: [sleep, '99999999999999999999']}"), nil, 26},
 		{"a deletion with less grace", serverWith(sleep15), func(p *corev1.Pod) { p.DeletionGracePeriodSeconds = new(int64(8)) }, 4},
 		{"a script that goes on after its sleep", serverWith("exec: {command: [sh, -c, 'sleep 5; wait-for-uploads']}"), nil, 26},
+		{"a signal after the sleep", serverWith("exec: {command: [sh, -c, 'sleep 10; kill -TERM 1']}"), nil, 6},
+		{"a signal to a PID from a file", serverWith(`exec: {command: [sh, -c, "sleep 10\nkill -QUIT $(cat /run/app.pid) || true\n"]}`), nil, 6},
+		{"nginx quits after the sleep", serverWith("exec: {command: [sh, -c, 'sleep 8 && /usr/sbin/nginx -s quit']}"), nil, 4},
+		{"Apache stops after the sleep", serverWith("exec: {command: [sh, -c, 'sleep 8; apachectl -k graceful-stop']}"), nil, 4},
+		{"a script that goes on after its signal", serverWith("exec: {command: [sh, -c, 'sleep 5; kill -USR1 1; wait-for-uploads']}"), nil, 26},
+		{"a script that waits before its signal", serverWith("exec: {command: [sh, -c, 'sleep 5 && wait-for-uploads && kill 1']}"), nil, 26},
+		{"a command whose name begins with kill", serverWith("exec: {command: [sh, -c, 'sleep 5; kill-when-idle']}"), nil, 26},
 		{"a request", "terminationGracePeriodSeconds: 60, " + serverWith("httpGet: {port: 80, path: /drain}"), nil, 56},
 		{"only a sidecar has a hook", "containers: [{name: app, " + servesPort + "}, {name: proxy, " + hook(sleep15) + "}]", nil, 1},
 		{"no container declares the port", "containers: [{name: logs}, {name: app, " + hook(sleep15) + "}]", nil, 11},
@@ -56,6 +63,12 @@ func TestClientsMoveNearTheEndOfAPodsOwnHook(t *testing.T) {
 		{"Rollcall's hook", "containers: [{name: app, " + servesPort + "}]", func(p *corev1.Pod) {
 			prestop.Apply(p, v1alpha1.PreStopEligible, v1alpha1.Installation{Namespace: "home"}, 20*time.Second)
 		}, 1},
+		{"Rollcall's hook only in a sidecar", "containers: [{name: proxy}, {name: app, " + servesPort + ", " + hook(sleep15) + "}]", func(p *corev1.Pod) {
+			all := p.Spec.Containers
+			p.Spec.Containers = all[:1]
+			prestop.Apply(p, v1alpha1.PreStopEligible, v1alpha1.Installation{Namespace: "home"}, 20*time.Second)
+			p.Spec.Containers = all
+		}, 11},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t)
