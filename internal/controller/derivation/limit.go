@@ -23,8 +23,8 @@ type places struct {
 // notCreatedYet sorts a new Presence behind the existing ones.
 var notCreatedYet = metav1.Unix(math.MaxUint32, 0)
 
-// sharePlaces updates the claims of all changed namespaces. If it took only the one that is being planned, a new leader
-// would create Presences that the next namespace displaces.
+// sharePlaces decides which Presences get a place. It reads all changed namespaces, not only the one that is being
+// planned. Otherwise a new leader would create Presences, and delete them again when it plans the next namespace.
 func (p *Planner) sharePlaces() {
 	differs := false
 	for name := range p.places.stale {

@@ -88,6 +88,7 @@ func TestOwnPresencesDoNotDisplaceOtherNamespaces(t *testing.T) {
 func TestOwnPresenceDisplacesADerivedOneOfItsNamespace(t *testing.T) {
 	c := newFakeCluster(t, watching, append(team("shop", "", 2), ownPresences("shop", v1alpha1.MaxServerPresences-1)...)...)
 	c.expect("one place is free", "create app-0.derived Advise, TooManyPresences app-1, read, status app-0.derived /")
+	c.expectMessage("rollcall.dev/mode=Off on namespaces or Services whose pods need no protection")
 	c.put(bySelector("further", "a=b", ""))
 	c.expect("a user needs the place", "delete app-0.derived, TooManyPresences app-0")
 	c.delete(bySelector("further", "", ""))

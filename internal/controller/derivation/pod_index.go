@@ -115,8 +115,8 @@ func (x *podIndex) cohortOf(pod *corev1.Pod) (key cohortKey, selectors []string)
 	return cohortKey{revisionOf(pod), strings.Join(selectors, " "), optOutsOf(pod)}, selectors
 }
 
-// optOutsOf returns a text that differs for pods that need different plans. Any opt-out of a pod that matters to a plan
-// is a mistake, because only PreStopAnnotation belongs on a pod.
+// optOutsOf returns a key that pods share only if they have the same misplaced or mistyped opt-outs. The one correct
+// opt-out on a pod, PreStopAnnotation, is left out, because it changes no mode and raises no Event.
 func optOutsOf(pod *corev1.Pod) string {
 	var text strings.Builder
 	for _, m := range optout.Mistakes(pod) {

@@ -116,7 +116,7 @@ func (p *Planner) planPresences(plan *Plan, name string, selected map[string][]*
 	if waiting != nil {
 		notices.add(Notice{Object: waiting, Reason: v1alpha1.EventTooManyPresences, Message: fmt.Sprintf(
 			"Rollcall doesn't watch this Service and maybe others of its namespace, because an installation has at most %d Presences of servers. "+
-				"Label unimportant Services or namespaces with %s=Off.", v1alpha1.MaxServerPresences, v1alpha1.ModeLabel)})
+				"Set the label %s=Off on namespaces or Services whose pods need no protection.", v1alpha1.MaxServerPresences, v1alpha1.ModeLabel)})
 	}
 	plan.Notices, ns.reported = notices.fresh, notices.found
 }
