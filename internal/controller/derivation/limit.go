@@ -32,7 +32,8 @@ func (p *Planner) sharePlaces() {
 		differs = differs || !slices.EqualFunc(claims, p.places.claims[name], func(a, b *v1alpha1.Presence) bool {
 			return v1alpha1.ComparePrecedence(a, b) == 0 && a.Spec.Servers.Failover.Mode == b.Spec.Servers.Failover.Mode
 		})
-		if p.places.claims[name] = claims; len(claims) == 0 {
+		p.places.claims[name] = claims
+		if len(claims) == 0 {
 			delete(p.places.claims, name)
 		}
 	}
@@ -64,7 +65,8 @@ func (p *Planner) claimsOf(ns *namespace) (all []*v1alpha1.Presence) {
 	for _, c := range p.rankedCandidates(ns, ns.pods.selectCohorts(p.selectors(ns))) {
 		if c.getsPresence {
 			claim := newPresence(c.Service, "", c.mode)
-			if claim.CreationTimestamp = notCreatedYet; c.existing != nil {
+			claim.CreationTimestamp = notCreatedYet
+			if c.existing != nil {
 				claim.CreationTimestamp = c.existing.CreationTimestamp
 			}
 			all = append(all, claim)
