@@ -9,8 +9,9 @@ import (
 const clientsPerLibrary = 15
 
 const (
-	// deadNodeLimit is hangLimit for the requests to a dead node, which get 12 s instead of 4.
-	deadNodeLimit = hangLimit + 8*time.Second
+	// deadNodeLimit is for the requests to a dead node. They get 12 s of proven silence. The rest is for the proof, the
+	// order to the severers, and the client's next attempt.
+	deadNodeLimit = 17 * time.Second
 	// lookupLimit is deadNodeLimit for DNS clients. Until the sweep, a new socket can get the port of an old conntrack
 	// entry. The resolver then waits for 5 s.
 	lookupLimit = deadNodeLimit + 4*time.Second

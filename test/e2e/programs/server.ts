@@ -135,7 +135,14 @@ function serve(request: IncomingMessage, response: ServerResponse): void {
     startQueries();
   };
   const work = QUERY_MS && request.method === "POST" && fault !== "refuse" ? query : answer;
-  setTimeout(() => request.resume().on("end", work), delays[request.url ?? ""] ?? 0);
+  const read = (): void => void request.resume().on("end", work);
+  const delay = delays[request.url ?? ""];
+  // Even a timer of 0 ms would let a fault begin in the middle of a request.
+  if (delay) {
+    setTimeout(read, delay);
+  } else {
+    read();
+  }
 }
 
 function shutDown(server: Server): void {
