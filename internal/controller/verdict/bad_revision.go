@@ -54,7 +54,7 @@ func (j *podJudge) blameRevision(v *Verdict, e *ServerEvidence, last Verdict) {
 func (j *podJudge) isRevisionToBlame(v *Verdict, e *ServerEvidence, stillFails, wasBlamed bool) bool {
 	var isBetter func(other, own *wire.RequestCounts) bool
 	// standsOut is true if the pod is already known to be worse than its peers, which can only be the older pods then.
-	standsOut := false
+	var standsOut bool
 	switch {
 	case e.IsOutOfService || e.Terminating:
 		return false
