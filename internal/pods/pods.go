@@ -113,7 +113,7 @@ func StripUnusedFields(o any) (any, error) {
 			Containers: stripContainers(p.Spec.Containers), InitContainers: stripContainers(p.Spec.InitContainers),
 		},
 		Status: corev1.PodStatus{
-			Phase: p.Status.Phase, PodIP: p.Status.PodIP, PodIPs: p.Status.PodIPs, HostIP: p.Status.HostIP,
+			Phase: p.Status.Phase, PodIP: p.Status.PodIP, PodIPs: p.Status.PodIPs, HostIP: p.Status.HostIP, HostIPs: p.Status.HostIPs,
 			ContainerStatuses: stripContainerStatuses(p.Status.ContainerStatuses), InitContainerStatuses: stripContainerStatuses(p.Status.InitContainerStatuses),
 		},
 	}, nil
