@@ -143,7 +143,7 @@ linters:
             - {pkg: go.etcd.io, desc: only internal/store knows etcd}
         # The commands and the controllers are the shells that talk to Kubernetes, also in their private packages.
         kubernetes:
-          files: ["**/internal/**", "!**/cmd/internal/**", "!**/controllers/internal/**", "!**/internal/severer/sampler/**", "!**/internal/severer/sever/**", "!**/internal/sim/services/**", "!$test"]
+          files: ["**/internal/**", "!**/cmd/internal/**", "!**/controllers/internal/**", "!**/internal/severer/sampler/**", "!**/internal/severer/sever/**", "!**/internal/severer/channel/**", "!**/internal/sim/services/**", "!$test"]
           deny:
             - {pkg: k8s.io/client-go, desc: only the severer's shells under internal/ know the Kubernetes client}
             - {pkg: sigs.k8s.io/controller-runtime, desc: only the severer's shells under internal/ know the Kubernetes client}

@@ -36,6 +36,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/internal/dispatch"
+	"github.com/rollcall-dev/rollcall/controllers/internal/gateways"
 	"github.com/rollcall-dev/rollcall/controllers/internal/guard"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
 	"github.com/rollcall-dev/rollcall/controllers/owners"
@@ -85,7 +86,7 @@ type Config struct {
 	// WatchServices gives each Service a derived Presence. Without it, the leader deletes the derived ones.
 	WatchServices bool
 	// DerivedSettings are the settings of the derived Presences in mode Automatic: the fields failover,
-	// followEndpoints, overload and rebalance of spec.servers, as JSON. It may be empty.
+	// followEndpoints, interchangeable, overload and rebalance of spec.servers, as JSON. It may be empty.
 	DerivedSettings string
 	// PreStopDelay is the length of the preStop hook that the webhook adds to new pods of labelled Services, or 0 if
 	// there is none.
@@ -151,6 +152,7 @@ type Controllers struct {
 	explainHandler  *explain.Handler
 	routeGuard      *guard.Guard
 	cachedPods      podStore
+	podAddresses    addressIndex
 	leaderTasks     []leaderTask
 }
 
@@ -299,12 +301,12 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ingresses, err := newIngressWatcher(c.manager.GetConfig(), c.loop.Enqueue, c.cfg.Logger)
+	routes, err := gateways.New(c.manager.GetConfig(), c.loop.Enqueue, c.cfg.Logger)
 	if err != nil {
 		return err
 	}
 	g, groupCtx := errgroup.WithContext(ctx)
-	g.Go(func() error { return ingresses.run(groupCtx) })
+	g.Go(func() error { return routes.Run(groupCtx) })
 	g.Go(func() error { return c.loop.recording.Run(groupCtx) })
 	g.Go(func() error { return c.loop.effects.Run(groupCtx, c.loop.executor) })
 	g.Go(func() error {
@@ -317,10 +319,13 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 		if err := watchKubernetes(groupCtx, c.manager.GetCache(), c.kindsToWatch(), c.apiRetrier, c.loop); err != nil {
 			return err
 		}
-		if err := ingresses.waitForSync(groupCtx); err != nil {
+		if err := routes.WaitForSync(groupCtx); err != nil {
 			return err
 		}
 		if err := c.cachedPods.attach(groupCtx, c.manager.GetCache()); err != nil {
+			return err
+		}
+		if err := c.podAddresses.attach(groupCtx, c.manager.GetCache()); err != nil {
 			return err
 		}
 		c.pauseReconciler.Read(groupCtx)

@@ -231,7 +231,7 @@ func TestTheConfigDeterminesDerivedSettingsAndTheModeForNodes(t *testing.T) {
 	t.Log("The settings outlast a user's edits, and a rollout that changes the probe")
 	env.createProbedPod("web-new", "/readyz", "secret")
 	env.waitForProbe(derived, "kernel")
-	env.patchPresence(derived, `{"servers": {"failover": {"handover": "Off", "maxLoad": 50}}}`)
+	env.patchPresence(derived, `{"servers": {"interchangeable": true, "failover": {"handover": "Off", "maxLoad": 50}}}`)
 	env.patchPresence("nodes", `{"nodes": {"failover": {"mode": "Advise"}}}`)
 	waitFor("handover=HTTP follows=true rate=7 maxLoad=50 nodes=Off")
 
@@ -242,6 +242,9 @@ func TestTheConfigDeterminesDerivedSettingsAndTheModeForNodes(t *testing.T) {
 	waitFor("handover=HTTP follows=false rate=500 maxLoad=50 nodes=Advise")
 	env.setLabel(service, v1alpha1.ModeLabel, "Advise")
 	waitFor("handover= follows=false rate=500 maxLoad=50 nodes=Advise")
+	if !env.getPresence(derived).Spec.Servers.Interchangeable {
+		t.Error("the derived Presence has lost servers.interchangeable")
+	}
 	if env.getPresence(derived).UID != uid {
 		t.Error("the derived Presence was recreated, and has lost its history")
 	}

@@ -356,12 +356,13 @@ func (env *testEnv) startControllerAs(id string, config *rest.Config) (c *Contro
 	done := make(chan error, 1)
 	go func() { done <- c.Run(ctx) }()
 	stop = sync.OnceFunc(func() {
+		recently := time.Now().Add(-5 * time.Second)
 		cancel()
 		if err := <-done; err != nil {
 			env.t.Errorf("controller %s: %v", id, err)
 		}
 		env.verifyReplay(c, time.Time{})
-		env.verifyReplay(c, time.Now().Add(-5*time.Second))
+		env.verifyReplay(c, recently)
 	})
 	env.t.Cleanup(stop)
 	return c, stop

@@ -16,10 +16,11 @@ func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
 		if e, ok := p.Evidence[server]; ok {
 			world := p.ControllerState
 			world.Now = r.Controller.Now // a quiet group may come from an earlier result
+			ruling := p.PlanDecision.Rulings[server]
 			return explain.Explanation{
 				Presence: key.String(), Mode: string(p.Presence.Spec.Servers.Failover.Mode),
 				World: world, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
-				Brake: p.FailoverBrake(r),
+				Brake: p.FailoverBrake(r), Obstacle: ruling.Obstacle, ObstacleFix: ruling.Fix,
 			}, true
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
@@ -37,7 +38,7 @@ type API struct {
 // New returns a client for the API server in config. It sends no request.
 func New(config *rest.Config) (*API, error) {
 	scheme := runtime.NewScheme()
-	if err := errors.Join(corev1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
+	if err := errors.Join(corev1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return nil, fmt.Errorf("build a scheme: %w", err)
 	}
 	// With a fixed mapper, no discovery is needed, so the process can start while the API is down.
@@ -49,6 +50,7 @@ func New(config *rest.Config) (*API, error) {
 		mapper.Add(corev1.SchemeGroupVersion.WithKind("ConfigMap"+list), meta.RESTScopeNamespace)
 		mapper.Add(corev1.SchemeGroupVersion.WithKind("Service"+list), meta.RESTScopeNamespace)
 		mapper.Add(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"+list), meta.RESTScopeNamespace)
+		mapper.Add(networkingv1.SchemeGroupVersion.WithKind("NetworkPolicy"+list), meta.RESTScopeNamespace)
 		mapper.Add(v1alpha1.GroupVersion.WithKind("Presence"+list), meta.RESTScopeNamespace)
 		mapper.Add(v1alpha1.GroupVersion.WithKind("Failover"+list), meta.RESTScopeNamespace)
 	}

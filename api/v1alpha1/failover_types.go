@@ -311,8 +311,8 @@ type HandoverOrder struct {
 	// True if the receiver may be the last ready pod of a Service.
 	// +optional
 	ToLastPod bool `json:"toLastPod,omitempty"`
-	// True while the pod stays in its Services, because a request may have blocked it. The severer then closes no
-	// connection, and only hands the other requests over.
+	// True while the pod stays in its Services, because a request may have blocked it, or a caller has picked it by its
+	// address. The severer then closes no connection, and only hands the other requests over.
 	// +optional
 	InService bool `json:"inService,omitempty"`
 }
@@ -397,6 +397,14 @@ type SeverOrder struct {
 	// How fast the severer drains HTTP connections. Absent: it drains none.
 	// +optional
 	Drain DrainOrder `json:"drain,omitempty,omitzero"`
+	// True if any pod can serve any caller: see servers.interchangeable of the Presence.
+	// +optional
+	Interchangeable bool `json:"interchangeable,omitempty"`
+	// The Services that an ingress or a gateway balances: see status.routedServices of the Presence.
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=128
+	// +optional
+	RoutedServices []string `json:"routedServices,omitempty"`
 	// Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
 	// nothing over.
 	// +kubebuilder:validation:Minimum=0

@@ -89,18 +89,24 @@ type SweepOrder struct {
 	// +kubebuilder:validation:items:MaxLength=64
 	// +listType=atomic
 	Addresses []string `json:"addresses"`
-	// Those of the addresses whose connections stay open if a client waits on them.
+	// A part of addresses. A connection to these pods stays open if its client waits for an answer.
 	// +kubebuilder:validation:MaxItems=4096
 	// +kubebuilder:validation:items:MaxLength=64
 	// +listType=atomic
 	// +optional
 	SparesWaiting []string `json:"sparesWaiting,omitempty"`
-	// Those of the addresses whose connections stay open if the pod has received a request, and not answered it.
+	// A part of addresses. A connection to these pods stays open if the pod has received a request, and not answered it.
 	// +kubebuilder:validation:MaxItems=4096
 	// +kubebuilder:validation:items:MaxLength=64
 	// +listType=atomic
 	// +optional
 	SparesDelivered []string `json:"sparesDelivered,omitempty"`
+	// A part of addresses. A connection to these pods stays open if its client has picked the pod by its address.
+	// +kubebuilder:validation:MaxItems=4096
+	// +kubebuilder:validation:items:MaxLength=64
+	// +listType=atomic
+	// +optional
+	SparesDirect []string `json:"sparesDirect,omitempty"`
 	// The cluster IPs of Services that still route to these pods. Connections through them
 	// stay open.
 	// +kubebuilder:validation:MaxItems=4096

@@ -95,9 +95,8 @@ type FollowEndpointsPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('1h')",message="followEndpoints.closeAfter must be a duration from 0s to 1h, such as 10s"
 	// +optional
 	CloseAfter *metav1.Duration `json:"closeAfter,omitempty"`
-	// Moves or closes a connection even if it may have come through another Service that still has the pod, or that
-	// gives the pod a DNS name. A database's former primary usually has such a Service. That Service's clients then lose
-	// their connections to the pod too. Absent: these connections stay.
+	// Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
+	// DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
 	// +optional
 	IgnoreOtherServices bool `json:"ignoreOtherServices,omitempty"`
 }

@@ -126,6 +126,10 @@ type ServersSpec struct {
 	// Absent: these clients stay. Not for heartbeat servers.
 	// +optional
 	FollowEndpoints *FollowEndpointsPolicy `json:"followEndpoints,omitempty"`
+	// True if any pod can serve any caller. A caller that picks a pod by its address then moves like the clients of the
+	// pod's Services. Absent: such a caller keeps its pod, which may have its sessions or its data.
+	// +optional
+	Interchangeable bool `json:"interchangeable,omitempty"`
 }
 
 // ProbePort returns the port of the health check.
@@ -284,6 +288,12 @@ type PresenceStatus struct {
 	// +kubebuilder:validation:MaxItems=128
 	// +optional
 	SessionAffinities []SessionAffinity `json:"sessionAffinities,omitempty"`
+	// The pods' Services that an Ingress or a route of the Gateway API leads to, without any sign of affinity. An
+	// ingress or a gateway that calls the pods by their addresses counts as a client of these Services.
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=128
+	// +optional
+	RoutedServices []string `json:"routedServices,omitempty"`
 	// What clients get if a pod hangs and in a rollout, and the step that would improve that most. Absent for
 	// heartbeat servers, in the mode Off, and while no pod serves.
 	// +optional
@@ -295,12 +305,15 @@ type SessionAffinity struct {
 	// The name of the Service.
 	// +required
 	Service string `json:"service"`
-	// The annotation that turns affinity on. Absent if the Service has sessionAffinity ClientIP.
+	// The annotation that turns affinity on. Absent if a field does, such as the Service's sessionAffinity.
 	// +optional
 	Annotation string `json:"annotation,omitempty"`
 	// The Ingress with that annotation. Absent if the Service has the annotation.
 	// +optional
 	Ingress string `json:"ingress,omitempty"`
+	// The route or policy of the Gateway API that turns affinity on, such as HTTPRoute/shop.
+	// +optional
+	GatewayObject string `json:"gatewayObject,omitempty"`
 }
 
 // PresenceCounts are the numbers that kubectl get presence prints.

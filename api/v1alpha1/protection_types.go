@@ -24,7 +24,7 @@ type Protection struct {
 	// +kubebuilder:validation:MaxLength=256
 	// +optional
 	OnlyWith string `json:"onlyWith,omitempty"`
-	// True if this counts on a handover. NetworkPolicies must then let the pods reach each other.
+	// True if this counts on a handover.
 	// +optional
 	HandsOver bool `json:"handsOver,omitempty"`
 }

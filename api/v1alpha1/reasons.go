@@ -10,6 +10,9 @@ const (
 	// ReasonNotDiverted (Severing=False): a Service still routes to the pod, so clients would reconnect to it. The
 	// condition Diverted of the Presence says what to change.
 	ReasonNotDiverted = "NotDiverted"
+	// ReasonCallersPickedPod (Severing=False): the remaining callers have picked the pod by its address, so another pod
+	// may lack their sessions or their data.
+	ReasonCallersPickedPod = "CallersPickedPod"
 	// ReasonNoSurplus (Severing=False): no surplus connections are left to close.
 	ReasonNoSurplus = "NoSurplus"
 	// ReasonWaiting (Severing=False): the severer monitors the connections, and waits for the controller's order to
@@ -181,6 +184,9 @@ const (
 	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, or SELinux denies it. Clients of
 	// a hung pod there reconnect only after their own timeout.
 	ReasonCannotClose = "CannotClose"
+	// ReasonOriginsUnknown (KernelAsked=False): a node can't tell which Service a connection came through. Such a client
+	// keeps its pod until the deadline, and doesn't move in a rollout. The message says why.
+	ReasonOriginsUnknown = "OriginsUnknown"
 	// ReasonCannotHandOver (KernelAsked=False): no request can be handed over, so clients get resets. Usually, the
 	// chart lacks agent.sever.handover=true, or a pod has failed and too few others work: a handover needs two, or one
 	// with failover.handoverToLastPod.

@@ -950,6 +950,11 @@ func (in *PresenceStatus) DeepCopyInto(out *PresenceStatus) {
 		*out = make([]SessionAffinity, len(*in))
 		copy(*out, *in)
 	}
+	if in.RoutedServices != nil {
+		in, out := &in.RoutedServices, &out.RoutedServices
+		*out = make([]string, len(*in))
+		copy(*out, *in)
+	}
 	if in.Protection != nil {
 		in, out := &in.Protection, &out.Protection
 		*out = new(Protection)
@@ -1251,6 +1256,11 @@ func (in *SeverOrder) DeepCopyInto(out *SeverOrder) {
 	}
 	out.Handover = in.Handover
 	out.Drain = in.Drain
+	if in.RoutedServices != nil {
+		in, out := &in.RoutedServices, &out.RoutedServices
+		*out = make([]string, len(*in))
+		copy(*out, *in)
+	}
 	in.RenewedAt.DeepCopyInto(&out.RenewedAt)
 }
 
@@ -1368,6 +1378,11 @@ func (in *SweepOrder) DeepCopyInto(out *SweepOrder) {
 	}
 	if in.SparesDelivered != nil {
 		in, out := &in.SparesDelivered, &out.SparesDelivered
+		*out = make([]string, len(*in))
+		copy(*out, *in)
+	}
+	if in.SparesDirect != nil {
+		in, out := &in.SparesDirect, &out.SparesDirect
 		*out = make([]string, len(*in))
 		copy(*out, *in)
 	}

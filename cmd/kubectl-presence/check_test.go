@@ -7,9 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -70,7 +68,6 @@ func TestCheckReportsOnANamespaceToAViewer(t *testing.T) {
 
 	w.createProtectedService("web", 3, "")
 	w.createProtectedService("cart", 2, "")
-	w.createProtectedService("isolated", 3, "")
 	w.createProtectedService("search", 3, withLabel)
 	w.createProtectedService("mailer", 1, withLabel)
 	w.createProtectedService("starting", 0, "")
@@ -82,10 +79,6 @@ func TestCheckReportsOnANamespaceToAViewer(t *testing.T) {
 	w.createServiceOf("legacy-admin", "legacy", nil)
 	w.createPod(w.namespace, "unwatched-0", map[string]string{"app": "unwatched"})
 	w.createServiceOf("unwatched", "unwatched", nil)
-	w.create(&unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": networkingv1.SchemeGroupVersion.String(), "kind": "NetworkPolicy", "metadata": map[string]any{"namespace": w.namespace, "name": "deny"},
-		"spec": map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{"app": "isolated"}}},
-	}})
 	for _, args := range []string{"", "-o wide", "svc/mailer", "web -o yaml", "nginx", "a b", "-o name"} {
 		check(strings.Fields(args)...)
 	}
@@ -93,7 +86,7 @@ func TestCheckReportsOnANamespaceToAViewer(t *testing.T) {
 
 	var r report.Protections
 	w.requireNoError(json.Unmarshal([]byte(check("-o", "json")), &r))
-	if len(r.Services) != 12 || len(r.Warnings) > 0 {
+	if len(r.Services) != 11 || len(r.Warnings) > 0 {
 		t.Errorf("got %+v, want each Service and no warning", r)
 	}
 	w.requireNoError(w.kubeClient.Patch(t.Context(), &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "search"}},

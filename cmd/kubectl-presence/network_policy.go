@@ -34,15 +34,13 @@ func (p *plugin) networkPolicyCommand() *cobra.Command {
 	var o networkPolicyOptions
 	cmd := &cobra.Command{
 		Use:   "network-policy PRESENCE",
-		Short: "Print the NetworkPolicies that probes and handover need for the pods of a Presence",
+		Short: "Print the NetworkPolicies that probes need for the pods of a Presence",
 		Long: `Print a NetworkPolicy that lets Rollcall's agents reach the probed ports of a Presence's
-pods. With failover.handover, also print policies that let these pods reach each other on
-the ports of their clients. You can name a Service in place of its Presence. The command
-changes nothing.
+pods. You can name a Service in place of its Presence. The command changes nothing.
 
-Each policy only selects pods that another NetworkPolicy already restricts in the same
-direction, because it would cut other pods off. If there are no such pods, or you may not
-list the policies, the command prints the ingress policies as a comment, and fails.`,
+Each policy only selects pods that another NetworkPolicy already restricts, because it
+would cut other pods off. If there are no such pods, or you may not list the policies, the
+command prints the policy as a comment, and fails.`,
 		Example: "  kubectl presence network-policy web -n shop | kubectl apply -f -",
 		Args:    exactlyOneArg("Presence"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -98,13 +96,6 @@ func (p *plugin) printPolicyPlan(s networkpolicy.State, plan networkpolicy.Plan,
 	if !knowsPolicies {
 		risk = fmt.Sprintf("you may not list the NetworkPolicies in namespace %s. Unless one of them selects the pods of presence/%s, this one would lock out their clients", namespace, name)
 	}
-	if !knowsPolicies && networkpolicy.HandsOver(s.Presence) {
-		unknown := "policies for handover may be missing, because you may not list the NetworkPolicies in namespace " + namespace
-		if plan.Unsafe == nil {
-			return exit.Failuref("%s", unknown)
-		}
-		fmt.Fprintln(p.stderr, "warning: "+unknown)
-	}
 	if plan.Unsafe != nil && force {
 		fmt.Fprintln(p.stderr, "warning: "+risk)
 		plan.Policies = append(plan.Policies, plan.Unsafe...)
@@ -113,7 +104,7 @@ func (p *plugin) printPolicyPlan(s networkpolicy.State, plan networkpolicy.Plan,
 	case len(plan.Policies) > 0:
 		return p.printPolicies(plan.Policies, "")
 	case plan.Unsafe == nil:
-		return exit.Failuref("presence/%s needs no NetworkPolicy. Agents send it no probes, and no policy is in the way of a handover", name)
+		return exit.Failuref("presence/%s needs no NetworkPolicy, because agents send it no probes", name)
 	}
 	if err := p.printPolicies(plan.Unsafe, "# "); err != nil {
 		return err

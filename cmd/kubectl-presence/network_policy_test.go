@@ -1,7 +1,6 @@
 package main
 
 import (
-	"io"
 	"strings"
 	"testing"
 
@@ -71,7 +70,7 @@ func TestNetworkPolicyIsOnlyPrintedIfItIsSafe(t *testing.T) {
 	printed(tenant, exitFailed, "you may not list the NetworkPolicies", "web")
 }
 
-func TestNetworkPolicyUnblocksTheHandoverOfADerivedPresence(t *testing.T) {
+func TestAHandoverNeedsNoNetworkPolicy(t *testing.T) {
 	w, web := newTestEnv(t), map[string]string{"app": "web"}
 	admin := w.controlPlane.AdminKubeconfig()
 	w.createPod(w.namespace, "web-0", web)
@@ -83,36 +82,11 @@ func TestNetworkPolicyUnblocksTheHandoverOfADerivedPresence(t *testing.T) {
 	w.create(presence)
 	presence.Status.FromService = &v1alpha1.ServiceSettings{Service: "web", Selector: web, Port: intstr.FromInt32(8080), Probe: v1alpha1.ProbeSpec{Kernel: &v1alpha1.KernelProbe{}}}
 	w.updateStatus(presence)
-	checkWarns := func() bool {
-		var stderr strings.Builder
-		run(t.Context(), []string{"check", "--kubeconfig", admin, "--system-namespace", w.systemNamespace}, newPlugin(io.Discard, &stderr))
-		return strings.Contains(stderr.String(), "kubectl presence network-policy web.derived -n "+w.namespace)
-	}
-	if status, stdout, stderr := w.runCommand(admin, "network-policy", "web", "--force"); status != exitFailed || stdout != "" || !strings.Contains(stderr, "needs no NetworkPolicy") {
-		t.Errorf("status %d for pods that aren't isolated:\n%s%s", status, stdout, stderr)
-	}
-
 	w.create(&unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": map[string]any{"namespace": w.namespace, "name": "deny-all"},
 		"spec": map[string]any{"policyTypes": []any{"Ingress", "Egress"}},
 	}})
-	if !checkWarns() {
-		t.Error("check doesn't warn about the blocked handover")
-	}
-	status, stdout, stderr := w.runCommand(admin, "network-policy", "web")
-	documents := strings.Split(stdout, "---\n")
-	if status != 0 || len(documents) != 2 {
-		t.Fatalf("status %d, want a policy for each direction:\n%s%s", status, stdout, stderr)
-	}
-	for _, document := range documents {
-		var policy unstructured.Unstructured
-		if err := yaml.Unmarshal([]byte(document), &policy); err != nil {
-			t.Fatal(err)
-		}
-		policy.SetNamespace(w.namespace)
-		w.create(&policy)
-	}
-	if checkWarns() {
-		t.Error("check still warns with the printed policies")
+	if status, stdout, stderr := w.runCommand(admin, "network-policy", "web", "--force"); status != exitFailed || stdout != "" || !strings.Contains(stderr, "needs no NetworkPolicy") {
+		t.Errorf("status %d for isolated pods without probes:\n%s%s", status, stdout, stderr)
 	}
 }

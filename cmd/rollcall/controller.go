@@ -16,6 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/derivation"
 	"github.com/rollcall-dev/rollcall/internal/controller/readers"
 	"github.com/rollcall-dev/rollcall/internal/idle"
+	"github.com/rollcall-dev/rollcall/internal/nodedirectory"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 )
@@ -119,6 +120,7 @@ func controllerCommand() *cobra.Command {
 					}
 					manager.Handle(httpServer.ServeMux)
 					manager.HandleRelay(httpServer.ServeMux, o.relayTokenFile)
+					httpServer.handleProtected("GET "+nodedirectory.Path, manager.NodeDirectory())
 					httpServer.trustAddresses(manager.SplitCallers)
 					webhooks.openPods(manager, o.httpAddress)
 					httpServer.setReadyCheck(manager.Ready)
@@ -137,7 +139,7 @@ func controllerCommand() *cobra.Command {
 	f.BoolVar(&o.newPodsGetReadinessGate, "gate-new-pods", false, "set it if a MutatingAdmissionPolicy adds the readiness gate rollcall.dev/accepting to new pods, like the chart's")
 	f.BoolVar(&o.divertViaEndpointSlices, "divert-in-slices", false, "take pods out of service in their EndpointSlices. It needs the chart's MutatingAdmissionPolicy or its webhook (--webhook-listen)")
 	f.StringVar(&o.nodeFailoverMode, "node-failover-mode", "", "keep nodes.failover.mode of the Presence nodes at this `mode`: Automatic, Advise or Off")
-	f.StringVar(&o.derivedSettings, "derived-settings", "", "settings of the derived Presences in mode Automatic: failover, followEndpoints, overload and rebalance of spec.servers, as `JSON`")
+	f.StringVar(&o.derivedSettings, "derived-settings", "", "settings of the derived Presences in mode Automatic: failover, followEndpoints, interchangeable, overload and rebalance of spec.servers, as `JSON`")
 	f.BoolVar(&o.watchServices, "watch-services", false, "derive a Presence from each Service. It advises, unless the label rollcall.dev/mode of the Service or its namespace is Automatic or Off")
 	f.DurationVar(&o.preStopDelay, "prestop-delay", 0, "length of the preStop hook that the webhook adds to new pods of labelled Services; 0: none")
 	f.BoolVar(&o.observeOnly, "observe-only", false, "only record what would be done, whatever the modes of Presences say. Rollcall's own heartbeat servers still fail over")

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/netip"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -17,6 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sampler"
@@ -32,6 +31,7 @@ func severCommand() *cobra.Command {
 		kubeOptions
 		tlsClientOptions
 		installationOptions
+		channelOptions
 		node, zone, netnsDir       string
 		cgroupsDir, nodeNetnsFile  string
 		procDir                    string
@@ -103,8 +103,7 @@ func severCommand() *cobra.Command {
 				if o.procDir != "" {
 					sweepConfig.NodeRoot = filepath.Join(o.procDir, "1", "root")
 				}
-				// The kubelet sets this variable. Where it holds a name, as on AKS, the address stays empty.
-				sweepConfig.APIServerClusterIP, _ = netip.ParseAddr(os.Getenv("KUBERNETES_PORT_443_TCP_ADDR"))
+				sweepConfig.APIServerClusterIP = apiServerService().Addr()
 				var counter *outcomes.Counter // the kernel frees its program when this process ends
 				if o.countsRequests {
 					counter = outcomes.Load()
@@ -125,22 +124,30 @@ func severCommand() *cobra.Command {
 				if closeErr != nil {
 					log.Warn("The severer can't close connections on this node. It still reports what the kernel counts", "error", closeErr)
 				}
+				cluster, err := sampler.NewCluster(config, o.installation(), o.node)
+				if err != nil {
+					return err
+				}
+				group.Go(func() error { return cluster.Run(ctx) })
+				links, err := o.connect(linkConfig{
+					api: config, namespace: o.namespace, node: o.node, cluster: cluster,
+					tables: origin.TablesConfig{NodeNetnsPath: o.nodeNetnsFile, NodeRoot: sweepConfig.NodeRoot, Namespaces: o.netnsDir},
+				})
+				if err != nil {
+					return err
+				}
 				var history sever.History
 				var followed sever.FollowedPods
 				if len(o.serverAddresses) > 0 {
-					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
-					if err != nil {
-						return err
-					}
 					kernel, err := sampler.New(sampler.Config{
 						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported) || errors.Is(closeErr, sockets.ErrNotPermitted), CannotCloseDetail: denialDetail(closeErr),
 						ProcDir: o.procDir, Node: o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presenceName, Servers: o.serverAddresses,
-						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Handover: taker, Counter: counter, NodeSources: nodeSources, Logger: log, Registerer: metrics,
+						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Handover: taker, Counter: counter, NodeSources: nodeSources,
+						Origins: links.origins, Witness: links.witness, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
 						return err
 					}
-					group.Go(func() error { return cluster.Run(ctx) })
 					group.Go(func() error { return kernel.Run(ctx) })
 					httpServer.handleProtected("GET "+traffic.Path, http.HandlerFunc(kernel.ServeTraffic))
 					sweepConfig.Reporter, sweepConfig.ObserverAddresses, history = kernel, cluster.Observers, sampler.HistoryOf(kernel)
@@ -152,9 +159,13 @@ func severCommand() *cobra.Command {
 				}
 				s, err := sever.NewWithProxyDelay(sever.Config{
 					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, NodeSources: nodeSources,
-					Sweeper: sweeper, History: history, Followed: followed, Handover: taker, Logger: log, Registerer: metrics,
+					Sweeper: sweeper, History: history, Followed: followed, Handover: taker, Origins: links.origins, Channel: links.channel,
+					Logger: log, Registerer: metrics,
 				}, o.proxyDelay)
 				if err != nil {
+					return err
+				}
+				if err := o.serve(ctx, group, links.channel); err != nil {
 					return err
 				}
 				group.Go(func() error { return sweeper.Run(ctx) })
@@ -172,13 +183,14 @@ func severCommand() *cobra.Command {
 	f.StringVar(&o.zone, "zone", "", "value of this node's label topology.kubernetes.io/zone")
 	o.tlsClientOptions.addFlags(f)
 	o.installationOptions.addFlags(f)
+	o.channelOptions.addFlags(f)
 	f.StringVar(&o.presenceName, "presence", "", "Presence of nodes, namespace/name; empty: nodes in --namespace")
 	f.StringSliceVar(&o.serverAddresses, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated. The severer reports to them what the kernel counts of the watched servers on this node; empty: no reports")
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with the credential for heartbeat servers. It is read again for each connection")
 	f.StringVar(&o.cgroupsDir, "cgroups", "", "`directory` where this node's cgroups are mounted. The severer also reports what keeps a watched server from running: a CPU limit, or a lack of processors or memory; empty: off")
 	f.StringVar(&o.procDir, "proc", "", "`directory` where this node's /proc is mounted. The severer also finds and closes the connections of a single hung process; empty: off")
 	f.StringVar(&o.netnsDir, "netns", "/run/netns", "`directory` where this node's container runtime mounts the network namespaces of pods")
-	f.StringVar(&o.nodeNetnsFile, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. When another node dies, the conntrack table there shows which connections through Services lead to it; empty: these stay open")
+	f.StringVar(&o.nodeNetnsFile, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. Its conntrack table shows which Service a connection came through, and which connections lead to a dead node; empty: clients keep their pods")
 	f.BoolVar(&o.handsOver, "handover", false, "hand unread HTTP requests to other pods, if a Presence asks for it. Needs --servers, --proc and the node's PID namespace")
 	f.BoolVar(&o.countsRequests, "count-requests", false, "count with eBPF how the requests of watched servers end. Needs --servers and CAP_NET_RAW")
 	f.DurationVar(&o.proxyDelay, "proxy-delay", routes.ProxyDelay, "how long kube-proxy may need to follow an EndpointSlice. Drains and followEndpoints wait that long, so that clients don't reconnect to the same pod")

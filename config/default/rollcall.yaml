@@ -36,6 +36,13 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 8080}]
+    - ports: [{port: 8081}]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: rollcall
+              app.kubernetes.io/instance: rollcall
+              app.kubernetes.io/component: sever
 ---
 # Source: rollcall/templates/networkpolicies.yaml
 apiVersion: networking.k8s.io/v1
@@ -905,8 +912,18 @@ spec:
                           its connections stay open.
                         type: string
                       sparesDelivered:
-                        description: Those of the addresses whose connections stay open
-                          if the pod has received a request, and not answered it.
+                        description: A part of addresses. A connection to these pods
+                          stays open if the pod has received a request, and not answered
+                          it.
+                        items:
+                          maxLength: 64
+                          type: string
+                        maxItems: 4096
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      sparesDirect:
+                        description: A part of addresses. A connection to these pods
+                          stays open if its client has picked the pod by its address.
                         items:
                           maxLength: 64
                           type: string
@@ -914,8 +931,8 @@ spec:
                         type: array
                         x-kubernetes-list-type: atomic
                       sparesWaiting:
-                        description: Those of the addresses whose connections stay open
-                          if a client waits on them.
+                        description: A part of addresses. A connection to these pods
+                          stays open if its client waits for an answer.
                         items:
                           maxLength: 64
                           type: string
@@ -1003,8 +1020,8 @@ spec:
                     properties:
                       inService:
                         description: |-
-                          True while the pod stays in its Services, because a request may have blocked it. The severer then closes no
-                          connection, and only hands the other requests over.
+                          True while the pod stays in its Services, because a request may have blocked it, or a caller has picked it by its
+                          address. The severer then closes no connection, and only hands the other requests over.
                         type: boolean
                       receiverUID:
                         description: The UID of the only pod that may get them.
@@ -1033,6 +1050,10 @@ spec:
                     description: The namespace of the severer's Rollcall installation.
                     maxLength: 63
                     type: string
+                  interchangeable:
+                    description: 'True if any pod can serve any caller: see servers.interchangeable
+                      of the Presence.'
+                    type: boolean
                   node:
                     description: The node that the pod runs on.
                     maxLength: 253
@@ -1059,6 +1080,14 @@ spec:
                       valid for 5 s.
                     format: date-time
                     type: string
+                  routedServices:
+                    description: 'The Services that an ingress or a gateway balances:
+                      see status.routedServices of the Presence.'
+                    items:
+                      type: string
+                    maxItems: 128
+                    type: array
+                    x-kubernetes-list-type: atomic
                   runningRequestsAfter:
                     description: 'The same for a request that the server has read. Absent:
                       60s for a GET or a HEAD. The others stay open.'
@@ -1741,11 +1770,15 @@ spec:
                             && duration(self) <= duration('1h')
                       ignoreOtherServices:
                         description: |-
-                          Moves or closes a connection even if it may have come through another Service that still has the pod, or that
-                          gives the pod a DNS name. A database's former primary usually has such a Service. That Service's clients then lose
-                          their connections to the pod too. Absent: these connections stay.
+                          Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
+                          DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
                         type: boolean
                     type: object
+                  interchangeable:
+                    description: |-
+                      True if any pod can serve any caller. A caller that picks a pod by its address then moves like the clients of the
+                      pod's Services. Absent: such a caller keeps its pod, which may have its sessions or its data.
+                    type: boolean
                   overload:
                     default: {}
                     description: When a server that accepts connections counts as overloaded.
@@ -3276,8 +3309,7 @@ spec:
                   heartbeat servers, in the mode Off, and while no pod serves.
                 properties:
                   handsOver:
-                    description: True if this counts on a handover. NetworkPolicies
-                      must then let the pods reach each other.
+                    description: True if this counts on a handover.
                     type: boolean
                   hang:
                     description: 'What happens if a pod hangs, in a few words. In the
@@ -3338,6 +3370,15 @@ spec:
                 maxItems: 100
                 type: array
                 x-kubernetes-list-type: atomic
+              routedServices:
+                description: |-
+                  The pods' Services that an Ingress or a route of the Gateway API leads to, without any sign of affinity. An
+                  ingress or a gateway that calls the pods by their addresses counts as a client of these Services.
+                items:
+                  type: string
+                maxItems: 128
+                type: array
+                x-kubernetes-list-type: atomic
               sessionAffinities:
                 description: Up to 128 Services of the servers that bind each client
                   to one pod, by themselves or through an ingress.
@@ -3347,7 +3388,11 @@ spec:
                   properties:
                     annotation:
                       description: The annotation that turns affinity on. Absent if
-                        the Service has sessionAffinity ClientIP.
+                        a field does, such as the Service's sessionAffinity.
+                      type: string
+                    gatewayObject:
+                      description: The route or policy of the Gateway API that turns
+                        affinity on, such as HTTPRoute/shop.
                       type: string
                     ingress:
                       description: The Ingress with that annotation. Absent if the Service
@@ -3591,6 +3636,88 @@ rules:
     - networking.k8s.io
     resources:
     - ingresses
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - gateway.networking.k8s.io
+    resources:
+    - httproutes
+    - grpcroutes
+    - referencegrants
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - gateway.networking.x-k8s.io
+    resources:
+    - xbackendtrafficpolicies
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - gateway.envoyproxy.io
+    resources:
+    - backendtrafficpolicies
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - gateway.kgateway.dev
+    resources:
+    - backendconfigpolicies
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - gateway.nginx.org
+    resources:
+    - upstreamsettingspolicies
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - networking.gke.io
+    resources:
+    - gcpbackendpolicies
+    - gcpsessionaffinitypolicies
+    - gcptrafficdistributionpolicies
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - traefik.io
+    resources:
+    - ingressroutes
+    - traefikservices
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - projectcontour.io
+    resources:
+    - httpproxies
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - networking.istio.io
+    resources:
+    - destinationrules
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - route.openshift.io
+    resources:
+    - routes
+    verbs:
+    - list
+    - watch
+  - apiGroups:
+    - apiextensions.k8s.io
+    resources:
+    - customresourcedefinitions
     verbs:
     - list
     - watch
@@ -3932,6 +4059,16 @@ rules:
     - list
     - watch
   - apiGroups:
+    - networking.k8s.io
+    resources:
+    - networkpolicies
+    verbs:
+    - list
+  - nonResourceURLs:
+    - /nodes
+    verbs:
+    - get
+  - apiGroups:
     - events.k8s.io
     resources:
     - events
@@ -4060,7 +4197,7 @@ rules:
     verbs: [connect, impersonate, watch]
 ---
 # Source: rollcall/templates/route-access.yaml
-# Each part asks the API server whose token a request has, and what RBAC allows that user.
+# Each part has the API server check a request's token: who the user is, and whether RBAC allows the request.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -4470,6 +4607,28 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall
 subjects:
   - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
 ---
+# Source: rollcall/templates/controller/service.yaml
+# The ready controllers, which tell severers on which node a caller's address is.
+apiVersion: v1
+kind: Service
+metadata:
+  name: rollcall-controller
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+spec:
+  selector:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: server
+    rollcall.dev/accepting: "true"
+  ports:
+    - {name: http, port: 8080, targetPort: controller-http}
+---
 # Source: rollcall/templates/endpointslices/service.yaml
 # The ready controllers, which serve the webhooks for EndpointSlices and for pods.
 apiVersion: v1
@@ -4488,7 +4647,6 @@ spec:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    # Rollcall removes a pod on a dead node within seconds. Kubernetes takes most of a minute.
     rollcall.dev/accepting: "true"
   ports:
     - {name: https, port: 443, targetPort: webhook}
@@ -4834,6 +4992,7 @@ spec:
             - --namespace=$(POD_NAMESPACE)
             - --default-installation=true
             - --netns=/run/netns
+            - --controller=http://rollcall-controller.rollcall-system.svc.cluster.local:8080
             - --node-netns=/host/ns/net
             - --proc=/host/proc
             - --handover
@@ -4867,6 +5026,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
           ports:
             - {name: http, containerPort: 8080}
+            - {name: severers, containerPort: 8081}
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
@@ -4886,12 +5046,12 @@ spec:
           volumeMounts:
             # HostToContainer: also see the namespaces of pods that start later.
             - {name: netns, mountPath: /run/netns, readOnly: true, mountPropagation: HostToContainer}
+            - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
             - {name: node-ns, mountPath: /host/ns, readOnly: true}
             - {name: proc, mountPath: /host/proc, readOnly: true}
             # The cgroups of other pods show what keeps their servers from running. A new cgroup is no
             # mount, so this needs no propagation, which a node with private mounts would refuse.
             - {name: cgroups, mountPath: /host/cgroup, readOnly: true}
-            - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
             - {name: tls, mountPath: /etc/rollcall/tls, readOnly: true}
       volumes:
         - name: token

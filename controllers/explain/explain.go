@@ -46,6 +46,9 @@ type Explanation struct {
 	Verdict  verdict.Verdict
 	// Brake reports whether failover is stopped for this Presence.
 	Brake verdict.Brake
+	// Obstacle says why the planner holds back an action for this pod, and ObstacleFix how a user can allow it. Both can
+	// be empty.
+	Obstacle, ObstacleFix string
 }
 
 // Explainer returns the latest decisions of this controller.

@@ -46,6 +46,9 @@ type Judgement struct {
 	Exempt string `json:"exempt,omitempty"`
 	// Frozen is set while failover is stopped for the server's whole Presence, and gives the reason.
 	Frozen *Frozen `json:"frozen,omitempty"`
+	// Obstacle says why Rollcall holds back an action for this pod alone, and ObstacleFix how a user can allow it.
+	Obstacle    string `json:"obstacle,omitempty"`
+	ObstacleFix string `json:"obstacleFix,omitempty"`
 
 	Evidence Evidence `json:"evidence"`
 	// Changes are sentences for the user about which new evidence would change State, such as "It would
@@ -153,7 +156,7 @@ func Of(x Explanation) Judgement {
 		Server: e.Name, Presence: x.Presence, Mode: x.Mode, At: x.World.Now,
 		State: string(v.State), Since: v.Since, Reason: v.Reason, Message: v.Message,
 		Detected: v.DetectedAt, Recovering: v.RecoveringSince, Proven: v.FailureProven, Witnesses: v.EvidenceSources,
-		Exempt: exemptionReason(&e, v.State),
+		Exempt: exemptionReason(&e, v.State), Obstacle: x.Obstacle, ObstacleFix: x.ObstacleFix,
 		Evidence: Evidence{
 			Observers: make([]Observer, 0, len(e.AssignedObservers)), ApplicationServer: e.IsApplicationServer, Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,

@@ -1,5 +1,5 @@
-// Package affinity finds out whether a Service, or an ingress in front of it, binds each client to one pod. Such a
-// client loses its session if it reaches another pod.
+// Package affinity finds out whether a Service, or an ingress or a gateway in front of it, binds each client to one pod.
+// Such a client loses its session if it reaches another pod. It also finds the Services that a gateway plainly balances.
 //
 // The package doesn't know which ingress controllers run, or whether another setting overrides an annotation. In doubt,
 // a Service has affinity, because Rollcall then only does less.
@@ -25,6 +25,8 @@ func OfService(s *corev1.Service) (_ v1alpha1.SessionAffinity, exists bool) {
 // Describe returns the words that follow "Service web has" in a message.
 func Describe(a v1alpha1.SessionAffinity) string {
 	switch {
+	case a.GatewayObject != "":
+		return "session affinity through " + a.GatewayObject
 	case a.Ingress != "":
 		return "session affinity through the annotation " + a.Annotation + " of Ingress " + a.Ingress
 	case a.Annotation != "":

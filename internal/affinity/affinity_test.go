@@ -16,6 +16,11 @@ func TestWhichAnnotationsTurnAffinityOn(t *testing.T) {
 			"traefik.ingress.kubernetes.io/service.sticky.cookie.name: route",
 			"nginx.ingress.kubernetes.io/affinity: cookie",
 			"nginx.ingress.kubernetes.io/upstream-hash-by: $remote_addr",
+			"appgw.ingress.kubernetes.io/cookie-based-affinity: true",
+			"nginx.org/sticky-cookie-services: serviceName=web route",
+			"nginx.com/sticky-cookie-services: serviceName=web route",
+			"nginx.org/lb-method: ip_hash",
+			"nginx.org/lb-method: hash $request_uri consistent",
 			"haproxy.org/cookie-persistence: route",
 			"haproxy.com/cookie-persistence-no-dynamic: route",
 			"haproxy.org/source-ip-persistence: true",
@@ -33,6 +38,8 @@ func TestWhichAnnotationsTurnAffinityOn(t *testing.T) {
 			"nginx.ingress.kubernetes.io/affinity: none",
 			"nginx.ingress.kubernetes.io/session-cookie-name: route",
 			"nginx.ingress.kubernetes.io/upstream-hash-by: ",
+			"appgw.ingress.kubernetes.io/cookie-based-affinity: false",
+			"nginx.org/lb-method: least_conn",
 			"haproxy.org/cookie-persistence: ",
 			"haproxy.org/source-ip-persistence: false",
 			"haproxy.org/load-balance: leastconn",
@@ -45,6 +52,40 @@ func TestWhichAnnotationsTurnAffinityOn(t *testing.T) {
 			key, value, _ := strings.Cut(annotation, ": ")
 			if got := FindAnnotation(map[string]string{key: value, "other": "true"}) == key; got != want {
 				t.Errorf("%q: got %v", annotation, got)
+			}
+		}
+	}
+}
+
+func TestWhichAnnotationsMayHideAffinity(t *testing.T) {
+	for want, annotations := range map[bool][]string{
+		true: {
+			"nginx.ingress.kubernetes.io/configuration-snippet: proxy_pass http://$cookie_pod;",
+			"konghq.com/upstream-policy: users",
+			`cloud.google.com/backend-config: {"default": "web"}`,
+			"zalando.org/skipper-loadbalancer: consistentHash",
+			"ingress.pomerium.io/lb_policy: RING_HASH",
+			"example.com/affinity: cookie",
+		},
+		false: {
+			"nginx.ingress.kubernetes.io/affinity: none",
+			"nginx.ingress.kubernetes.io/load-balance: ewma",
+			"nginx.ingress.kubernetes.io/proxy-cookie-path: / /shop",
+			"traefik.ingress.kubernetes.io/router.middlewares: shop-sticky-header@kubernetescrd",
+			"alb.ingress.kubernetes.io/target-group-attributes: stickiness.enabled=false",
+			"service.beta.kubernetes.io/aws-load-balancer-target-group-attributes: stickiness.enabled=false",
+			`kubectl.kubernetes.io/last-applied-configuration: {"sessionAffinity": "None"}`,
+			"service.cilium.io/affinity: local",
+			"example.com/spec-hash: 1234",
+		},
+	} {
+		for _, annotation := range annotations {
+			key, value, _ := strings.Cut(annotation, ": ")
+			if got := FindHint(map[string]string{key: value}) == key; got != want {
+				t.Errorf("%q: got %v", annotation, got)
+			}
+			if want && FindHint(map[string]string{key: HintValue}) != key {
+				t.Errorf("%q is no hint in a cache", annotation)
 			}
 		}
 	}
@@ -63,6 +104,10 @@ func TestWhichServicesGetAffinityFromIngresses(t *testing.T) {
   spec: {rules: [{host: shop, http: {paths: [{path: /api, backend: {service: {name: api}}}]}}]}
 - metadata: {name: canary, annotations: {nginx.ingress.kubernetes.io/canary: "true"}}
   spec: {rules: [{host: shop, http: {paths: [{path: /, backend: {service: {name: new-web}}}, {path: /api, backend: {service: {name: new-api}}}]}}]}
+- metadata: {name: raw, annotations: {nginx.org/server-snippets: x}}
+  spec: {rules: [{host: raw, http: {paths: [{path: /, backend: {service: {name: old}}}]}}]}
+- metadata: {name: raw-canary, annotations: {nginx.ingress.kubernetes.io/canary: "true"}}
+  spec: {rules: [{host: raw, http: {paths: [{path: /, backend: {service: {name: new}}}]}}]}
 - metadata:
     name: alb
     annotations:
@@ -78,14 +123,13 @@ func TestWhichServicesGetAffinityFromIngresses(t *testing.T) {
 	}
 	ingresses, got := map[string]*Ingress{}, map[string]string{}
 	for i := range objects {
-		if in := OfIngress(&objects[i]); in != nil {
-			ingresses[objects[i].Name] = in
-		}
+		ingresses[objects[i].Name] = OfIngress(&objects[i])
 	}
-	for service, a := range ByService(ingresses) {
-		got[service] = a.Ingress
+	for service, found := range ByService(ingresses) {
+		got[service] = map[Effect]string{Balances: "plain", MayBind: "unknown", Binds: found.Affinity.Ingress}[found.Effect]
 	}
-	if want := map[string]string{"web": "shop", "fallback": "shop", "new-web": "shop", "blue": "alb"}; !maps.Equal(got, want) {
+	want := map[string]string{"web": "shop", "fallback": "shop", "new-web": "shop", "blue": "alb", "api": "plain", "new-api": "plain", "old": "unknown", "new": "unknown"}
+	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

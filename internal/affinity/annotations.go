@@ -32,6 +32,10 @@ func turnsAffinityOn(key, value string) bool {
 		return isStickyInHAProxy(name, value)
 	case "ingress.kubernetes.io": // both HAProxy controllers read this prefix, and ingress-nginx can be set to it
 		return isStickyInHAProxy(name, value) || isStickyInNginx(name, value)
+	case "nginx.org", "nginx.com": // F5's NGINX Ingress Controller
+		return name == "sticky-cookie-services" && value != "" || name == "lb-method" && (value == "ip_hash" || strings.HasPrefix(value, "hash "))
+	case "appgw.ingress.kubernetes.io":
+		return name == "cookie-based-affinity" && value != "" && !isOff(value)
 	case albPrefix:
 		return name == "target-group-attributes" && isStickyTargetGroup(value)
 	case "service.beta.kubernetes.io":

@@ -14,10 +14,24 @@ import (
 
 // Ingress is the part of an Ingress that matters for affinity.
 type Ingress struct {
-	// Annotation is the key of the annotation that turns affinity on. If it is empty, the Ingress is a canary of
-	// ingress-nginx, which has the affinity of the Ingress with the same host and path.
-	Annotation string    `json:"Annotation,omitempty"`
-	Backends   []Backend `json:"Backends,omitempty"`
+	// Annotation is the key of the annotation that turns affinity on, or empty.
+	Annotation string `json:"Annotation,omitempty"`
+	// HasHint is true if another annotation may turn it on: see FindHint.
+	HasHint bool `json:"HasHint,omitempty"`
+	// IsPrimary is false for a canary of ingress-nginx, which has the affinity of the Ingress with the same host and path.
+	IsPrimary bool      `json:"IsPrimary,omitempty"`
+	Backends  []Backend `json:"Backends,omitempty"`
+}
+
+// Effect returns what the Ingress does to its Services by itself.
+func (in *Ingress) Effect() Effect {
+	switch {
+	case in.Annotation != "":
+		return Binds
+	case in.HasHint:
+		return MayBind
+	}
+	return Balances
 }
 
 // Backend is a Service that an Ingress routes to.
@@ -27,13 +41,10 @@ type Backend struct {
 	Route uint32 `json:"Route"`
 }
 
-// OfIngress returns nil if an Ingress can give no Service affinity.
+// OfIngress returns the part of an Ingress that matters for affinity.
 func OfIngress(object *networkingv1.Ingress) *Ingress {
-	annotation := FindAnnotation(object.Annotations)
-	if isCanary, _ := strconv.ParseBool(object.Annotations[nginxPrefix+"/canary"]); annotation == "" && !isCanary {
-		return nil
-	}
-	in := &Ingress{Annotation: annotation}
+	isCanary, _ := strconv.ParseBool(object.Annotations[nginxPrefix+"/canary"])
+	in := &Ingress{Annotation: FindAnnotation(object.Annotations), HasHint: FindHint(object.Annotations) != "", IsPrimary: !isCanary}
 	add := func(route string, backend *networkingv1.IngressBackend) {
 		for _, service := range servicesOf(backend, object.Annotations) {
 			in.Backends = append(in.Backends, Backend{service, crc32.ChecksumIEEE([]byte(route))})
@@ -73,26 +84,32 @@ func servicesOf(backend *networkingv1.IngressBackend, annotations map[string]str
 	return names
 }
 
-// ByService returns the affinities that the Ingresses of one namespace give its Services. Both maps have names as keys.
-func ByService(ingresses map[string]*Ingress) map[string]v1alpha1.SessionAffinity {
-	names, stickyByRoute := slices.Sorted(maps.Keys(ingresses)), map[uint32]string{}
-	for _, name := range names {
-		if in := ingresses[name]; in.Annotation != "" {
-			for _, b := range in.Backends {
-				stickyByRoute[b.Route] = name
-			}
+// ByService returns what the Ingresses of one namespace do to its Services. Both maps have names as keys.
+func ByService(ingresses map[string]*Ingress) map[string]Finding {
+	names, byRoute := slices.Sorted(maps.Keys(ingresses)), map[uint32]Finding{}
+	findingOf := func(name string) Finding {
+		in := ingresses[name]
+		if in.Effect() != Binds {
+			return Finding{Effect: in.Effect()}
 		}
+		return Finding{Binds, v1alpha1.SessionAffinity{Ingress: name, Annotation: in.Annotation}}
 	}
-	all := map[string]v1alpha1.SessionAffinity{}
 	for _, name := range names {
 		for _, b := range ingresses[name].Backends {
-			source := name
-			if ingresses[name].Annotation == "" {
-				source = stickyByRoute[b.Route]
+			byRoute[b.Route] = Strongest(findingOf(name), byRoute[b.Route])
+		}
+	}
+	all := map[string]Finding{}
+	for _, name := range names {
+		for _, b := range ingresses[name].Backends {
+			found := findingOf(name)
+			if !ingresses[name].IsPrimary {
+				found = Strongest(found, byRoute[b.Route])
 			}
-			if source != "" {
-				all[b.Service] = v1alpha1.SessionAffinity{Service: b.Service, Ingress: source, Annotation: ingresses[source].Annotation}
+			if found.Effect == Binds {
+				found.Affinity.Service = b.Service
 			}
+			all[b.Service] = Strongest(found, all[b.Service])
 		}
 	}
 	return all

@@ -111,8 +111,8 @@ func (p FailedPod) LosesAllConns(now time.Time) bool {
 	return p.ResetsWrites && p.MetricsShowStall && p.MayLoseConns(now) && now.Sub(p.StalledSince) >= p.limitForReadRequest()
 }
 
-// LosesSessionsAt returns when the pod may leave a Service with sessionAffinity. Leaving waits for the deadline,
-// because the Service then binds the pod's clients to other pods for good. Those pods lack the clients' sessions.
+// LosesSessionsAt returns when the pod may leave its Services if clients are bound to it. Leaving waits for the
+// deadline, because these clients then go to other pods for good. Those pods lack the clients' sessions.
 func (p FailedPod) LosesSessionsAt() time.Time {
 	if p.StalledSince.IsZero() {
 		return p.FailedAt.Add(p.Deadline)

@@ -39,6 +39,9 @@ type HandoverPod struct {
 	HasFailed bool
 	// IsSource is true while a Failover for a hang of this pod runs. The requests of a source go to the receiver.
 	IsSource bool
+	// HasOtherPolicies is true if the pod differs from each source in its own labels or its ServiceAccount. Its
+	// NetworkPolicies may then refuse the sources' clients, so its severer accepts none of their requests.
+	HasOtherPolicies bool
 	// SharedServices counts the pod's Services that also route to a source.
 	SharedServices int
 	// SharedZones and SharedNodes count the sources in its zone and on its node.
@@ -89,6 +92,8 @@ const (
 	NoSparePod HandoverObstacle = "NoSparePod"
 	// NoLocalPod means that the receiver must be on the node of a source, and that no pod works there.
 	NoLocalPod HandoverObstacle = "NoLocalPod"
+	// NoAlikePod means that each pod that works and is in reach HasOtherPolicies.
+	NoAlikePod HandoverObstacle = "NoAlikePod"
 )
 
 // Handovers is the state of the handovers of one Presence. The zero value means that no pod hangs.
@@ -112,6 +117,7 @@ func (h Handovers) Next(now time.Time, pods []HandoverPod, minPeers int) Handove
 	hasFailure := slices.ContainsFunc(pods, func(p HandoverPod) bool { return p.HasFailed })
 	candidates := slices.DeleteFunc(slices.Clone(pods), func(p HandoverPod) bool { return !p.canReceive() })
 	inReach := slices.DeleteFunc(slices.Clone(candidates), HandoverPod.isOutOfReach)
+	alike := slices.DeleteFunc(slices.Clone(inReach), func(p HandoverPod) bool { return p.HasOtherPolicies })
 	switch {
 	case h.Receiver != PodRun{}:
 		// Keep the receiver, even if it has failed.
@@ -121,8 +127,10 @@ func (h Handovers) Next(now time.Time, pods []HandoverPod, minPeers int) Handove
 		return Handovers{Obstacle: NoSparePod}
 	case len(inReach) == 0:
 		return Handovers{Obstacle: NoLocalPod}
+	case len(alike) == 0:
+		return Handovers{Obstacle: NoAlikePod}
 	default:
-		h.Receiver = slices.MinFunc(inReach, compareReceivers).PodRun
+		h.Receiver = slices.MinFunc(alike, compareReceivers).PodRun
 	}
 	h.Obstacle = h.findObstacle(pods, len(candidates) >= minPeers)
 	if hasSource || hasFailure && h.Obstacle == ReceiverFailed {

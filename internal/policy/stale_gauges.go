@@ -55,7 +55,7 @@ type GaugeEvidence struct {
 	// MayWorkWithoutClients is true for a server such as a queue worker.
 	MayWorkWithoutClients bool
 	// HasFailed is true if the last judgement found a failure. ClientsMoved is true if a Failover has taken the pod out
-	// of service, and has ended.
+	// of service, and has moved all clients that it may move.
 	HasFailed, ClientsMoved bool
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-const briefHandover, briefHandoverIfNew = "HTTP requests move", "HTTP moves, if new"
+const briefHandover, briefHandoverIfNew, briefOthersMove = "HTTP requests move", "HTTP moves, if new", "direct callers stay"
 
 // shortDeadline is the deadline that the manual recommends for clients that reconnect.
 const shortDeadline = 4 * time.Second
@@ -51,7 +51,7 @@ func (f *Facts) unlessRestarted(o outcome) outcome {
 func (f *Facts) betterProbe() step {
 	switch {
 	case f.ProbeProblem.Exists():
-		return fixOf(f.ProbeProblem, rankMoves) // the same NetworkPolicy may block handovers
+		return fixOf(f.ProbeProblem, rankMoves)
 	case f.Protocol == pods.NotHTTP:
 		return step{}
 	}
@@ -78,6 +78,10 @@ func (f *Facts) afterLeavingService() outcome {
 		return outcome{"open clients wait", onlyNew + "open ones can't be closed (" + f.SevererProblem.Reason + ")", fixOf(f.SevererProblem, rankSeverer)}
 	case f.HasAffinity:
 		return outcome{"wait " + deadline + " (affinity)", "clients stay with the pod for " + deadline + ", because a Service has session affinity", f.shorterDeadline()}
+	case f.areOriginsUnknown():
+		return outcome{"wait " + deadline + " (origin)", "clients wait for " + deadline + " or more if their node can't tell which Service they came through (OriginsUnknown)", allowAnyPod}
+	case f.hasPinnedCallers():
+		return f.withPinnedCallers()
 	}
 	reset := "open ones get a reset after " + deadline + f.forRunningRequests()
 	switch l := f.handoverLimit(); {
@@ -89,6 +93,16 @@ func (f *Facts) afterLeavingService() outcome {
 	return outcome{brief: briefHandover, clause: handsOver + ". Others can fail, also those that a proxy in the pod has read"}
 }
 
+// withPinnedCallers returns the outcome for a pod that stays in service until its deadline.
+func (f *Facts) withPinnedCallers() outcome {
+	deadline := formatDuration(f.deadline())
+	stays := "callers that pick a pod stay with it, so it stays in service for " + deadline
+	if l := f.handoverLimit(); l.because != "" {
+		return outcome{"wait " + deadline + " (direct)", stays + ". Its other clients wait too, because " + l.because, mostUseful(allowAnyPod, l.step)}
+	}
+	return outcome{briefOthersMove, stays + ". For its other clients, another pod answers the unread requests of plain HTTP/1.x", allowAnyPod}
+}
+
 // handoverLimit returns why no other pod gets the requests of a hung one.
 func (f *Facts) handoverLimit() limit {
 	switch l := f.connectionLimit(); {
@@ -98,6 +112,8 @@ func (f *Facts) handoverLimit() limit {
 		return limit{because: "the last pod gets no handover", step: addThirdPod}
 	case f.LacksLocalPeer:
 		return limit{because: "a traffic policy Local allows no handover to another node", step: useClusterPolicy}
+	case f.LacksAlikePeer:
+		return limit{because: "a pod with labels or a ServiceAccount of its own has no receiver", step: addAlikePod}
 	}
 	return limit{}
 }

@@ -48,9 +48,14 @@ type Facts struct {
 	PreStop     PreStop
 
 	Protocol pods.Protocol
-	// HasAffinity is true if a Service binds each client to one pod. KeepsEndingPods is true if a Service goes on
+	// HasAffinity is true if a Service binds each client to one pod. KeepsEndingPods is true if each Service goes on
 	// routing to a pod that terminates, as the headless Service of a StatefulSet does.
 	HasAffinity, KeepsEndingPods bool
+	// HasIdentity is true if a pod may have data or a role of its own. HasPinnedCallers is true if callers send the
+	// requests of users to a pod's own address. AreOriginsUnknown is true if a node can't tell whether they do.
+	HasIdentity, HasPinnedCallers, AreOriginsUnknown bool
+	// LacksAlikePeer is true if no other pod has the labels and the ServiceAccount of some pod.
+	LacksAlikePeer bool
 	// LacksLocalPeer is true if a traffic policy is Local, and a pod is the only one on its node.
 	LacksLocalPeer bool
 
@@ -98,15 +103,23 @@ type outcome struct {
 	step step
 }
 
+// handsOver reports whether another pod answers the unread requests of the Service's clients.
+func (o outcome) handsOver() bool {
+	return o.brief == briefHandover || o.brief == briefHandoverIfNew || o.brief == briefOthersMove
+}
+
 // Describe returns the line, and its parts for tables.
 func Describe(f Facts) v1alpha1.Protection {
 	hang, rollout := f.inHang(), f.inRollout()
-	p := v1alpha1.Protection{Hang: hang.brief, Rollout: rollout.brief, OnlyWith: f.OnlyWith, HandsOver: hang.brief == briefHandover || hang.brief == briefHandoverIfNew}
+	p := v1alpha1.Protection{Hang: hang.brief, Rollout: rollout.brief, OnlyWith: f.OnlyWith, HandsOver: hang.handsOver()}
 	opening := "In a hang"
 	if f.OnlyWith != "" {
 		opening = "With " + f.OnlyWith + ": in a hang"
 	}
 	p.Message = fmt.Sprintf("%s, %s. In a rollout, %s.", opening, hang.clause, rollout.clause)
+	if f.HasIdentity && !f.Settings.Interchangeable {
+		p.Message += " Callers of a pod's own name or address keep that pod."
+	}
 	if next := mostUseful(hang.step, rollout.step); next.brief != "" {
 		p.NextStep, p.Instructions = next.brief, next.text
 		if f.IsDerived && next.namesSetting() {
@@ -116,6 +129,10 @@ func Describe(f Facts) v1alpha1.Protection {
 	}
 	return p
 }
+
+// hasPinnedCallers and areOriginsUnknown are false if the settings let all callers move.
+func (f *Facts) hasPinnedCallers() bool  { return f.HasPinnedCallers && !f.Settings.Interchangeable }
+func (f *Facts) areOriginsUnknown() bool { return f.AreOriginsUnknown && !f.Settings.Interchangeable }
 
 // isAlone reports whether the clients of some pod have no other pod to go to.
 func (f *Facts) isAlone() bool { return f.Pods == 1 || f.HasLonePod }

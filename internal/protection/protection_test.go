@@ -28,6 +28,8 @@ func duration(d time.Duration) *metav1.Duration { return &metav1.Duration{Durati
 
 const requestsMove, newRequestsMove, clientsMove = "HTTP requests move", "HTTP moves, if new", "HTTP clients move"
 
+const othersMove = "direct callers stay"
+
 var workloads = []struct {
 	name                string
 	change              func(*Facts)
@@ -62,7 +64,7 @@ var workloads = []struct {
 
 	{"Recreate", func(f *Facts) { f.Replacement, f.PreStop, f.AddedDelay = AllAtOnce, PreStopMissing, 0 }, requestsMove, "outage (strategy)", "rolling update"},
 	{"a StatefulSet of one", func(f *Facts) { f.Pods, f.Replacement = 1, OneByOne }, "no other pod", "outage (one pod)", "add a pod"},
-	{"a StatefulSet with its headless Service", func(f *Facts) { f.Replacement, f.KeepsEndingPods = OneByOne, true }, requestsMove, "clients stay", "ignore headless"},
+	{"a StatefulSet with a headless and an ordinary Service", func(f *Facts) { f.Replacement, f.HasIdentity = OneByOne, true }, requestsMove, clientsMove, ""},
 	{"a StatefulSet that may have a primary", func(f *Facts) {
 		f.Replacement, f.Eligibility, f.PreStop, f.AddedDelay = OneByOne, v1alpha1.PreStopOwnVolume, PreStopMissing, 0
 	}, requestsMove, "may fail (preStop)", ""},
@@ -82,6 +84,13 @@ var workloads = []struct {
 	}, "reset at 4s (TLS)", "reset at 10s (TLS)", ""},
 	{"a mesh", func(f *Facts) { f.Protocol, f.SevererCannotHandOver = pods.Mesh, true }, "reset at 30s (mesh)", "clients stay (mesh)", "shorter deadline"},
 	{"session affinity", func(f *Facts) { f.HasAffinity = true }, "wait 30s (affinity)", "clients stay", "shorter deadline"},
+	{"a proxy picks the pods", func(f *Facts) { f.HasPinnedCallers = true }, othersMove, clientsMove, "interchangeable"},
+	{"the same with TLS", func(f *Facts) { f.HasPinnedCallers, f.Protocol = true, pods.TLS }, "wait 30s (direct)", "clients stay (TLS)", "interchangeable"},
+	{"a node can't tell origins", func(f *Facts) { f.AreOriginsUnknown = true }, "wait 30s (origin)", "may stay (origin)", "interchangeable"},
+	{"any pod can serve any caller", func(f *Facts) {
+		f.HasPinnedCallers, f.AreOriginsUnknown, f.Settings.Interchangeable = true, true, true
+	}, requestsMove, clientsMove, ""},
+	{"a canary with its own label", func(f *Facts) { f.Pods, f.LacksAlikePeer = 3, true }, "reset at 30s", clientsMove, "add an equal pod"},
 	{"a traffic policy Local", func(f *Facts) { f.LacksLocalPeer = true }, "reset at 30s", "clients stay", "policy Cluster"},
 
 	{"the chart's default values", func(f *Facts) { f.Settings = &v1alpha1.ServersSpec{} }, "reset at 30s", "clients stay", "turn handover on"},
@@ -99,7 +108,7 @@ func TestEachKindOfWorkloadGetsItsLine(t *testing.T) {
 			f := labelled()
 			c.change(&f)
 			got := Describe(f)
-			if got.Hang != c.hang || got.Rollout != c.rollout || got.NextStep != c.step || got.HandsOver != (c.hang == requestsMove || c.hang == newRequestsMove) {
+			if got.Hang != c.hang || got.Rollout != c.rollout || got.NextStep != c.step || got.HandsOver != (c.hang == requestsMove || c.hang == newRequestsMove || c.hang == othersMove) {
 				t.Errorf("got %+v\nwant %q, %q and %q", got, c.hang, c.rollout, c.step)
 			}
 			if text := got.Instructions; (text == "") != (c.step == "") || !strings.HasSuffix(got.Message, text) {
@@ -118,6 +127,16 @@ func TestTheLineSaysWhatItDependsOn(t *testing.T) {
 		"To improve that: Run a third pod, or set servers.failover.handoverToLastPod to true. " + whereToSet
 	if got := Describe(f).Message; got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestTheLineSaysThatAPodWithAnIdentityKeepsItsOwnCallers(t *testing.T) {
+	for _, isInterchangeable := range []bool{false, true} {
+		f := labelled()
+		f.HasIdentity, f.Settings.Interchangeable = true, isInterchangeable
+		if got := Describe(f).Message; strings.Contains(got, "Callers of a pod's own name or address keep that pod.") == isInterchangeable {
+			t.Errorf("with interchangeable=%t, got %s", isInterchangeable, got)
+		}
 	}
 }
 

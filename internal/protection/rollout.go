@@ -57,7 +57,7 @@ func (f *Facts) duringPreStop() outcome {
 	case f.HasAffinity:
 		return stay(limit{because: "a Service has session affinity"})
 	case f.KeepsEndingPods:
-		return stay(limit{because: "a headless or other Service keeps pods that terminate", step: f.releaseClients(l)})
+		return stay(limit{because: "their only Service keeps pods that terminate", step: addOrdinaryService})
 	case !f.Settings.Failover.Sever.Severs():
 		return stay(limit{because: "sever.mode is Off", step: turnOnSever})
 	case f.SevererProblem.Exists():
@@ -71,6 +71,8 @@ func (f *Facts) duringPreStop() outcome {
 		return stay(limit{because: "a traffic policy Local needs another pod on the same node", step: useClusterPolicy})
 	case follow == nil:
 		return stay(limit{because: "followEndpoints isn't set", step: turnOnFollow})
+	case f.areOriginsUnknown():
+		return outcome{"may stay (origin)", "clients stay until their pod ends if their Service is unknown", allowAnyPod}
 	case f.HasOldConnections:
 		return stay(limit{tag: "old", because: "many are older than the label or the severer", step: rollOutOnce})
 	}
@@ -87,16 +89,8 @@ func (f *Facts) duringPreStop() outcome {
 	if f.AddedDelay == 0 {
 		o.clause += ". They usually stay if the hook does more than sleep and then stop the server"
 	}
-	return o
-}
-
-// releaseClients suggests to ignore other Services only if the clients would then move.
-func (f *Facts) releaseClients(l limit) step {
-	switch follow := f.Settings.FollowEndpoints; {
-	case follow == nil:
-		return mostUseful(l.step, turnOnFollow)
-	case follow.IgnoreOtherServices, l.because != "" && follow.CloseAfter == nil:
-		return l.step
+	if f.hasPinnedCallers() {
+		o.clause += ". Callers that pick a pod stay"
 	}
-	return ignoreOtherServices
+	return o
 }

@@ -40,12 +40,14 @@ var (
 	lengthenPreStop   = step{rankRollout, "longer preStop", "Let the preStop hook sleep for at least 5 s, within a longer grace period."}
 	addReadinessProbe = step{rankRollout, "add a probe", "Give the container a readiness probe, ideally with httpGet or grpc."}
 
-	turnOnHandover      = step{rankMoves, "turn handover on", "Set servers.failover.handover to HTTP, and the Helm value agent.sever.handover=true."}
-	allowHandover       = step{rankMoves, "allow handover", "Read the condition KernelAsked. Usually, the Helm value agent.sever.handover=true is missing."}
-	turnOnFollow        = step{rankMoves, "follow endpoints", "Set servers.followEndpoints: {}."}
-	addThirdPod         = step{rankMoves, "add a third pod", "Run a third pod, or set servers.failover.handoverToLastPod to true."}
-	useClusterPolicy    = step{rankMoves, "policy Cluster", "Set the Service's traffic policy to Cluster, or run two pods on each node."}
-	ignoreOtherServices = step{rankMoves, "ignore headless", "If no client needs a certain pod, set servers.followEndpoints.ignoreOtherServices."}
+	turnOnHandover     = step{rankMoves, "turn handover on", "Set servers.failover.handover to HTTP, and the Helm value agent.sever.handover=true."}
+	allowHandover      = step{rankMoves, "allow handover", "Read the condition KernelAsked. Usually, the Helm value agent.sever.handover=true is missing."}
+	turnOnFollow       = step{rankMoves, "follow endpoints", "Set servers.followEndpoints: {}."}
+	addThirdPod        = step{rankMoves, "add a third pod", "Run a third pod, or set servers.failover.handoverToLastPod to true."}
+	useClusterPolicy   = step{rankMoves, "policy Cluster", "Set the Service's traffic policy to Cluster, or run two pods on each node."}
+	addAlikePod        = step{rankMoves, "add an equal pod", "Run at least two pods with the same labels and the same ServiceAccount."}
+	addOrdinaryService = step{rankMoves, "add a Service", "Give the clients that any pod can serve a Service with a cluster IP, without publishNotReadyAddresses."}
+	allowAnyPod        = step{rankMoves, "interchangeable", "If the pods hold no sessions or shards, set servers.interchangeable to true."}
 
 	rollOutOnce = step{rankOnce, "roll out once", "Replace the pods once at a quiet time, for example with kubectl rollout restart."}
 
@@ -58,7 +60,7 @@ var (
 const whereToSet = "Use the Helm value controller.derivedSettings, or a Presence of your own."
 
 func (s step) namesSetting() bool {
-	return strings.Contains(s.text, " servers.failover.") || strings.Contains(s.text, " servers.followEndpoints")
+	return strings.Contains(s.text, " servers.failover.") || strings.Contains(s.text, " servers.followEndpoints") || s == allowAnyPod
 }
 
 func fixOf(p problem.Problem, r rank) step {

@@ -63,6 +63,11 @@ type Observation struct {
 	CannotCloseDetail string `json:"cannotCloseDetail,omitempty"`
 	// CannotHandOver says why the server's requests can't be handed over, if its Presence asks for that.
 	CannotHandOver string `json:"cannotHandOver,omitempty"`
+	// CannotTellOrigins says why the severer can't find out which Service some of the server's clients came through.
+	CannotTellOrigins string `json:"cannotTellOrigins,omitempty"`
+	// HasPinnedCallers is true if a caller sends the requests of users to the server's own address, and isn't known to
+	// balance. It may keep these users on their pods, and lose their sessions if the server leaves its Services.
+	HasPinnedCallers bool `json:"pinnedCallers,omitempty"`
 	// UnmovableConnections is about how many clients with cleartext HTTP can't be handed over or drained, because they
 	// connected before the severer followed the pod. It covers all ports, and leaves out TLS and WebSockets. A connection
 	// counts from its next request on. Only the severer reports it, and only with failover.handover.

@@ -57,6 +57,7 @@ func TestLabelledServicesGetOnlySettingsThatCanWork(t *testing.T) {
 		own + "followEndpoints=null":      `{"failover": {"handover": "HTTP", "handoverToLastPod": true, ` + checks + `}}`,
 
 		own + "followEndpoints.closeAfter=0s,agent.sever.handover=false": `{"failover": {` + checks + `}, "followEndpoints": {"closeAfter": "0s"}}`,
+		own + "interchangeable=true,agent.sever.enabled=false":           `{"interchangeable": true}`,
 		own + "overload.window=5s,agent.sever.enabled=false":             `{"overload": {"window": "5s"}}`,
 	} {
 		args := smallControllerArgs(t, "--set", values)
@@ -94,7 +95,7 @@ func TestHelmAndTheAPIServerAcceptTheSameSettings(t *testing.T) {
 	}
 	check(`failover: {maxServers: 1000, maxFailed: 100%, minHealthy: 1, maxLoad: 10, clientsPerSecond: 100000, divert: EndpointSlice,
   handover: HTTP, handoverToLastPod: false, onErrors: true, onSlowAnswers: true, restart: {after: 10s, maxPerHour: 1},
-  sever: {mode: Off, after: 4m60s, runningRequestsAfter: 0.5h, clientsPerSecond: 1}}, followEndpoints: {closeAfter: 0s},
+  sever: {mode: Off, after: 4m60s, runningRequestsAfter: 0.5h, clientsPerSecond: 1}}, followEndpoints: {closeAfter: 0s}, interchangeable: true,
   overload: {answerTime: 10ms, window: 5m, recovery: 1s, observers: 9}, rebalance: {mode: "Off", clientsPerSecond: 1}`, true)
 	for _, settings := range []string{
 		`failover: {maxServers: 0}`, `failover: {maxFailed: 101%}`, `failover: {maxLoad: 1001}`, `failover: {maxLoad: "90"}`,

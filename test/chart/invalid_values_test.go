@@ -14,7 +14,7 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 		{"a reader with a wildcard", `controller: {readers: ["team-*"]}`, "at '/controller/readers/0'"},
 		{"an unknown mode for nodes", `controller: {nodeFailover: automatic}`, "at '/controller/nodeFailover': value must be one of 'Automatic'"},
 		{"a misspelt setting", `controller: {derivedSettings: {failover: {onError: true}}}`, `controller.derivedSettings.failover has no setting "onError": use `},
-		{"one port for all Services", `controller: {derivedSettings: {port: 80}}`, "use failover, followEndpoints, overload, rebalance"},
+		{"one port for all Services", `controller: {derivedSettings: {port: 80}}`, "use failover, followEndpoints, interchangeable, overload, rebalance"},
 		{"one mode for all Services", `controller: {derivedSettings: {failover: {mode: Automatic}}}`, "the label rollcall.dev/mode"},
 		{"a switch instead of a section", `controller: {derivedSettings: {followEndpoints: true}}`, "followEndpoints is true: it must be a map"},
 		{"too long a deadline", `controller: {derivedSettings: {failover: {sever: {after: 6m}}}}`, `failover.sever.after is "6m": it must be a duration from 0s to 5m`},

@@ -121,7 +121,8 @@ func TestSevererGetsServerTokenOnlyForKernelReports(t *testing.T) {
 	}
 	without := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.askKernel=false", "--set", "agent.sever.nodeNamespaces=,agent.sever.processes=")
 	spec := podTemplate(t, without.mustFind(t, "DaemonSet", "rollcall-sever")).Spec
-	if len(spec.Volumes) != 1 || len(spec.Containers[0].VolumeMounts) != 1 || slices.ContainsFunc(spec.Containers[0].Args, func(a string) bool { return strings.HasPrefix(a, "--servers") }) {
+	hasOnlyChannelToken := len(spec.Volumes) == 2 && len(spec.Volumes[0].Projected.Sources) == 1 && spec.Volumes[0].Projected.Sources[0].ServiceAccountToken.Audience == "rollcall-routes"
+	if !hasOnlyChannelToken || len(spec.Containers[0].VolumeMounts) != 2 || slices.ContainsFunc(spec.Containers[0].Args, func(a string) bool { return strings.HasPrefix(a, "--servers") }) {
 		t.Errorf("with askKernel=false, the severer has the volumes %+v and the flags %q", spec.Volumes, spec.Containers[0].Args)
 	}
 	if slices.ContainsFunc(spec.Containers[0].Args, func(a string) bool { return strings.HasPrefix(a, "--cgroups") }) {

@@ -160,7 +160,10 @@ var ioPackages = []string{"os", "net", "syscall", "log", "k8s.io", "sigs.k8s.io"
 const scenarioPackage = modulePath + "/internal/controller/verdict/scenario"
 
 // severerShells are the parts of the severer that talk to Kubernetes and to the heartbeat servers.
-var severerShells = []string{modulePath + "/internal/severer/sampler", modulePath + "/internal/severer/sever", modulePath + "/internal/agent/reporter"}
+var severerShells = []string{
+	modulePath + "/internal/severer/sampler", modulePath + "/internal/severer/sever",
+	modulePath + "/internal/severer/channel", modulePath + "/internal/agent/reporter",
+}
 
 var layerRules = []layerRule{
 	{

@@ -814,6 +814,12 @@ var schemaYAML = typed.YAMLObject(`types:
           elementType:
             namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.Restart
           elementRelationship: atomic
+    - name: routedServices
+      type:
+        list:
+          elementType:
+            scalar: string
+          elementRelationship: atomic
     - name: sessionAffinities
       type:
         list:
@@ -983,6 +989,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: followEndpoints
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FollowEndpointsPolicy
+    - name: interchangeable
+      type:
+        scalar: boolean
     - name: overload
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.OverloadSpec
@@ -1039,6 +1048,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: annotation
       type:
         scalar: string
+    - name: gatewayObject
+      type:
+        scalar: string
     - name: ingress
       type:
         scalar: string
@@ -1085,6 +1097,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: installation
       type:
         scalar: string
+    - name: interchangeable
+      type:
+        scalar: boolean
     - name: node
       type:
         scalar: string
@@ -1103,6 +1118,12 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: renewedAt
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: routedServices
+      type:
+        list:
+          elementType:
+            scalar: string
+          elementRelationship: atomic
     - name: runningRequestsAfter
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
@@ -1213,6 +1234,12 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
     - name: sparesDelivered
+      type:
+        list:
+          elementType:
+            scalar: string
+          elementRelationship: atomic
+    - name: sparesDirect
       type:
         list:
           elementType:

@@ -29,7 +29,41 @@ rules:
     resources: [endpointslices] # which Services route to a pod, and whether it is out of service
     verbs: [get, list, watch]
   - apiGroups: [networking.k8s.io]
-    resources: [ingresses] # whether they bind the clients of a Service to pods
+    resources: [ingresses] # whether they balance the clients of a Service, or bind them to pods
+    verbs: [list, watch]
+  # The same for routes and their policies, if the cluster has them.
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [httproutes, grpcroutes, referencegrants]
+    verbs: [list, watch]
+  - apiGroups: [gateway.networking.x-k8s.io]
+    resources: [xbackendtrafficpolicies]
+    verbs: [list, watch]
+  - apiGroups: [gateway.envoyproxy.io]
+    resources: [backendtrafficpolicies]
+    verbs: [list, watch]
+  - apiGroups: [gateway.kgateway.dev]
+    resources: [backendconfigpolicies]
+    verbs: [list, watch]
+  - apiGroups: [gateway.nginx.org]
+    resources: [upstreamsettingspolicies]
+    verbs: [list, watch]
+  - apiGroups: [networking.gke.io]
+    resources: [gcpbackendpolicies, gcpsessionaffinitypolicies, gcptrafficdistributionpolicies]
+    verbs: [list, watch]
+  - apiGroups: [traefik.io]
+    resources: [ingressroutes, traefikservices]
+    verbs: [list, watch]
+  - apiGroups: [projectcontour.io]
+    resources: [httpproxies]
+    verbs: [list, watch]
+  - apiGroups: [networking.istio.io]
+    resources: [destinationrules]
+    verbs: [list, watch]
+  - apiGroups: [route.openshift.io]
+    resources: [routes]
+    verbs: [list, watch]
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions] # when one of these kinds is installed
     verbs: [list, watch]
   - apiGroups: [coordination.k8s.io]
     resources: [leases] # in kube-node-lease: whether the kubelet of a silent node is alive
@@ -232,6 +266,11 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch] # whether a pod has left them, and where its clients can go
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list] # whether the receiver of a handover has the hung pod's policies
+  - nonResourceURLs: [/nodes]
+    verbs: [get] # a route of the controller: on which node a caller's address is
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]

@@ -9,7 +9,7 @@ installation then gets what the label needs, and an upgrade keeps what the insta
 {{- if eq (.Values.profile | default "auto") "auto" -}}
 {{- $_ := set .Values "profile" $auto.profile -}}
 {{- end -}}
-{{- /* A user who asks for handover asks for the severer too. */ -}}
+{{- /* Handover needs the severer, so agent.sever.handover=true turns both on. */ -}}
 {{- $severs := include "rollcall.auto.isOn" (list $sever.enabled (or $auto.severer (eq (toString $sever.handover) "true"))) -}}
 {{- $_ := set $sever "enabled" (not (empty $severs)) -}}
 {{- $handsOver := and (include "rollcall.auto.isOn" (list $sever.handover $auto.handover)) $severs $sever.askKernel $sever.processes -}}

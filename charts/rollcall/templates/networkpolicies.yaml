@@ -19,6 +19,10 @@ spec:
       {{- with .Values.networkPolicies.http }}
       from:
         {{- toYaml . | nindent 8 }}
+        # Severers ask on which node an address is.
+        - podSelector:
+            matchLabels:
+              {{- include "rollcall.selector" (list $ "sever") | nindent 14 }}
       {{- end }}
     {{- if include "rollcall.webhook" . }}
     # No selector matches the API server. The webhook for EndpointSlices only computes an answer from the

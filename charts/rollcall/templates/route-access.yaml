@@ -7,7 +7,7 @@
 {{- range concat (list "controller" "server" "agent") (ternary (list "sever") list (include "rollcall.severs" . | eq "true")) }}
 {{- $accounts = append $accounts (include "rollcall.account" (list $ .)) }}
 {{- end }}
-# Each part asks the API server whose token a request has, and what RBAC allows that user.
+# Each part has the API server check a request's token: who the user is, and whether RBAC allows the request.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

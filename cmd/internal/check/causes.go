@@ -122,6 +122,9 @@ func (c *checker) explainNotDiverted(ctx context.Context, isAnnotated bool) erro
 	if err := c.get(ctx, appName, p); err != nil {
 		return err
 	}
+	if kernel := conditionIf(p.Status.Conditions, v1alpha1.ConditionKernelAsked, metav1.ConditionFalse); kernel != nil && kernel.Reason == v1alpha1.ReasonOriginsUnknown {
+		return faultOf(p, kernel, c.severerLogsFix())
+	}
 	obstacle := cmp.Or(conditionIf(p.Status.Conditions, v1alpha1.ConditionFrozen, metav1.ConditionTrue), conditionIf(p.Status.Conditions, v1alpha1.ConditionDiverted, metav1.ConditionFalse))
 	if obstacle != nil {
 		return faultOf(p, obstacle, "Check the nodes, and try again: kubectl describe presence nodes -n "+c.SystemNamespace)

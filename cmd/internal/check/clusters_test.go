@@ -98,6 +98,16 @@ func TestEachStepRunsIfItCanAndTheOthersNameTheirCause(t *testing.T) {
 			properties{withHandover, kernelAsked(v1alpha1.ReasonCannotHandOver, "It lacks hostPID."), func(f *fakeCluster) { f.clientResult.IsHandedOver = false }},
 			"ok closed * FAIL handed over *It lacks hostPID. * ok gRPC",
 		},
+		"the receiver must see the client's address": {
+			properties{withHandover, func(f *fakeCluster) {
+				f.clientResult.AddressAtHungPod, f.clientResult.AddressAtReceiver = "10.0.0.7", "10.0.0.2"
+			}},
+			"FAIL handed over The receiver saw the client as 10.0.0.2, but the hung pod saw it as 10.0.0.7. * ok gRPC",
+		},
+		"a node that can't tell a client's Service keeps it waiting": {
+			properties{withHandover, kernelAsked(v1alpha1.ReasonOriginsUnknown, "Port 8081 is closed."), withoutResets, withoutHandovers},
+			"FAIL closed *Port 8081 is closed. * FAIL handed over *same as for \"closed\"",
+		},
 		"an obstacle to handovers doesn't explain an open connection": {
 			properties{withHandover, kernelAsked(v1alpha1.ReasonCannotHandOver, "It lacks hostPID."), withoutResets},
 			"FAIL closed No severer has closed",

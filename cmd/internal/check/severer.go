@@ -24,8 +24,8 @@ type severerDuty struct {
 
 var (
 	confirmingHangs    = severerDuty{needsReports: true}
-	closingConnections = severerDuty{obstacles: []string{v1alpha1.ReasonCannotClose}}
-	handingOver        = severerDuty{needsReports: true, obstacles: []string{v1alpha1.ReasonCannotHandOver, v1alpha1.ReasonHandoverStopped}}
+	closingConnections = severerDuty{obstacles: []string{v1alpha1.ReasonCannotClose, v1alpha1.ReasonOriginsUnknown}}
+	handingOver        = severerDuty{needsReports: true, obstacles: []string{v1alpha1.ReasonCannotHandOver, v1alpha1.ReasonHandoverStopped, v1alpha1.ReasonOriginsUnknown}}
 )
 
 func (c *checker) severerLogsFix() string {

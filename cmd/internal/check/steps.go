@@ -201,6 +201,12 @@ func (c *checker) checkHandedOver(ctx context.Context) (string, error) {
 	if !c.clientResult.IsHandedOver {
 		return "", withSymptom("The client's request failed.", c.explainNotHandedOver(ctx))
 	}
+	if r := c.clientResult; r.AddressAtReceiver != r.AddressAtHungPod {
+		return "", &fault{
+			cause: fmt.Sprintf("The receiver saw the client as %s, but the hung pod saw it as %s.", r.AddressAtReceiver, r.AddressAtHungPod),
+			fix:   "Check that all severers have the version of the controller. " + c.severerLogsFix(),
+		}
+	}
 	return fmt.Sprintf("%s answered the POST that %s hadn't read", c.servers().answering, hungPod), nil
 }
 

@@ -1,5 +1,5 @@
 // Package routeauth guards the HTTP routes that describe other namespaces, such as /metrics. It admits a request from
-// inside the pod, and one with a token of a user whom RBAC allows the path as a nonResourceURL.
+// inside the pod. Other requests need a token, and RBAC must allow its user to get the path as a nonResourceURL.
 //
 // It doesn't use the filters of k8s.io/apiserver, because their caches forget a decision while the API server is away.
 // That is when users need the metrics most.
@@ -33,7 +33,9 @@ const (
 	// Each address can have one unknown token reviewed per second, after a burst. So a stranger can't flood the API
 	// server, and doesn't use up the reviews of others.
 	reviewsPerSecond, reviewBurst = 1, 5
-	maxGrants, maxAddresses       = 256, 1024
+	maxAddresses                  = 1024
+	// maxGrants fits the severers of 5,000 nodes, each with its current token and its last one.
+	maxGrants = 12_000
 )
 
 var (
@@ -100,7 +102,8 @@ func (g *Gate) check(r *http.Request) error {
 	if token == "" {
 		return errNoToken
 	}
-	wanted := grant{sha256.Sum256([]byte(token)), strings.ToLower(r.Method), r.URL.Path}
+	// Without the copy, a grant would keep the request's whole query in memory.
+	wanted := grant{sha256.Sum256([]byte(token)), strings.ToLower(r.Method), strings.Clone(r.URL.Path)}
 	age := maxOutage
 	if reviewedAt, ok := g.grants.Get(wanted); ok {
 		age = time.Since(reviewedAt.(time.Time))
@@ -120,7 +123,7 @@ func (g *Gate) check(r *http.Request) error {
 	case errors.Is(err, ErrInvalidToken), errors.Is(err, ErrForbidden):
 		g.grants.Remove(wanted)
 	default:
-		g.warnings.Do(func() { g.log.Warn("Can't review a token. Only known tokens can read the metrics", "error", err) })
+		g.warnings.Do(func() { g.log.Warn("Can't review a token. Only known tokens are admitted", "error", err) })
 		if age < maxOutage {
 			return nil
 		}

@@ -99,3 +99,16 @@ func TestAStrangerCausesFewReviewsAndBlocksNobody(t *testing.T) {
 		}
 	})
 }
+
+func TestTheTokensOfAllNodesNeedOneReviewEach(t *testing.T) {
+	const nodes = 5000
+	reviews := 0
+	g := New(func(context.Context, string, string, string) error { reviews++; return nil }, slog.New(slog.DiscardHandler))
+	for i := range 2 * nodes {
+		node := i % nodes
+		statusOf(g, fmt.Sprintf("10.1.%d.%d:40000", node/256, node%256), fmt.Sprint("/nodes?address=", i), fmt.Sprint("token-", node))
+	}
+	if reviews != nodes {
+		t.Errorf("got %d reviews, want %d", reviews, nodes)
+	}
+}

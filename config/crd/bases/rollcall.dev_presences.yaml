@@ -590,11 +590,15 @@ spec:
                             && duration(self) <= duration('1h')
                       ignoreOtherServices:
                         description: |-
-                          Moves or closes a connection even if it may have come through another Service that still has the pod, or that
-                          gives the pod a DNS name. A database's former primary usually has such a Service. That Service's clients then lose
-                          their connections to the pod too. Absent: these connections stay.
+                          Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
+                          DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
                         type: boolean
                     type: object
+                  interchangeable:
+                    description: |-
+                      True if any pod can serve any caller. A caller that picks a pod by its address then moves like the clients of the
+                      pod's Services. Absent: such a caller keeps its pod, which may have its sessions or its data.
+                    type: boolean
                   overload:
                     default: {}
                     description: When a server that accepts connections counts as
@@ -2138,8 +2142,7 @@ spec:
                   heartbeat servers, in the mode Off, and while no pod serves.
                 properties:
                   handsOver:
-                    description: True if this counts on a handover. NetworkPolicies
-                      must then let the pods reach each other.
+                    description: True if this counts on a handover.
                     type: boolean
                   hang:
                     description: 'What happens if a pod hangs, in a few words. In
@@ -2200,6 +2203,15 @@ spec:
                 maxItems: 100
                 type: array
                 x-kubernetes-list-type: atomic
+              routedServices:
+                description: |-
+                  The pods' Services that an Ingress or a route of the Gateway API leads to, without any sign of affinity. An
+                  ingress or a gateway that calls the pods by their addresses counts as a client of these Services.
+                items:
+                  type: string
+                maxItems: 128
+                type: array
+                x-kubernetes-list-type: atomic
               sessionAffinities:
                 description: Up to 128 Services of the servers that bind each client
                   to one pod, by themselves or through an ingress.
@@ -2209,7 +2221,11 @@ spec:
                   properties:
                     annotation:
                       description: The annotation that turns affinity on. Absent if
-                        the Service has sessionAffinity ClientIP.
+                        a field does, such as the Service's sessionAffinity.
+                      type: string
+                    gatewayObject:
+                      description: The route or policy of the Gateway API that turns
+                        affinity on, such as HTTPRoute/shop.
                       type: string
                     ingress:
                       description: The Ingress with that annotation. Absent if the

@@ -93,7 +93,7 @@ type EndpointSliceUpdate struct {
 	Deleted bool                       `json:"Deleted,omitempty"`
 }
 
-// IngressUpdate changes the affinity that an Ingress gives its Services. Ingress is nil if it no longer gives any.
+// IngressUpdate is an Input with a changed Ingress. Ingress is nil if it was deleted.
 type IngressUpdate struct {
 	Namespace string            `json:"Namespace"`
 	Name      string            `json:"Name"`
@@ -103,6 +103,18 @@ type IngressUpdate struct {
 // IngressAccessChange reports that the API server has begun or ceased to refuse the list of Ingresses.
 type IngressAccessChange struct {
 	IsDenied bool `json:"IsDenied,omitempty"`
+}
+
+// GatewayObjectUpdate is an Input with a changed route or policy. Object is nil if it no longer affects any Service.
+type GatewayObjectUpdate struct {
+	Ref    affinity.Ref     `json:"Ref"`
+	Object *affinity.Object `json:"Object,omitempty"`
+}
+
+// GatewayAccessChange reports that the controller has lost or gained access to one of affinity.Kinds.
+type GatewayAccessChange struct {
+	Kind     string `json:"Kind"`
+	IsDenied bool   `json:"IsDenied,omitempty"`
 }
 
 // LeaseUpdate is an Input with a freshly read kubelet Lease.
@@ -164,13 +176,27 @@ func (in EndpointSliceUpdate) apply(c *Core, _ time.Time) decisionUrgency {
 }
 
 func (in IngressUpdate) apply(c *Core, _ time.Time) decisionUrgency {
-	c.inventoryBuilder().SetIngress(in.Namespace, in.Name, in.Ingress)
-	c.objectsChanged = true
-	return decideSoon
+	return c.noteRouting(c.inventoryBuilder().SetIngress(in.Namespace, in.Name, in.Ingress))
 }
 
 func (in IngressAccessChange) apply(c *Core, _ time.Time) decisionUrgency {
 	c.inventoryBuilder().SetIngressesDenied(in.IsDenied)
+	return c.noteRouting(true)
+}
+
+func (in GatewayObjectUpdate) apply(c *Core, _ time.Time) decisionUrgency {
+	return c.noteRouting(c.inventoryBuilder().SetGatewayObject(in.Ref, in.Object))
+}
+
+func (in GatewayAccessChange) apply(c *Core, _ time.Time) decisionUrgency {
+	c.inventoryBuilder().SetGatewayKindDenied(in.Kind, in.IsDenied)
+	return c.noteRouting(true)
+}
+
+func (c *Core) noteRouting(isWatched bool) decisionUrgency {
+	if !isWatched {
+		return decideLater
+	}
 	c.objectsChanged = true
 	return decideSoon
 }

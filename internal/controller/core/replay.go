@@ -29,6 +29,8 @@ var inputTypesByName = snapshot.TypeRegistry{
 	"Object":       reflect.TypeFor[ObjectUpdate](),
 	"Ingress":      reflect.TypeFor[IngressUpdate](),
 	"IngressRight": reflect.TypeFor[IngressAccessChange](),
+	"Gateway":      reflect.TypeFor[GatewayObjectUpdate](),
+	"GatewayRight": reflect.TypeFor[GatewayAccessChange](),
 	"Slice":        reflect.TypeFor[EndpointSliceUpdate](),
 	"Lease":        reflect.TypeFor[LeaseUpdate](),
 	"Lead":         reflect.TypeFor[LeadershipChange](),

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -94,7 +95,7 @@ func newRestartCluster(t *testing.T, setup restartSetup) *restartCluster {
 		w.createService("app", map[string]string{"app": "app"}, w.running)
 	}
 	if w.ownService {
-		w.createService("first", map[string]string{"pod": "app-0"}, w.running[:1])
+		w.createService("first", map[string]string{appsv1.StatefulSetPodNameLabel: "app-0"}, w.running[:1])
 	}
 	w.runFor(20 * time.Second)
 	return w
@@ -119,7 +120,7 @@ func (w *restartCluster) createUnreportedPod() *corev1.Pod {
 		Status:     corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}},
 	}
 	w.created++
-	p.Labels = map[string]string{"app": "app", "pod": p.Name}
+	p.Labels = map[string]string{"app": "app", appsv1.StatefulSetPodNameLabel: p.Name}
 	p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "app", UID: "workload", Controller: new(w.ownerKind != "none")}}
 	if w.ownerKind != "" {
 		p.OwnerReferences[0].Kind = w.ownerKind

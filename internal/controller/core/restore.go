@@ -11,6 +11,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/affinity"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
@@ -28,6 +29,7 @@ var snapshotCodec = snapshot.Codec{
 		reflect.TypeFor[v1alpha1.Presence](), reflect.TypeFor[v1alpha1.Failover](),
 		reflect.TypeFor[record.Server](), reflect.TypeFor[record.Observation](), reflect.TypeFor[record.Suspicion](),
 		reflect.TypeFor[cluster.Inventory](), reflect.TypeFor[assess.Result](), reflect.TypeFor[verdict.ObserverPool](), reflect.TypeFor[verdict.Judgement](),
+		reflect.TypeFor[affinity.Ingress](), reflect.TypeFor[affinity.Object](),
 		reflect.TypeFor[effect.Effect](), reflect.TypeFor[[]verdict.Observer](),
 	),
 	TreeTypes: []reflect.Type{

@@ -18,7 +18,7 @@ type fields = map[string]any
 
 var (
 	// templateSections are the fields of spec.servers that a Template may have. The others come from the Service.
-	templateSections = []string{"failover", "followEndpoints", "overload", "rebalance"}
+	templateSections = []string{"failover", "followEndpoints", "interchangeable", "overload", "rebalance"}
 	// groupingSections only group their fields. Any other section turns something on, even if it is empty.
 	groupingSections = []string{"failover", "sever", "overload"}
 )
@@ -42,7 +42,7 @@ func ParseTemplate(text string) (Template, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if !slices.Contains(templateSections, name) {
-			return Template{}, fmt.Errorf("can't set %q: use failover, followEndpoints, overload or rebalance", name)
+			return Template{}, fmt.Errorf("can't set %q: use failover, followEndpoints, interchangeable, overload or rebalance", name)
 		}
 	}
 	if failover, _ := all["failover"].(fields); failover["mode"] != nil {

@@ -79,3 +79,18 @@ func TestInvalidTemplatesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestAUserOrTheTemplateCanMakePodsInterchangeable(t *testing.T) {
+	const isSet = "{failover:{mode:Automatic},interchangeable:true}"
+	c := newFakeCluster(t, watchingWith(t, `{"interchangeable": true}`), service("web", "app=web", "/mode=Automatic"), replica("a", "1", "/"))
+	c.expectSettings("the template", isSet)
+	c.restart(watchingWith(t, `{"followEndpoints": {}}`))
+	c.expectSettings("another template", "{failover:{mode:Automatic},followEndpoints:{}}")
+
+	edited := c.derivedPresence()
+	edited.Generation++
+	edited.Spec.Servers.Interchangeable = true
+	c.put(edited)
+	c.restart(watching)
+	c.expectSettings("a user's edit, and then no template", isSet)
+}

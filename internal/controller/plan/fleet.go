@@ -57,7 +57,7 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 	for _, s := range f.servers {
 		gone := s.OutOfService || p.Mode == ModeAdvise && s.HasAdvisoryFailover && s.Verdict.State.IsFailed()
 		// A slow server doesn't count, because it returns when a failed one needs its place: see countLost.
-		if (gone && !s.Verdict.IsOldFailure || f.leavingService[s.Name] && !waitingDrains[s.Name]) && s.Move.Reason != ReasonSlow {
+		if (gone && !s.Verdict.IsOldFailure || !f.hasNothingLeftToMove(s) && !waitingDrains[s.Name]) && s.Move.Reason != ReasonSlow {
 			f.countOutOfService(s)
 		}
 	}

@@ -61,7 +61,7 @@ func (f *fleetState) forecastLoad(m FailoverMode, area routingArea, planned []Cl
 		case !v.State.IsFailed():
 		// ServerState.Load is a mean over 30 s, so it doesn't show yet the work that a recent failure has added.
 		case (s.OutOfService || v.State == verdict.Dead) && !v.IsOldFailure,
-			f.leavingService[s.Name] || m == ModeAdvise && s.HasAdvisoryFailover,
+			!f.hasNothingLeftToMove(s) || m == ModeAdvise && s.HasAdvisoryFailover,
 			slices.ContainsFunc(planned, func(move ClientMove) bool { return move.Server == s.Name }):
 			l.leaving++
 		}

@@ -133,8 +133,8 @@ type ActiveFailover struct {
 	// PendingClients is how many clients are still to arrive at Targets. Zero: not known.
 	PendingClients int
 	Targets        []MoveTarget
-	// HasOnlyBegunRequests is true if the server's only remaining connections have a request that it has read. The
-	// severer has closed all others.
+	// HasOnlyBegunRequests is true if the server's only remaining connections have a request that it has read, or
+	// belong to callers that keep it for good. The severer has closed all others.
 	HasOnlyBegunRequests bool
 	// Pace is the result of the last call of AdjustPace.
 	Pace MovePace

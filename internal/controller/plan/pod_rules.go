@@ -17,6 +17,7 @@ const (
 	RuleRecovered         Rule = "Recovered"
 	RuleLeftInVain        Rule = "LeftInVain"
 	RuleFailsTooOften     Rule = "FailsTooOften"
+	RulePinnedCallers     Rule = "PinnedCallers"
 	RuleBlockedByRequest  Rule = "BlockedByRequest"
 	RuleOutOfService      Rule = "OutOfService"
 	RuleBadRevision       Rule = "BadRevision"
@@ -48,6 +49,7 @@ var podRules = [...]struct {
 	{RuleRecovered, (*podPlanner).returnAfterRecovery},
 	{RuleLeftInVain, (*podPlanner).returnForSharedDependency},
 	{RuleFailsTooOften, (*podPlanner).returnOnlyIfNeeded},
+	{RulePinnedCallers, (*podPlanner).stayForPinnedCallers},
 	{RuleBlockedByRequest, (*podPlanner).stayForRepeats},
 	{RuleOutOfService, (*podPlanner).stayOut},
 	// Pods that haven't failed.
@@ -72,6 +74,9 @@ func (p *podPlanner) rule(s *ServerState) Ruling {
 	for _, rule := range &podRules {
 		if r, applies := rule.try(p, s); applies {
 			r.Rule = rule.name
+			if r.Returns && s.isHeld() { // it mustn't leave in the moment before its directive is deleted
+				r.GetsClients, r.HasNotLeft = true, true
+			}
 			return r
 		}
 	}
@@ -113,8 +118,7 @@ func (p *podPlanner) returnAfterRecovery(s *ServerState) (Ruling, bool) {
 		return Ruling{}, false
 	}
 	p.dependsOnBrake = true
-	hasNotLeft := s.BlockingRequest.HasRecovered || !s.BlockingRequest.LeavesAt.IsZero()
-	return Ruling{Returns: true, GetsClients: hasNotLeft, HasNotLeft: hasNotLeft}, !p.brake.FailoverStopped || p.brake.IsStoppedByLimit()
+	return Ruling{Returns: true}, !p.brake.FailoverStopped || p.brake.IsStoppedByLimit()
 }
 
 // mayReturn doesn't wait for the whole proof of a recovery if the peers need the pod.
@@ -206,11 +210,14 @@ func (p *podPlanner) stayWhileStopped(s *ServerState) (Ruling, bool) {
 	return p.stay(s), p.brake.Stops(&s.Verdict)
 }
 
+// stayForSessions delays the Failover itself, unless that can help some clients while the pod is in service.
 func (p *podPlanner) stayForSessions(s *ServerState) (Ruling, bool) {
 	r := p.stay(s)
-	r.Obstacle = s.Name + " stays in service until its deadline (servers.failover.sever.after), because its Service has session affinity"
-	r.RecheckAt = s.KeepsSessionsUntil
-	return r, p.now.Before(s.KeepsSessionsUntil)
+	r.Obstacle, r.RecheckAt = describeStay(s, "its Service has session affinity"), s.KeepsSessionsUntil
+	if s.PinnedCallers.Exist && !s.HasAffinity {
+		r.Obstacle, r.Fix = describeStay(s, pinnedCallersCause), pinnedCallersFix
+	}
+	return r, p.now.Before(s.KeepsSessionsUntil) && !p.handsOverInService(s)
 }
 
 func (p *podPlanner) stayIfTooManyAreOut(s *ServerState) (Ruling, bool) {

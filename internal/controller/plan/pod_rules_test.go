@@ -72,6 +72,12 @@ func isBlockedByRequest(f *slowFleet, pod *ServerState) {
 	f.active = append(f.active, ActiveFailover{Server: pod.Name, Reason: pod.Move.Reason})
 }
 
+func isPicked(f *slowFleet, pod *ServerState) {
+	pod.PinnedCallers, pod.KeepsSessionsUntil = PinnedCallers{Exist: true, CanOthersMove: true}, f.now.Add(time.Second)
+}
+
+func reachesDeadline(f *slowFleet, pod *ServerState) { pod.KeepsSessionsUntil = f.now }
+
 func starts(f *slowFleet, pod *ServerState) {
 	pod.Verdict, pod.ExemptFromFailover = verdict.Verdict{State: verdict.Suspect, Since: f.now}, true
 }
@@ -109,6 +115,15 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"it fails too often, but its peers hang", changes{isHealthy, isOut, failsTooOften, forPeers(isHung)}, RuleFailsTooOften, returns},
 		{"its peers have become worse", changes{answersLate, isOut, forPeers(hasQueue)}, RuleUndone, getsClients},
 		{"worse peers don't bring a hung pod back", changes{isHung, isOut, wereWorse, forPeers(hasQueue)}, RuleOutOfService, staysOut},
+		{"callers have picked it", changes{isBlockedByRequest, isPicked}, RulePinnedCallers, getsClients},
+		{"the same, and the handover fails", changes{isBlockedByRequest, isPicked, stopsHandover, forPeers(hasQueue)}, RulePinnedCallers, getsClients},
+		{"the same, and a user has drained it", changes{isHung, isOut, isPicked, func(_ *slowFleet, s *ServerState) { s.Drained = true }}, RuleOutOfService, staysOut},
+		{"the same when its sessions may end", changes{isHung, isOut, isPicked, reachesDeadline}, RuleOutOfService, staysOut},
+		{"the same if it has just woken", changes{answersAgain, isOut, isPicked, reachesDeadline}, RulePinnedCallers, getsClients},
+		{"its Failover begins at once for the other clients", changes{isHung, isPicked}, RuleFailed, leaves},
+		{"but not without handovers", changes{isHung, isPicked, func(_ *slowFleet, s *ServerState) { s.PinnedCallers.CanOthersMove = false }}, RuleSessionAffinity, getsClients},
+		{"nor if it still answers", changes{answersLate, isPicked}, RuleSessionAffinity, getsClients},
+		{"it is slow, and callers have picked it", changes{isPicked}, RuleSlow, getsClients},
 		{"a request has blocked it", changes{isBlockedByRequest}, RuleBlockedByRequest, getsClients},
 		{"the same at its deadline", changes{isBlockedByRequest, func(f *slowFleet, s *ServerState) { s.BlockingRequest.LeavesAt = f.now }}, RuleOutOfService, staysOut},
 		{"the same while its clients pile up", changes{isBlockedByRequest, func(_ *slowFleet, s *ServerState) { s.Clients.Waiting = 10 }}, RuleOutOfService, staysOut},

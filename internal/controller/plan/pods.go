@@ -14,7 +14,8 @@ type Ruling struct {
 	// GetsClients is true if the pod's Services should send it new clients now. That can be so for a pod
 	// whose directive isn't deleted yet. In ModeAdvise, it is only advice.
 	GetsClients bool
-	// HasNotLeft is true if the pod has a directive, but stays in its Services: see stayForRepeats.
+	// HasNotLeft is true if the pod has a directive, but stays in its Services: see stayForPinnedCallers and
+	// stayForRepeats.
 	HasNotLeft bool `json:",omitempty"`
 	// Returns is true if the pod's Failover ends, and its directive is deleted.
 	Returns bool

@@ -24,8 +24,11 @@ func (f *fleetState) hasRecovered(now time.Time, s *ServerState) bool {
 // isFlapping reports whether a server fails too often.
 func isFlapping(s *ServerState) bool { return !s.Verdict.FlapSuppressedUntil.IsZero() }
 
-// isSuppressed reports whether a server must stay out of service after it has recovered.
-func isSuppressed(m FailoverMode, s *ServerState) bool { return m == ModeAutomatic && isFlapping(s) }
+// isSuppressed reports whether a server must stay out of service after it has recovered. A pod that is held for
+// its callers has never left.
+func isSuppressed(m FailoverMode, s *ServerState) bool {
+	return m == ModeAutomatic && isFlapping(s) && !s.isHeldForCallers()
+}
 
 // suppressedServers returns the recovered servers that fail too often. The first is the one to put back if it is needed.
 func (f *fleetState) suppressedServers(now time.Time, m FailoverMode) (suppressed []*ServerState) {

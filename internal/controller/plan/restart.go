@@ -117,8 +117,7 @@ func hangs(s *ServerState) bool {
 	return v.FailureProven && (v.State == verdict.Overloaded || v.State == verdict.Dead && v.Reason == verdict.ReasonRefused && s.ProcessNotRestarted)
 }
 
-// hasNothingLeftToMove reports whether a server has no running Failover, or only connections with a request that it has
-// already read.
+// hasNothingLeftToMove reports whether a server has no running Failover, or only connections that the severer spares.
 func (f *fleetState) hasNothingLeftToMove(s *ServerState) bool {
 	return !f.leavingService[s.Name] || slices.Contains(f.withOnlyBegunRequests, s.Name)
 }

@@ -35,6 +35,7 @@ type ServerState struct {
 	// HungProcess is set if one process of a pod hangs, while the others work.
 	HungProcess     HungProcess     `json:",omitzero"`
 	BlockingRequest BlockingRequest `json:",omitzero"`
+	PinnedCallers   PinnedCallers   `json:",omitzero"`
 	// IsDependencyShared is true if the pod or its hung process waits for a dependency that other pods use too.
 	// IsDependencyUndecided is true while the severers find that out.
 	IsDependencyShared, IsDependencyUndecided bool
@@ -87,13 +88,21 @@ type ServerState struct {
 	// IsLastEndpoint is true if a Service keeps routing to the server after a Failover, usually because it has
 	// no other pod.
 	IsLastEndpoint bool
-	// KeepsSessionsUntil is when a failed server may leave its Service with sessionAffinity. Zero: at once.
+	// KeepsSessionsUntil is when a failed server may leave its Services, if it has PinnedCallers or one of them has
+	// session affinity. Zero: at once.
 	KeepsSessionsUntil time.Time
+	// HasAffinity is true if a failed pod would leave a Service with session affinity.
+	HasAffinity bool `json:",omitempty"`
 	// WhyNotReplaced explains why no new pod would follow an eviction. Empty: one would.
 	WhyNotReplaced string
 	// MayRejectOnlyProbes is true if the server is Dead, but neither its kernel nor its readiness confirms that.
 	// A NetworkPolicy that rejects the agents looks the same.
 	MayRejectOnlyProbes bool
+}
+
+// isHeld reports whether a pod is still in its Services in spite of its Failover.
+func (s *ServerState) isHeld() bool {
+	return s.isHeldForCallers() || s.BlockingRequest.HasRecovered || !s.BlockingRequest.LeavesAt.IsZero()
 }
 
 func (s *ServerState) mayWaitForSharedDependency() bool {

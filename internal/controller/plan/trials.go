@@ -32,6 +32,8 @@ func (p *podPlanner) planTrial(s *ServerState) (obstacle string) {
 	switch allowedAt := timing.Latest(p.History.Pauses.Trial.Until, p.History.Trials[s.Incarnation].Until); {
 	case s.ServiceLacksAcceptingLabel:
 		return "the pod can't leave its Services (see the condition Diverted)"
+	case s.PinnedCallers.Exist:
+		return "the pod must stay in its Services without servers.interchangeable, because " + pinnedCallersCause
 	case !s.Verdict.Slowness.CanPeersTakeAll && s.Verdict.Slowness.NeedsTest:
 		return "only moving its clients could show whether their requests are the cause, and that isn't possible"
 	case !s.Verdict.Slowness.CanPeersTakeAll:

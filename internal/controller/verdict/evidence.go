@@ -133,7 +133,7 @@ type ServerEvidence struct {
 	// record in etcd. Zero: not known. If an Observation has a higher value, that one is used.
 	QueueDelay time.Duration
 	Kernel     KernelObservation
-	// ClientsMoved is true if a Failover has taken the server out of service and has ended.
+	// ClientsMoved is true if a Failover has taken the server out of service, and has moved all clients that it may move.
 	ClientsMoved bool
 	// StoredPenalty is the penalty for repeated failures that the previous leader stored in etcd, or the zero
 	// value.

@@ -57,6 +57,18 @@ func (o Outage) IsCurrentFailure(now time.Time) bool {
 	return o.Proven && !o.IsPlanned && now.Sub(o.Since) < FailureTTL
 }
 
+// LosesSessionsAt returns when a pod of the node may leave its Services if clients are bound to it. That is the pod's
+// deadline, or sooner if the node is known to be dead by then. It returns zero while the node may be back.
+func (o Outage) LosesSessionsAt(deadline time.Duration) time.Time {
+	switch {
+	case !o.Proven:
+		return time.Time{}
+	case o.Cause == OutageDead:
+		return o.Since.Add(min(deadline, policy.KubeletSilence))
+	}
+	return o.Since.Add(deadline)
+}
+
 // OutageEvidence is the input of JudgeOutage. It has the facts needed to tell a frozen node from a working
 // node with a failed agent. If Node.FailureProven is true, no other field matters.
 type OutageEvidence struct {

@@ -1,12 +1,14 @@
-// Package cilium finds out to which backend Cilium routes each TCP connection from this node's pods to a Service. By
-// default, Cilium translates these connections packet by packet in eBPF, so the kernel's conntrack table doesn't have
-// them.
+// Package cilium finds out how Cilium has translated the TCP connections to Services. It does that in eBPF, so the
+// kernel's conntrack table doesn't show it. By default, Cilium translates each packet. Without kube-proxy, it connects
+// the client's socket straight to a backend.
 //
 // The package only reads the eBPF maps in which Cilium tracks connections. Their layout isn't a stable API. So the
-// package checks the sizes of their keys and values, and callers act only on a Route that matches a real socket.
+// package checks the sizes of their keys and values, and a translation counts only if two entries agree on it, or if it
+// matches a real socket.
 package cilium
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,6 +22,8 @@ import (
 
 // pinDirs are where Cilium pins its maps. It uses the second if something else occupies the first.
 var pinDirs = []string{"sys/fs/bpf/tc/globals", "run/cilium/bpffs/tc/globals"}
+
+var errNoNodeRoot = errors.New("the severer needs the Helm value agent.sever.processes to read Cilium's maps")
 
 // Route is an open connection through a Service.
 type Route struct {
@@ -37,6 +41,9 @@ type Findings struct {
 // FindRoutes returns the routes that isWanted selects. nodeRoot is the root of the node's file system. A node without
 // Cilium has no findings.
 func FindRoutes(nodeRoot string, isWanted func(client, backend netip.AddrPort) bool) (Findings, error) {
+	if nodeRoot == "" {
+		return Findings{}, errNoNodeRoot
+	}
 	found := Findings{Services: map[netip.Addr]bool{}}
 	for _, dir := range pinDirs {
 		dir = filepath.Join(nodeRoot, dir)
@@ -62,11 +69,11 @@ type connectionID struct {
 // The entry for the Service names its backend only by a number, and Cilium forgets that number when the pod is deleted.
 // So the backend's address comes from the other entry, which tracks the packets after their translation.
 func search[K key](path string, isWanted func(client, backend netip.AddrPort) bool, found *Findings) error {
-	table, err := openTable[K](path)
+	table, err := openMap(path, binary.Size(*new(K)), binary.Size(value{}))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
-		return fmt.Errorf("open Cilium's map %s: %w", filepath.Base(path), err)
+		return err
 	}
 	defer func() { _ = table.Close() }() // nothing was written
 

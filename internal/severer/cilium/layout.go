@@ -6,18 +6,27 @@ import (
 	"fmt"
 	"math/bits"
 	"net/netip"
+	"path/filepath"
 
 	"github.com/cilium/ebpf"
 )
 
-// This file has the layout of Cilium 1.20: see ipv4_ct_tuple, ipv6_ct_tuple and ct_entry in its directory bpf/lib.
+// This file has the layout of Cilium 1.20: see ipv4_ct_tuple, ct_entry, lb4_reverse_nat, ipv4_nat_entry, ipv4_revnat_tuple,
+// ipv4_revnat_entry and their twins for IPv6 in its directory bpf/lib.
+
+// ErrUnknownLayout means that the node has a map of Cilium whose entries this package can't read.
+var ErrUnknownLayout = errors.New("this version of Cilium is unknown to Rollcall")
 
 const (
 	protocolTCP = 6
-	// These are values of a tuple's kind. Other kinds are for incoming and related packets.
-	kindOutgoing, kindService = 0, 4
+	// These are values of a tuple's kind. Other kinds are for related packets.
+	kindOutgoing, kindIncoming, kindService = 0, 1, 4
 	// closingFlags has one bit for each side that has ended the connection.
 	closingFlags = 0b11
+	// hairpinFlag marks a pod that a Service has sent to itself. nodePortFlag marks a client from outside the node.
+	hairpinFlag, nodePortFlag = 1 << 3, 1 << 5
+	// masqueradeHeaderSize is where the client's address begins in an entry about masquerading.
+	masqueradeHeaderSize = 32
 )
 
 type key interface {
@@ -41,9 +50,12 @@ type keyRest struct {
 }
 
 type value struct {
-	Unused1          [36]byte
+	// NodeAddress and NodePort are set if a pod has called a NodePort. An IPv4 address is in the last four bytes.
+	NodeAddress      [16]byte
+	Unused1          [20]byte
 	Flags, ServiceID uint16
-	Unused2          [16]byte
+	NodePort         [2]byte
+	Unused2          [14]byte
 }
 
 type tuple struct {
@@ -84,14 +96,45 @@ func parseEntry(t tuple, v *value) (_ entry, isThroughService bool) {
 	return e, t.Kind == kindService || t.Kind == kindOutgoing
 }
 
-func openTable[K key](path string) (*ebpf.Map, error) {
-	table, err := ebpf.LoadPinnedMap(path, &ebpf.LoadPinOptions{ReadOnly: true})
+// connectionKey returns the key of a TCP connection. endpoint is its inverse.
+func connectionKey(first, second netip.AddrPort, kind byte) []byte {
+	return rawKey(first.Addr(), second.Addr(), second.Port(), first.Port(), kind)
+}
+
+// masqueradeKey returns the key for the replies of a backend to a masqueraded client. Here the ports have the order of
+// the addresses.
+func masqueradeKey(masqueraded, backend netip.AddrPort) []byte {
+	return rawKey(masqueraded.Addr(), backend.Addr(), masqueraded.Port(), backend.Port(), kindIncoming)
+}
+
+func rawKey(address1, address2 netip.Addr, port1, port2 uint16, kind byte) []byte {
+	b := append(append(make([]byte, 0, 38), address1.AsSlice()...), address2.AsSlice()...)
+	return append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, port1), port2), protocolTCP, kind)
+}
+
+// socketKey returns the key of a socket that is connected to a backend.
+func socketKey(cookie uint64, backend netip.AddrPort) []byte {
+	b := append(binary.NativeEndian.AppendUint64(nil, cookie), backend.Addr().AsSlice()...)
+	b = binary.BigEndian.AppendUint16(b, backend.Port())
+	return append(b, make([]byte, alignTo8(len(b))-len(b))...)
+}
+
+// parseAddrPort reads an address of addressSize bytes, and the port behind it.
+func parseAddrPort(b []byte, addressSize int) netip.AddrPort {
+	address, _ := netip.AddrFromSlice(b[:addressSize]) // the size is 4 or 16
+	return netip.AddrPortFrom(address, binary.BigEndian.Uint16(b[addressSize:]))
+}
+
+func alignTo8(n int) int { return (n + 7) &^ 7 }
+
+func openMap(path string, keySize, valueSize int) (*ebpf.Map, error) {
+	m, err := ebpf.LoadPinnedMap(path, &ebpf.LoadPinOptions{ReadOnly: true})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("open Cilium's map %s: %w", filepath.Base(path), err)
 	}
-	if int(table.KeySize()) != binary.Size(*new(K)) || int(table.ValueSize()) != binary.Size(value{}) {
-		err := fmt.Errorf("its keys have %d bytes and its values %d, which Rollcall doesn't know", table.KeySize(), table.ValueSize())
-		return nil, errors.Join(err, table.Close())
+	if int(m.KeySize()) != keySize || int(m.ValueSize()) != valueSize {
+		err := fmt.Errorf("%w: the keys of %s have %d bytes and its values %d", ErrUnknownLayout, filepath.Base(path), m.KeySize(), m.ValueSize())
+		return nil, errors.Join(err, m.Close())
 	}
-	return table, nil
+	return m, nil
 }

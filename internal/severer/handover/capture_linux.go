@@ -117,7 +117,7 @@ func (c *capture) addTap(t *tap, target Target) error {
 		t.close()
 		return fmt.Errorf("capture the pod's packets: %w", err)
 	}
-	t.flows = httpflow.NewTable(httpflow.NamesOf(target.DNSName, target.Addresses), &c.budget)
+	t.flows = httpflow.NewTable(&c.budget)
 	t.recordings = map[httpflow.Key]*httpflow.Recording{}
 	c.taps[int32(t.fd)] = t
 	return nil

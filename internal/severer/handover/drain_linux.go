@@ -28,6 +28,9 @@ func (n *Node) Protocol(uid types.UID, s sockets.Socket) Protocol {
 }
 
 func (p *pod) protocolOf(s sockets.Socket) Protocol {
+	if r := p.findReturned(keyOf(s)); r != nil && r.request.Kind == httpflow.ForService {
+		return HTTP1
+	}
 	switch h, isHTTP2 := p.node.counter.HTTP2(s.Local, s.Remote); {
 	case isHTTP2 && h.IsDraining:
 		return DrainingHTTP2
@@ -70,11 +73,12 @@ func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drai
 		return nil, err
 	}
 	defer p.roundMu.Unlock()
-	p.holding.renew(o.Receivers)
+	p.holding.renew(o)
 	if len(o.Receivers) > 0 { // a pod that answers again is drained without receivers
-		p.repeats.setOrder(o)
+		p.repeats.isReceiverLast.Store(o.IsReceiverLast)
 	}
-	conns = slices.DeleteFunc(slices.Clone(conns), func(s sockets.Socket) bool { return p.continueDrain(o, s) })
+	// A connection that the severer has made ends with its first answer anyway.
+	conns = slices.DeleteFunc(slices.Clone(conns), func(s sockets.Socket) bool { return p.router.Find(s.Local, s.Remote) != nil || p.continueDrain(o, s) })
 	var goAways []goAway
 	var busy []sockets.Socket
 	for len(conns) > 0 && len(drained)+len(goAways) < o.Limit {
@@ -177,13 +181,17 @@ type ownWrite struct {
 }
 
 // Conceal removes the severer's own writes from the counters of a socket, so that they don't look like the server's
-// work. It returns false if the socket belongs to the severer, and the caller should then skip it.
+// work. It gives a returned connection the time that its client has waited. It returns false if the socket belongs to the
+// severer, and the caller should then skip it.
 func (n *Node) Conceal(s *sockets.Socket) (isServers bool) {
 	if n == nil {
 		return true
 	}
 	if found, isKnown := n.ownWrites.Load(s.Cookie); isKnown && s.TCPInfo != nil {
 		found.(ownWrite).subtractFrom(s)
+	}
+	if r := n.findReturned(*s); r != nil && s.TCPInfo != nil {
+		r.backdate(s)
 	}
 	return !n.owns(s.Cookie)
 }

@@ -148,7 +148,7 @@ func TestADrainLeavesAloneWhatItCouldFail(t *testing.T) {
 	running, server := s.keptAlive(podAddress)
 	running.tell(server, post)
 	scraper, scraped := s.connect(podAddress), s.accept(s.hung)
-	scraper.tell(scraped, "GET /metrics HTTP/1.1\r\nHost: 10.0.0.1\r\n\r\n")
+	scraper.tell(scraped, "GET /metrics HTTP/1.1\r\nHost: 10.0.0.1\r\nUser-Agent: Prometheus/3.5.0\r\n\r\n")
 	scraped.tell(scraper, answer)
 	s.keptAlive(podAddress)
 	s.holdOne()

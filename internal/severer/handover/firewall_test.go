@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -52,4 +53,14 @@ func TestAServerKeepsItsConnectionsIfItsFirewallBlocksTheLoopback(t *testing.T) 
 	client, server := s.keptAlive(podAddress)
 	s.await("the error", func() bool { _, err := s.drain(); return errors.Is(err, takeover.ErrNoLoopback) })
 	s.expectDirect(client, server)
+}
+
+func TestAHopPassesAFirewallAndAStrictReversePathFilter(t *testing.T) {
+	s := newScriptWithFirewall(t, "ct state invalid drop")
+	s.must(sockets.RunInNamespace(s.pod, func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/all/rp_filter", []byte("1"), 0) }))
+	for _, client := range clientAddresses {
+		sender, server := s.hop(client)
+		sender.tell(server, post)
+		server.tell(sender, answer)
+	}
 }

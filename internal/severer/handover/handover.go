@@ -5,11 +5,13 @@
 //
 //  1. This package captures the pod's packets. From them, package httpflow proves that a connection's unread bytes
 //     begin a request, and aren't the rest of an earlier one. The comments call this knowledge the proof.
-//  2. This package connects to a receiver. Only then does package takeover take the connection from the server.
+//  2. This package connects to a receiver, with Order.Dial. Only then does package takeover take the connection from the
+//     server. On the receiver's node, Node.Receive makes the last hop, so the receiver sees the client's address.
 //  3. This package relays one request and its answer, and closes the connection.
 //
-// A request may be what has blocked the pod. So no request is handed over that repeats one of httpflow.Suspects. It stays
-// with its server, or waits in the severer if the server has already lost the connection: see pod.awaitTurn.
+// Three kinds of requests are never handed over: those that Order.MayMove refuses, those of monitors, and repeats of a
+// request that may have blocked the pod (httpflow.Suspects). They stay with their server. If the severer has had to take
+// their connection, it returns them to their own pod, with the same last hop: see returned.
 //
 // The package also drains connections, so that their clients send their next requests elsewhere: see Node.Drain. An
 // HTTP/2 client gets a GOAWAY frame. Here the proof comes from package outcomes, which knows where the server's frames
@@ -21,7 +23,9 @@
 package handover
 
 import (
+	"context"
 	"errors"
+	"net"
 	"net/netip"
 	"time"
 
@@ -38,6 +42,9 @@ const (
 	// maxProofBytes limits the memory of all httpflow tables. It is enough for 32,768 connections.
 	maxProofBytes = 24 << 20
 	maxRelayTime  = time.Hour
+	// MaxReturned is the number of returned connections beyond which an accept queue stays blocked. It leaves a quarter of
+	// the node's slots to handovers.
+	MaxReturned = MaxRelays * 3 / 4
 )
 
 // ErrNotGranted is the Problem of a nil Node.
@@ -47,15 +54,20 @@ var ErrNotGranted = errors.New("the severer lacks the privileges. Set the Helm v
 // sent no further request.
 var ErrNoHandover = errors.New("no request was handed over")
 
-// ErrRepeat means that a request wasn't handed over, because it repeats one that may have blocked the pod.
-var ErrRepeat = errors.New("the request repeats one that the pod hasn't answered")
-
 // Target is a pod with requests that may have to be handed over.
 type Target struct {
 	Addresses []netip.Addr
 	Ports     []uint16
-	// DNSName is the pod's spec.hostname with its spec.subdomain, or empty.
-	DNSName string
+}
+
+// Caller is a client's connection.
+type Caller struct {
+	Local, Remote netip.AddrPort
+	// Cookie is that of the socket on which the client has arrived. It is 0 in the result of UserCallers.
+	Cookie uint64
+	// IsForwarded is true if its latest request has X-Forwarded-For, X-Forwarded-Proto, X-Forwarded-Host or Forwarded.
+	// IsMonitor is true if that request is a probe, a health check or a scrape. Only CallerOf sets it.
+	IsForwarded, IsMonitor bool
 }
 
 // Order asks for one round of handovers or drains.
@@ -64,11 +76,15 @@ type Order struct {
 	Pod podconns.Pod
 	// PodEndsAt is the end of a terminating pod's grace period, or zero. Relays may outlast the server until then.
 	PodEndsAt time.Time
-	// TrustedObservers has the addresses of the observers that don't share their node's address. A node's address
-	// identifies no observer, because the clients of a NodePort can arrive with it.
-	TrustedObservers map[netip.Addr]bool
-	// Receivers has the receiver's endpoint for each port of this pod.
+	// Receivers has the receiver's endpoint for each port of this pod that has a receiver.
 	Receivers map[uint16]netip.AddrPort
+	// MayMove says for each caller whether its request may go to the receiver. It can block for 250 ms. Any goroutine may
+	// call it, also after the orders have ended.
+	MayMove func(context.Context, []Caller) []bool
+	// Dial returns a connection that leads to the receiver of a port, from the client's address. It succeeds only once the
+	// last hop stands: see Node.Receive. FINs and resets pass through in both directions. The context limits only the
+	// attempt, not the connection. Any goroutine may call it, also after the orders have ended.
+	Dial func(ctx context.Context, client netip.Addr, port uint16) (*net.TCPConn, error)
 	// IsReceiverLast is true if the receiver is the last ready pod of a Service: see httpflow.Suspects.Include.
 	IsReceiverLast bool
 	// Limit is how many handovers or drains the round may begin.
@@ -94,35 +110,6 @@ type Order struct {
 	// request on that connection has ended. Any goroutine may call them, and they must not use the Node.
 	OnTaken func()
 	OnEnd   func(error)
-	// OnRepeat is called when a repeat from the accept queue begins to wait in the severer. The function that it returns is
-	// called when the wait ends. OnTaken follows only if the request is then handed over. OnRepeat may be nil.
-	OnRepeat func() (onEnd func(isHandedOver bool))
-	// Standing tells the repeats that wait in the severer what has become of this order. Any goroutine may call it, also
-	// after the orders have ended. It may be nil.
-	Standing func() Standing
-}
-
-// Standing is what the controller last said about an order. That no order arrives says nothing: the pod may answer
-// again, but the receiver may also have become the last pod that works.
-type Standing struct {
-	// IsWithheld is true while the order's receiver must get no requests.
-	IsWithheld bool
-	// HasEnded is true once the pod's Failover is over. HasRecovered is true if that is because the pod works again.
-	HasEnded, HasRecovered bool
-}
-
-// maxEndedOrderAge replaces MaxOrderAge once the Failover has ended. A pod that wakes without connections ends it as
-// Moved, 5 s after its last order. The controller keeps the receiver for 10 s more, in which the pod gets clients again.
-const maxEndedOrderAge = 15 * time.Second
-
-// Releases reports whether a request that waits in the severer may go to the receiver of the last order. A request that
-// still repeats a suspect may do so only if the pod has recovered.
-func (s Standing) Releases(isRepeat bool, orderAge time.Duration) bool {
-	maxAge := MaxOrderAge
-	if s.HasEnded {
-		maxAge = maxEndedOrderAge
-	}
-	return !s.IsWithheld && (s.HasRecovered || !isRepeat && orderAge < maxAge)
 }
 
 // Prospect says whether a handover can save a connection from being reset.
@@ -131,7 +118,7 @@ type Prospect uint8
 // The prospects of a connection.
 const (
 	// None means that no handover is possible. The connection has no proof, or the server has begun to read a request,
-	// or the request isn't an ordinary one that any pod can answer, or it repeats a suspect.
+	// or the request is a monitor's, or it repeats a suspect. A Prospect doesn't consider Order.MayMove.
 	None Prospect = iota
 	// Idle means that no request waits yet. The next one can be handed over.
 	Idle
@@ -155,8 +142,8 @@ type Protocol uint8
 
 // The protocols of a connection.
 const (
-	// Other can't be drained. That includes HTTP/1.x connections without a proof, and those whose latest request only
-	// this pod can answer.
+	// Other can't be drained. That includes HTTP/1.x connections without a proof, and those whose latest request is a
+	// monitor's.
 	Other Protocol = iota
 	// Undecided may be HTTP/1.x, but has had no request yet.
 	Undecided

@@ -103,9 +103,6 @@ func TestAnotherPodAnswersAnUnreadRequest(t *testing.T) {
 		s.expectNoHandover(0)
 		client.send(post)
 		receiver := s.handOver(post)
-		if from := receiver.RemoteAddr().String(); !strings.HasPrefix(from, "10.0.0.1:") {
-			t.Errorf("The request comes from %s, want the hung pod", from)
-		}
 		server.expectEnd(io.EOF)
 		server.Write([]byte("HTTP/1.1 408 Request Timeout\r\n\r\n"))
 		server.Close()
@@ -179,7 +176,7 @@ func TestOnlyTheFirstOfPipelinedRequestsRuns(t *testing.T) {
 func TestTheAcceptQueueKeepsWhatIsForThePod(t *testing.T) {
 	const tlsHello = "\x16\x03\x01"
 	s := newScript(t)
-	s.order.TrustedObservers = map[netip.Addr]bool{netip.MustParseAddr("fd00::2"): true}
+	s.order.Pod.Observers = map[netip.Addr]bool{netip.MustParseAddr("fd00::2"): true}
 	s.connect(podAddress).send(tlsHello)
 	gone, agent, client := s.connect(podAddress), s.connect(podAddressIPv6), s.connect(podAddress)
 	gone.send(otherImport)
@@ -193,7 +190,8 @@ func TestTheAcceptQueueKeepsWhatIsForThePod(t *testing.T) {
 	client.expect(closedAnswer)
 	woken := s.accept(s.hung)
 	woken.expect(probe)
-	woken.tell(agent, answer)
+	woken.send(answer)
+	agent.expect(closedAnswer)
 	if s.node.DequeuedAt(podUID).IsZero() {
 		t.Error("The shorter queue would count as the server's work")
 	}

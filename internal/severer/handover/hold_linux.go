@@ -30,13 +30,14 @@ const (
 // errNotNow means that a connection isn't ready, or that the node is at a limit.
 var errNotNow = errors.New("the connection can't be moved now")
 
-// holding has the receivers for the idle HTTP/1.x connections that the severer has taken from a pod.
+// holding has the order for the idle HTTP/1.x connections that the severer has taken from a pod.
 //
 // Only unread requests can be handed over, but a server in a deadlock may still read each request at once. The
 // severer therefore takes the connection while it is idle, and hands its next request over.
 type holding struct {
-	mu        sync.Mutex
-	receivers map[uint16]netip.AddrPort
+	mu sync.Mutex
+	// order is that of the last Drain that had receivers.
+	order Order
 	// orderedAt is the time of the last Drain. renewedAt is the same if that had receivers, and otherwise zero.
 	orderedAt, renewedAt time.Time
 	dialResults          map[netip.AddrPort]dialResult
@@ -49,13 +50,13 @@ type dialResult struct {
 }
 
 // renew lets the severer hold the idle connections until MaxOrderAge from now. Without receivers, it makes the severer
-// close them instead. The last receivers are kept even then, because a request may already be on its way.
-func (h *holding) renew(receivers map[uint16]netip.AddrPort) {
+// close them instead.
+func (h *holding) renew(o Order) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.orderedAt, h.renewedAt = time.Now(), time.Time{}
-	if len(receivers) > 0 {
-		h.receivers, h.renewedAt = receivers, time.Now()
+	if len(o.Receivers) > 0 {
+		h.order, h.renewedAt = o, time.Now()
 	}
 }
 
@@ -66,18 +67,18 @@ func (h *holding) hasOrder() bool {
 	return time.Since(h.orderedAt) < MaxOrderAge
 }
 
-// current returns the last receiver of a port, and whether connections should still be held.
-func (h *holding) current(port uint16) (receiver netip.AddrPort, isWanted bool) {
+// current returns the last order with receivers, and whether connections should still be held.
+func (h *holding) current() (_ Order, isWanted bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.receivers[port], time.Since(h.renewedAt) < MaxOrderAge
+	return h.order, time.Since(h.renewedAt) < MaxOrderAge
 }
 
-// checkReachable returns nil if the severer has connected from the pod to a receiver within the last DialResultTTL. It
+// checkReachable returns nil if the severer has connected to a caller's receiver within the last DialResultTTL. It
 // never waits: without a recent result, it dials in the background and returns errNotNow. It closes the test connection
 // at once, because a silent connection can block a worker of the receiver.
-func (p *pod) checkReachable(to netip.AddrPort) error {
-	h := &p.holding
+func (p *pod) checkReachable(o Order, c Caller) error {
+	h, to := &p.holding, o.Receivers[c.Local.Port()]
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if last := h.dialResults[to]; time.Since(last.at) < DialResultTTL {
@@ -86,9 +87,9 @@ func (p *pod) checkReachable(to netip.AddrPort) error {
 	maps.DeleteFunc(h.dialResults, func(_ netip.AddrPort, r dialResult) bool { return time.Since(r.at) >= DialResultTTL })
 	h.dialResults[to] = dialResult{errNotNow, time.Now()}
 	go func() {
-		conn, err := p.dialReceiver(to)
+		conn, err := p.dialReceiver(o, c, dialTimeout)
 		if err == nil {
-			_ = conn.Close() // nothing was written
+			_, _ = conn.SetLinger(-1), conn.Close() // nothing was written
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -109,7 +110,10 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	if err := p.lingering.checkOutlastsPod(); err != nil {
 		return err
 	}
-	if err := p.checkReachable(receiver); err != nil {
+	if err := p.router.Prepare(s.Local.Addr()); err != nil {
+		return err
+	}
+	if err := p.checkReachable(o, callerAt(s)); err != nil {
 		return err
 	}
 	return p.hold(o, r)
@@ -134,52 +138,42 @@ func (p *pod) hold(o Order, r request) error {
 		defer p.node.heldSlots.Release(1)
 		defer slot.release()
 		defer func() { _ = client.Close() }() // a relay has closed it already
-		x := newExchange(o, client)
-		if !p.awaitRequest(lifetime, x, s.Local.Port(), o.MaxHold) {
+		t := &taken{exchange: newExchange(o, client), pod: p, slot: slot, lifetimes: lifetime, caller: callerAt(s)}
+		if !p.awaitRequest(lifetime, t.exchange, o.MaxHold) {
 			closeGently(client)
 			o.OnEnd(ErrNoHandover)
 			return
 		}
-		current, _ := p.holding.current(s.Local.Port())
-		next, err := x.readFirstRequest(p.names, x.maxSilence)
-		if err != nil || next.Kind != httpflow.ForService || !current.IsValid() {
-			o.OnEnd(errUnfinished)
-			return
-		}
-		if p.isRepeat(x) {
-			current = p.awaitTurn(lifetime, x, s.Local.Port())
-		}
-		if !current.IsValid() {
-			o.OnEnd(ErrRepeat)
-			return
-		}
-		p.dialAndRelay(lifetime, x, next, current, slot)
+		t.routeHeld(o)
 	}()
 	return nil
 }
 
-// dialAndRelay passes on a request whose connection the server has already lost. No later round can save that request.
-// So if the receiver doesn't connect at once, dialAndRelay waits longer.
-func (p *pod) dialAndRelay(lifetime lifetimes, x *exchange, r httpflow.Request, receiver netip.AddrPort, slot *slot) {
-	var err error
-	if x.server, err = p.dialReceiver(receiver); err != nil {
-		if x.server, err = p.dial(receiver, lastDialTimeout); err != nil {
-			x.onEnd(err)
-			return
-		}
+// routeHeld finds a server for the request that has begun on a held connection. held is the order under which the severer
+// took the connection.
+func (t *taken) routeHeld(held Order) {
+	if !t.readRequest(t.maxSilence) {
+		held.OnEnd(errUnfinished)
+		return
 	}
-	slot.concealSockets(cookieOf(x.server))
-	x.relay(lifetime, r)
+	// A server that has exited takes nothing back, so the receiver is worth a try even without an order.
+	o, isWanted := t.pod.holding.current()
+	if (isWanted || t.container.Err() != nil) && t.mayMove(o) && t.dialReceiver(o) {
+		t.relay(t.lifetimes, t.request)
+		return
+	}
+	held.OnEnd(ErrNoHandover)
+	t.returnToPod(held)
 }
 
 // awaitRequest reads the first byte of the next request into x.unread, and reports whether it has got one. It gives up
 // after maxHold, or when the connection should no longer be held.
-func (p *pod) awaitRequest(lifetime lifetimes, x *exchange, port uint16, maxHold time.Duration) bool {
+func (p *pod) awaitRequest(lifetime lifetimes, x *exchange, maxHold time.Duration) bool {
 	x.unread = make([]byte, 1)
 	for heldAt := time.Now(); ; {
 		n, err := readWithin(x.client, x.unread, HoldCheckInterval)
 		hasServerEnded := lifetime.relays.Err() != nil || lifetime.container.Err() != nil && time.Since(heldAt) > MinHold
-		if _, isWanted := p.holding.current(port); !errors.Is(err, os.ErrDeadlineExceeded) || !isWanted || hasServerEnded || time.Since(heldAt) > maxHold {
+		if _, isWanted := p.holding.current(); !errors.Is(err, os.ErrDeadlineExceeded) || !isWanted || hasServerEnded || time.Since(heldAt) > maxHold {
 			return n > 0
 		}
 	}

@@ -20,6 +20,8 @@ type lingering struct {
 	findSandbox func() takeover.Sandbox
 
 	mu sync.Mutex
+	// users counts the calls of begin without one of end.
+	users int
 	// release is nil unless the severer keeps the network. failure is why the last attempt has failed.
 	release func()
 	failure error
@@ -30,16 +32,20 @@ type lingering struct {
 func (l *lingering) begin() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.release, l.failure = l.findSandbox().Keep()
+	l.users++
+	if l.users == 1 {
+		l.release, l.failure = l.findSandbox().Keep()
+	}
 }
 
 func (l *lingering) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.release != nil {
+	l.users--
+	if l.users == 0 && l.release != nil {
 		l.release()
+		l.release = nil
 	}
-	l.release = nil
 }
 
 func (l *lingering) setPodEnd(at time.Time) {

@@ -55,6 +55,11 @@ func readAnswer(c net.Conn, path string, body []byte) (string, error) {
 
 // The rounds never pause, and don't wait for a request to be late. So they also race with a server that runs.
 func TestEachRequestRunsOnceWhileServersStopAndWake(t *testing.T) {
+	t.Run("all clients may move", func(t *testing.T) { runWhileServersStopAndWake(t, false) })
+	t.Run("the IPv6 clients are pinned", func(t *testing.T) { runWhileServersStopAndWake(t, true) })
+}
+
+func runWhileServersStopAndWake(t *testing.T, pinsIPv6 bool) {
 	n, log := newNetwork(t), t.TempDir()+"/log"
 	var node *Node
 	if namespacetest.IsRealRoot() { // the other tests have the filter that needs no eBPF
@@ -64,12 +69,15 @@ func TestEachRequestRunsOnceWhileServersStopAndWake(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var background, clients sync.WaitGroup
-	var next, handedOver, stops atomic.Int64
+	var next, handedOver, returned, stops atomic.Int64
 	for i, server := range []child{n.start(n.pod, "server", "hung", log), n.start(n.outside, "server", "receiver", log)} {
 		background.Go(func() { stops.Add(server.stutter(ctx, uint64(i))) })
 	}
 	background.Go(func() {
 		order := newOrder()
+		if pinsIPv6 {
+			order.MayMove = onlyIPv4
+		}
 		order.OnEnd = func(err error) {
 			if err != nil && ctx.Err() == nil {
 				t.Error(err)
@@ -87,6 +95,10 @@ func TestEachRequestRunsOnceWhileServersStopAndWake(t *testing.T) {
 				for number := next.Add(1); int(number) <= *posts; number = next.Add(1) {
 					if server, err := c.post(number); err != nil {
 						t.Errorf("Request %d: %v", number, err)
+					} else if server == "receiver" && pinsIPv6 && c.address == podAddressIPv6 {
+						t.Errorf("The pinned request %d was handed over", number)
+					} else if server == "drained" {
+						returned.Add(1)
 					} else if server == "receiver" {
 						handedOver.Add(1)
 					}
@@ -103,7 +115,7 @@ func TestEachRequestRunsOnceWhileServersStopAndWake(t *testing.T) {
 	if distinct := len(slices.Compact(runs)); len(runs) != *posts || distinct != *posts || handedOver.Load() == 0 {
 		t.Errorf("%d requests have run %d times (%v)", distinct, len(runs), err)
 	}
-	t.Logf("%d requests, %d handed over, %d stops", *posts, handedOver.Load(), stops.Load())
+	t.Logf("%d requests, %d handed over, %d returned, %d stops", *posts, handedOver.Load(), returned.Load(), stops.Load())
 }
 
 // stutter stops and continues a process until ctx ends, and leaves it running.

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -126,7 +127,28 @@ func newOrder() Order {
 	return Order{
 		UID: podUID, Pod: podconns.Pod{Addresses: podAddresses, Port: 80}, Receivers: map[uint16]netip.AddrPort{80: netip.MustParseAddrPort(receiverAddress)},
 		Limit: MaxRelays, MaxSilence: patience, MaxHold: patience, OnTaken: func() {}, OnEnd: func(error) {},
+		MayMove: func(_ context.Context, callers []Caller) []bool { return slices.Repeat([]bool{true}, len(callers)) },
+		Dial: func(ctx context.Context, _ netip.Addr, port uint16) (*net.TCPConn, error) {
+			return dialOutside(ctx, netip.AddrPortFrom(netip.MustParseAddrPort(receiverAddress).Addr(), port))
+		},
 	}
+}
+
+// outsideEnv has the path of the namespace outside the pod, for the test and for the severers that it starts.
+const outsideEnv = "ROLLCALL_TEST_OUTSIDE"
+
+// dialOutside stands for the way to a receiver. The tests of Node.Receive have the real last hop.
+func dialOutside(ctx context.Context, to netip.AddrPort) (conn *net.TCPConn, err error) {
+	outside, err := os.Open(os.Getenv(outsideEnv))
+	if err != nil {
+		return nil, err
+	}
+	defer outside.Close()
+	err = sockets.RunInNamespace(outside, func() (err error) {
+		conn, err = new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, to)
+		return err
+	})
+	return conn, err
 }
 
 // network is a pod, and a host outside it with the clients and the receiver.
@@ -139,6 +161,7 @@ type network struct {
 func newNetwork(t testing.TB) *network {
 	n := &network{t, namespacetest.New(t), namespacetest.New(t), t.TempDir()}
 	namespacetest.BindMount(t, n.pod, n.namespacesDir, "pod")
+	t.Setenv(outsideEnv, fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), n.outside.Fd()))
 	link := netlink.NewVeth(netlink.NewLinkAttrs())
 	link.Name, link.PeerName, link.PeerNamespace = "eth0", "eth0", netlink.NsFd(n.outside.Fd())
 	n.must(sockets.RunInNamespace(n.pod, func() error { return netlink.LinkAdd(link) }))

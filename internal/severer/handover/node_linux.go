@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -44,7 +45,9 @@ type Node struct {
 	watchdog *watchdog.Watchdog
 	// The three semaphores enforce MaxRelays, MaxHeld and maxUnreadBytes.
 	slots, heldSlots, unreadBytes *semaphore.Weighted
-	targetsChanged                chan struct{}
+	// returnedCount counts the connections that are returned to their pods: see MaxReturned.
+	returnedCount  atomic.Int32
+	targetsChanged chan struct{}
 	// Conceal reads both maps. Their keys are socket cookies, the kernel's unique IDs of sockets. owned is the set of
 	// sockets that the severer uses in pods. ownWrites has an ownWrite for each of the servers' sockets into which the
 	// severer has written a GOAWAY.
@@ -113,7 +116,7 @@ func (n *Node) Watch(targets map[types.UID]Target) {
 }
 
 // syncPods enters the pods that have become targets, and updates the others. It leaves a pod that is no target any more
-// once the pod's relays have ended.
+// once the pod's relays have ended, or its network is gone.
 //
 // Only the goroutine of Run changes n.pods and n.problems, so syncPods reads them without the lock.
 func (n *Node) syncPods(ctx context.Context) {
@@ -132,7 +135,7 @@ func (n *Node) syncPods(ctx context.Context) {
 	}
 	for uid, p := range n.pods {
 		switch t, isWanted := targets[uid]; {
-		case !isWanted && p.isUnused():
+		case !isWanted && (p.isUnused() || p.isGone()):
 			n.setPod(uid, nil, nil)
 		case isWanted && p.update(ctx, t) != nil:
 			n.setPod(uid, nil, nil)
@@ -147,11 +150,12 @@ func (n *Node) syncPods(ctx context.Context) {
 }
 
 func (n *Node) setPod(uid types.UID, p *pod, problem error) {
+	// leave waits for the pod's round, which may need the lock.
+	if old := n.pods[uid]; old != nil {
+		defer old.leave()
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if old := n.pods[uid]; old != nil {
-		old.leave()
-	}
 	delete(n.pods, uid)
 	delete(n.problems, uid)
 	if p != nil {

@@ -5,6 +5,8 @@ package handover
 import (
 	"context"
 	"errors"
+	"net"
+	"net/netip"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -49,3 +51,18 @@ type Discarder struct{}
 func (Discarder) CanDiscard() bool                                         { return false }
 func (Discarder) Peek(sockets.Socket) []byte                               { return nil }
 func (Discarder) Discard(context.Context, types.UID, sockets.Socket) error { return ErrNotGranted }
+
+func (*Node) CallerOf(_ types.UID, s sockets.Socket) Caller {
+	return Caller{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie}
+}
+func (*Node) UserCallers(types.UID) []Caller { return nil }
+
+func (*Node) Receive(context.Context, types.UID, netip.Addr, uint16) (*Hop, error) {
+	return nil, ErrNotGranted
+}
+
+// Hop does nothing, because it needs Linux.
+type Hop struct{}
+
+func (*Hop) Serve(*net.TCPConn) {}
+func (*Hop) Close()             {}

@@ -22,6 +22,9 @@ func (n *Node) OpenRequests(uid types.UID, s sockets.Socket) (open OpenRequests)
 	if p == nil {
 		return open
 	}
+	if back := p.findReturned(keyOf(s)); back != nil && back.request.Kind != 0 {
+		return OpenRequests{AreKnown: true, MayWrite: back.request.MayWrite, IsRead: counters.Read > httpflow.HarmlessBytes}
+	}
 	r := request{Socket: s}
 	p.withFlows(func(flows *httpflow.Table) { r.Boundary, open.AreKnown = flows.Boundary(keyOf(s)) })
 	// Without a whole head, the unread bytes may have another protocol.

@@ -4,27 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/internal/severer/lasthop"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 )
 
 const (
-	// dialTimeout is for one attempt to reach the receiver.
-	dialTimeout, maxDials = 750 * time.Millisecond, 2
-	// lastDialTimeout is for an attempt whose failure resets a client. It outlasts two lost SYNs.
-	lastDialTimeout = 4 * time.Second
 	// maxEndedFlows is by how many entries a pod's httpflow table may exceed the pod's number of sockets. Beyond that,
 	// update lists the sockets, and removes the entries of connections that have ended.
 	maxEndedFlows = 64
@@ -40,9 +35,13 @@ type pod struct {
 	cancel   context.CancelFunc
 	// Only the goroutine of Node.Run uses target.
 	target Target
-	diag   *sockets.DiagConn
-	tap    *tap
-	names  httpflow.Names
+	// addresses never change.
+	addresses []netip.Addr
+	diag      *sockets.DiagConn
+	tap       *tap
+	router    *lasthop.Router
+	// returns has the *returned of each *lasthop.Path that leads a connection back to this pod.
+	returns sync.Map
 
 	// namespaceMu keeps concurrent relays from starting a thread each.
 	namespaceMu sync.Mutex
@@ -81,7 +80,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 	}
 	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}, lifetimes: map[int]lifetimes{}}
 	p.pauser.procDir = n.procDir
-	p.names = httpflow.NamesOf(t.DNSName, t.Addresses)
+	p.addresses, p.router = t.Addresses, lasthop.NewRouter(ns)
 	if p.diag, err = sockets.Open(ns); err != nil {
 		return nil, errors.Join(err, ns.Close())
 	}
@@ -122,7 +121,7 @@ func (p *pod) openTap() (*tap, error) {
 // update applies a changed target. It also forgets the connections whose end the capture has missed. After an error,
 // the caller must leave the pod and enter it again.
 func (p *pod) update(ctx context.Context, t Target) error {
-	if _, err := os.Stat(p.namespace.Name()); err != nil || !slices.Equal(t.Addresses, p.target.Addresses) {
+	if p.isGone() || !slices.Equal(t.Addresses, p.target.Addresses) {
 		return sockets.ErrNoNamespace
 	}
 	if !slices.Equal(t.Ports, p.target.Ports) {
@@ -145,10 +144,17 @@ func (p *pod) update(ctx context.Context, t Target) error {
 	return nil
 }
 
+// isGone reports whether the container runtime has removed the pod's network.
+func (p *pod) isGone() bool {
+	_, err := os.Stat(p.namespace.Name())
+	return err != nil
+}
+
 // leave resets the pod's relays. It closes the severer's descriptors in the pod, which would keep the network namespace
 // alive.
 func (p *pod) leave() {
 	p.cancel()
+	p.router.Close()
 	p.roundMu.Lock()
 	defer p.roundMu.Unlock()
 	p.namespaceMu.Lock()
@@ -203,34 +209,4 @@ func (p *pod) newTCPSocket(remote netip.AddrPort) (int, error) {
 		return p.newSocket(unix.AF_INET, unix.SOCK_STREAM)
 	}
 	return p.newSocket(unix.AF_INET6, unix.SOCK_STREAM)
-}
-
-// dial connects from the pod's namespace, so the pod's NetworkPolicies apply.
-func (p *pod) dial(to netip.AddrPort, timeout time.Duration) (*net.TCPConn, error) {
-	inPod, err := p.newTCPSocket(to)
-	if err != nil {
-		return nil, err
-	}
-	defer unix.Close(inPod)
-	// The dialer creates its socket in the severer's namespace. Control replaces that socket with inPod before the
-	// dialer connects. So no thread has to stay in the pod's namespace during the handshake.
-	d := net.Dialer{Timeout: timeout, Control: func(_, _ string, c syscall.RawConn) (err error) {
-		controlErr := c.Control(func(fd uintptr) { err = unix.Dup3(inPod, int(fd), unix.O_CLOEXEC) })
-		return errors.Join(controlErr, err)
-	}}
-	conn, err := d.DialContext(p.lifetime, "tcp", to.String())
-	if err != nil {
-		return nil, err
-	}
-	return conn.(*net.TCPConn), nil
-}
-
-// dialReceiver tries maxDials times.
-func (p *pod) dialReceiver(receiver netip.AddrPort) (conn *net.TCPConn, err error) {
-	for range maxDials {
-		if conn, err = p.dial(receiver, dialTimeout); err == nil {
-			return conn, nil
-		}
-	}
-	return nil, fmt.Errorf("the pod can't reach its peers, so check its NetworkPolicies: %w", err)
 }

@@ -2,40 +2,38 @@ package handover
 
 import (
 	"net"
-	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
-	"github.com/rollcall-dev/rollcall/internal/timing"
 )
-
-// MaxProbeDelay is how long the kubelet may take between connecting and sending its probe.
-const MaxProbeDelay = 250 * time.Millisecond
 
 // queue has the connections that a server hasn't accepted on one port.
 //
-// The kernel gives these connections out in order, and none can be put back. To reach a request, the severer must
-// therefore accept every connection ahead of it. So the severer leaves the whole queue alone while it has a client that
-// can't be handed over. That lasts until the server accepts this client, or the client's connection is reset.
+// The kernel gives these connections out in order. To reach a request, the severer must therefore accept every connection
+// ahead of it. It returns those that it may not hand over to the end of the queue: see returned.
 //
-// The severer can pipe a connection back to the server, but only for the callers that Order.mayPipeBack allows. The
-// kubelet isn't among them, because any client can pose as the kubelet. So a probe of the kubelet blocks the requests
-// behind it, until the probe times out.
-//
-// A repeat of a suspect stays in the queue unless a request behind it is handed over. It then becomes a stray.
+// A returned connection depends on the severer until it ends, which with HTTP is after one answer. So the severer leaves
+// the whole queue alone while it has a client with another protocol. That lasts until the server accepts this client, or
+// the client's connection is reset.
 type queue struct {
 	port      uint16
 	listeners []sockets.Socket
-	// cookies has all connections in the queue. requests has those that can be handed over, by cookie.
-	cookies  []uint64
-	requests map[uint64]httpflow.Request
-	// isDue is true if a request has waited for Order.MinWait. isBlocked is true if the queue has a client that can't
-	// be handed over.
+	// cookies has all connections in the queue. movable has the requests to hand over, and pinned has those that
+	// Order.MayMove has refused, both by cookie.
+	cookies         []uint64
+	movable, pinned map[uint64]request
+	// oldest is the caller of the oldest movable request.
+	oldest Caller
+	// needsNoReturn has the connections that are movable, or are returned already, by cookie.
+	needsNoReturn map[uint64]bool
+	// isDue is true if a movable request has waited for Order.MinWait. isBlocked is true if the queue has a client that
+	// can be neither handed over nor returned.
 	isDue, isBlocked bool
-	// arrivals has the time at which each request arrived. probedAt is when the oldest waiting probe arrived, or zero.
-	arrivals []time.Time
-	probedAt time.Time
+}
+
+func newQueue(port uint16) *queue {
+	return &queue{port: port, movable: map[uint64]request{}, pinned: map[uint64]request{}, needsNoReturn: map[uint64]bool{}}
 }
 
 func (q *queue) add(o Order, r request, prospect Prospect) {
@@ -45,30 +43,36 @@ func (q *queue) add(o Order, r request, prospect Prospect) {
 	}
 	q.cookies = append(q.cookies, r.Cookie)
 	switch {
-	// The first two cases don't block the queue, because routeStray handles such connections.
-	case o.mayPipeBack(r.Remote.Addr()), r.State != sockets.Established:
-	case r.ReadQueue == 0 && prospect != Idle: // a pool or a browser has connected in advance
-	case r.Next.Kind == httpflow.Probe:
-		q.probedAt = timing.Earliest(q.probedAt, r.Since)
-	case prospect == Waiting && o.Pod.IsClient(r.Socket) && r.isRepeat:
-	case prospect == Waiting && o.Pod.IsClient(r.Socket):
-		q.arrivals = append(q.arrivals, r.Since)
-		q.requests[r.Cookie], q.isDue = r.Next, q.isDue || time.Since(r.Since) >= o.MinWait
+	case prospect == Waiting, r.Next.Kind == httpflow.FromMonitor:
+	case !o.Pod.IsClient(r.Socket), r.State != sockets.Established:
+	case r.ReadQueue == 0: // the request is on its way, or a pool has connected in advance
 	default:
 		q.isBlocked = true
 	}
 }
 
-// reachableRequests counts the requests that are ahead of all waiting probes. A probe gets its place in the queue when
-// it connects, which can be up to MaxProbeDelay before its request arrives.
-func (q *queue) reachableRequests() (count int) {
-	for _, at := range q.arrivals {
-		if q.probedAt.IsZero() || q.probedAt.Sub(at) > MaxProbeDelay {
-			count++
-		}
+// addRelayed adds a connection that the severer has made: a returned one, or a Hop.
+func (q *queue) addRelayed(s sockets.Socket, isReturned bool) {
+	q.cookies = append(q.cookies, s.Cookie)
+	if isReturned {
+		q.needsNoReturn[s.Cookie] = true
 	}
-	return count
 }
+
+// addRequest records the answer of Order.MayMove for a connection of the queue. The oldest requests must come first.
+func (q *queue) addRequest(r request, mayMove, isDue bool) {
+	if !mayMove {
+		q.pinned[r.Cookie] = r
+		return
+	}
+	if len(q.movable) == 0 {
+		q.oldest = r.caller
+	}
+	q.movable[r.Cookie], q.needsNoReturn[r.Cookie], q.isDue = r, true, q.isDue || isDue
+}
+
+// strays counts the connections that a dequeuer may have to return for the first time.
+func (q *queue) strays() int { return len(q.cookies) - len(q.needsNoReturn) }
 
 // startDequeuer starts a dequeuer for the first of the queues, unless one already runs in the pod. It returns the
 // number of requests that the dequeuer will try to hand over.
@@ -85,29 +89,36 @@ func (p *pod) startDequeuer(o Order, queues []*queue) int {
 			lengths[listener] = int(l.AcceptQueue().Length)
 		}
 	}
-	d := &dequeuer{pod: p, order: o, queue: q, left: min(o.Limit, q.reachableRequests()), hidden: map[uint64]bool{}}
+	d := &dequeuer{pod: p, order: o, queue: q, left: min(o.Limit, len(q.movable)), hidden: map[uint64]bool{}}
 	count := d.left
 	go d.run(lengths)
 	return count
 }
 
 // dequeuer accepts connections from a queue in place of the server, and hands their requests over.
+//
+// It learns only after accept which connection it has got, and so from which address to dial. So it dials only for the
+// oldest request in advance, which shows that handovers work. The other requests dial concurrently, once they are accepted.
 type dequeuer struct {
 	*pod
 	order Order
 	queue *queue
 	// left is how many more requests the dequeuer may hand over.
 	left int
-	// receiver is the connection for the next request, or nil. It is dialed before that request is accepted.
+	// receiver is the connection from the address of queue.oldest, until a request uses it.
 	receiver *net.TCPConn
 	// hidden has the connections that pod.survey found in the queue, and that the dequeuer hasn't accepted yet. Conceal
-	// already hides all of them, because the dequeuer learns only after accept which one it has got.
+	// already hides all of them.
 	hidden map[uint64]bool
 }
 
 func (d *dequeuer) run(lengths map[serverSocket]int) {
 	defer d.isDequeuing.Store(false)
 	defer d.node.noteDequeue(d.order.UID)
+	if err := d.begin(); err != nil {
+		d.noteResult(err)
+		return
+	}
 	for listener, length := range lengths {
 		for ; length > 0 && d.left > 0; length-- {
 			if err := d.acceptNext(listener); err != nil {
@@ -124,43 +135,59 @@ func (d *dequeuer) run(lengths map[serverSocket]int) {
 	}
 }
 
+// begin checks that the severer can both hand a request over and return one.
+func (d *dequeuer) begin() (err error) {
+	if !d.node.slots.TryAcquire(1) {
+		return errStandstill
+	}
+	d.node.slots.Release(1)
+	if err := d.router.Prepare(d.queue.oldest.Local.Addr()); err != nil {
+		return err
+	}
+	if d.receiver, err = d.dialReceiver(d.order, d.queue.oldest, dialTimeout); err != nil {
+		return err
+	}
+	for _, cookie := range d.queue.cookies {
+		d.hidden[cookie] = true
+		d.node.owned.Store(cookie, true)
+	}
+	return nil
+}
+
 func (d *dequeuer) acceptNext(listener serverSocket) error {
 	slot := d.takeSlot(0, 0)
 	if slot == nil {
 		return errStandstill
 	}
-	client, err := d.accept(listener.Socket)
+	conn, err := takeover.Accept(listener.Socket)
 	if err != nil {
 		slot.release()
 		return err
 	}
-	cookie, x := cookieOf(client), newExchange(d.order, client)
+	cookie := cookieOf(conn)
 	isSurveyed := d.hidden[cookie]
 	delete(d.hidden, cookie)
 	slot.concealSockets(cookie)
-	r, isRequest := d.queue.requests[cookie]
-	if isRequest {
+	r, isMovable := d.queue.movable[cookie]
+	if isMovable {
 		d.left--
 	}
 	// A connection without a remote address was reset while it waited, so its request must not run.
-	if client.RemoteAddr() == nil {
+	if conn.RemoteAddr() == nil {
 		slot.release()
-		return client.Close()
+		return conn.Close()
 	}
-	d.disown(httpflow.Key{Local: addressOf(client.LocalAddr()), Remote: addressOf(client.RemoteAddr())})
-	if isRequest {
-		x.server, d.receiver = d.receiver, nil
-		slot.concealSockets(cookieOf(x.server))
-		d.noteResult(nil)
+	var receiver *net.TCPConn
+	if isMovable && r.caller.Remote.Addr() == d.queue.oldest.Remote.Addr() {
+		receiver, d.receiver = d.receiver, nil
 	}
-	go func() {
-		defer slot.release()
-		if !isRequest {
-			d.routeStray(listener, x, slot)
-			return
-		}
-		d.relay(listener.lifetimes, d.order, x, r)
-	}()
+	caller := Caller{Local: addressOf(conn.LocalAddr()), Remote: addressOf(conn.RemoteAddr()), Cookie: cookie}
+	if back := d.findReturned(caller.key()); back == nil {
+		go d.route(&taken{exchange: newExchange(d.order, conn), lifetimes: listener.lifetimes, pod: d.pod, slot: slot, caller: caller}, cookie, receiver)
+	} else {
+		back.withdraw(conn, move{isMovable, d.order, receiver})
+		slot.release()
+	}
 	// This connection arrived after pod.survey had listed the queue. The dequeuer gets that far only if the server
 	// accepts connections too. So stop here.
 	if !isSurveyed {
@@ -169,17 +196,20 @@ func (d *dequeuer) acceptNext(listener serverSocket) error {
 	return nil
 }
 
-// accept connects to a receiver, and only then takes a connection from the server.
-func (d *dequeuer) accept(listener takeover.Socket) (client *net.TCPConn, err error) {
-	if d.receiver == nil {
-		if d.receiver, err = d.dialReceiver(d.order.Receivers[d.queue.port]); err != nil {
-			return nil, err
-		}
+// route finds a server for an accepted connection, and releases its slot in the end. receiver may be nil.
+func (d *dequeuer) route(t *taken, cookie uint64, receiver *net.TCPConn) {
+	defer t.slot.release()
+	defer func() { _ = t.client.Close() }() // a relay has closed it already
+	if receiver != nil {
+		t.server = receiver
 	}
-	for _, cookie := range d.queue.cookies {
-		d.hidden[cookie] = true
-		d.node.owned.Store(cookie, true)
+	if r, isMovable := d.queue.movable[cookie]; isMovable {
+		t.caller, t.request, t.since = r.caller, r.Next, r.Since
+		t.handOver(d.order)
+	} else if r, isPinned := d.queue.pinned[cookie]; isPinned {
+		t.caller, t.request, t.since = r.caller, r.Next, r.Since
+		t.returnToPod(d.order)
+	} else {
+		t.routeStray(d.order)
 	}
-	d.queue.cookies = nil
-	return takeover.Accept(listener)
 }

@@ -32,10 +32,18 @@ type lifetimes struct {
 	container, relays context.Context
 }
 
+// serverConn leads to the server of an exchange. It is a *net.TCPConn, unless the client is returned to its own pod.
+type serverConn interface {
+	io.ReadWriteCloser
+	CloseWrite() error
+	SetLinger(seconds int) error
+}
+
 // exchange joins a client's connection that the severer has taken with a connection to a server.
 type exchange struct {
 	// Closing client resets its connection, unless finishClient or closeGently has run.
-	client, server *net.TCPConn
+	client *net.TCPConn
+	server serverConn
 	// unread has the client's bytes that the severer has already read. The server gets them first.
 	unread       []byte
 	maxSilence   time.Duration
@@ -84,6 +92,7 @@ func (x *exchange) relay(lifetime lifetimes, r httpflow.Request) {
 		x.onEnd(errUnfinished)
 		return
 	}
+	_ = x.server.SetLinger(-1) // the exchange is complete, so the server needs no reset
 	x.finishClient()
 	x.onEnd(nil)
 }
@@ -105,10 +114,7 @@ func (x *exchange) pipe(ctx context.Context) {
 	defer x.enforceLimits(ctx)()
 	var upload sync.WaitGroup
 	defer upload.Wait()
-	upload.Go(func() {
-		x.passEnd(copyAll(x.server, x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client))))
-		x.restartSilenceTimer(CloseGrace)
-	})
+	upload.Go(func() { x.passEnd(copyAll(x.server, x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client)))) })
 	x.returnAll(x.reader(x.server))
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/lasthop"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 )
@@ -70,7 +71,8 @@ func (d Discarder) Discard(ctx context.Context, uid types.UID, s sockets.Socket)
 }
 
 // CloseLeftovers resets the connections that an earlier severer has cut off from the network just before it died, and
-// returns their number. It looks at all pods, because they may no longer be targets. Call it before the first round.
+// returns their number. It also removes that severer's routing rules. It looks at all pods, because they may no longer be
+// targets. Call it before the first round, and before Receive.
 func (n *Node) CloseLeftovers(ctx context.Context) (closed int, err error) {
 	if n.problem != nil {
 		return 0, nil //nolint:nilerr // a node without handover has no leftovers, and its problem is reported elsewhere
@@ -95,7 +97,7 @@ func (n *Node) CloseLeftovers(ctx context.Context) (closed int, err error) {
 				err = resetErr
 			}
 		}
-		return errors.Join(err, diag.Close())
+		return errors.Join(err, diag.Close(), lasthop.RemoveLeftovers(ns))
 	})
 	return closed, err
 }

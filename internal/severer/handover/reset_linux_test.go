@@ -5,6 +5,7 @@ import (
 	"net"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -96,7 +97,7 @@ func TestOpenRequestsShowWhetherAWriteCouldRunLate(t *testing.T) {
 func TestAWriteThatWasHandedOverOutlastsTheLimitOfSilence(t *testing.T) {
 	const get = "GET /list HTTP/1.1\r\nHost: web\r\n\r\n"
 	s := newScript(t)
-	s.order.MaxSilence, s.order.SparesWrites = RepeatCheckInterval, true
+	s.order.MaxSilence, s.order.SparesWrites = 250*time.Millisecond, true
 	writer, _ := s.keptAlive(podAddress)
 	writer.send(post)
 	receiver := s.handOver(post)

@@ -1,9 +1,9 @@
 package handover
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"time"
@@ -25,6 +25,9 @@ const (
 	clockSlack = time.Second
 	// uploadSlack is how much more data may arrive between listing a connection and taking it.
 	uploadSlack = 16 << 10
+	// dialTimeout limits an attempt to reach the receiver. lastDialTimeout does if the server has already lost the
+	// connection. It outlasts two lost SYNs.
+	dialTimeout, lastDialTimeout = 1500 * time.Millisecond, 4 * time.Second
 	// maxSurveyed limits the waiting connections that one round looks at.
 	maxSurveyed = 20000
 )
@@ -35,8 +38,8 @@ var errNotFollowed = errors.New("the severer doesn't follow the pod's connection
 type request struct {
 	sockets.Socket
 	httpflow.Boundary
-	// isRepeat is true if the request repeats a suspect. Only survey sets it.
-	isRepeat bool
+	// caller is the client's own connection. Only survey sets it.
+	caller Caller
 }
 
 // point returns the state in which the connection must still be when the severer takes it.
@@ -56,7 +59,7 @@ func (r request) hasMissedPackets() bool {
 // Prospect returns whether a round can save a connection. The socket needs its TCPInfo.
 func (n *Node) Prospect(uid types.UID, s sockets.Socket) (prospect Prospect) {
 	// Ignore the error here, because Round returns the same one.
-	if p, _ := n.findPod(uid); p != nil {
+	if p, _ := n.findPod(uid); p != nil && p.router.Find(s.Local, s.Remote) == nil {
 		var r request
 		p.withFlows(func(flows *httpflow.Table) { r, prospect = assessHandover(flows, s) })
 		if prospect == Waiting && p.isSuspect(r.Next.Fingerprint) {
@@ -93,7 +96,7 @@ func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 		return 0, err
 	}
 	defer p.roundMu.Unlock()
-	p.repeats.setOrder(o)
+	p.repeats.isReceiverLast.Store(o.IsReceiverLast)
 	requests, queues, err := p.survey(ctx, o)
 	if err != nil {
 		return 0, err
@@ -118,38 +121,81 @@ func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 // survey lists the pod's sockets. It returns the requests to hand over on accepted connections, the oldest first. It
 // also returns the accept queues from which requests can be taken.
 func (p *pod) survey(ctx context.Context, o Order) (requests []request, queues []*queue, err error) {
-	var all []sockets.Socket
-	read := readCounts{}
-	q := o.Pod.Narrow(sockets.Query{States: []sockets.State{sockets.Listen, sockets.Established, sockets.CloseWait}, WithTCPInfo: true})
-	err = p.diag.List(ctx, q, func(s sockets.Socket) error {
-		read.add(s)
-		// A connection has no inode until the server has accepted it.
-		if o.Receivers[s.Local.Port()].IsValid() && (s.ReadQueue > 0 || s.Inode == 0) && len(all) < maxSurveyed {
-			all = append(all, s)
+	waiting, byPort, err := p.listWaiting(ctx, o)
+	if err != nil || len(waiting) == 0 {
+		return nil, nil, err
+	}
+	// The question includes the requests that aren't due yet, so that their answers are cached when they are.
+	callers := make([]Caller, len(waiting))
+	for i, r := range waiting {
+		callers[i] = r.caller
+	}
+	for i, mayMove := range o.MayMove(ctx, callers) {
+		switch r, isDue := waiting[i], time.Since(waiting[i].Since) >= o.MinWait; {
+		case r.Inode == 0:
+			byPort[r.Local.Port()].addRequest(r, mayMove, isDue)
+		case mayMove && isDue:
+			requests = append(requests, r)
 		}
-		return nil
-	})
-	byPort := map[uint16]*queue{}
-	p.withFlows(func(flows *httpflow.Table) {
-		suspects := flows.Suspects(read.of)
-		for _, s := range all {
-			r, prospect := assessHandover(flows, s)
-			r.isRepeat = suspects.Include(r.Next.Fingerprint, o.IsReceiverLast)
-			if port := s.Local.Port(); s.State == sockets.Listen || s.Inode == 0 {
-				byPort[port] = cmp.Or(byPort[port], &queue{port: port, requests: map[uint64]httpflow.Request{}})
-				byPort[port].add(o, r, prospect)
-			} else if prospect == Waiting && !r.isRepeat && o.Pod.IsClient(s) && time.Since(r.Since) >= o.MinWait {
-				requests = append(requests, r)
-			}
-		}
-	})
+	}
 	for _, q := range byPort {
-		if q.isDue && !q.isBlocked && q.reachableRequests() > 0 {
+		if q.isDue && !q.isBlocked && (q.strays() == 0 || q.strays()+int(p.node.returnedCount.Load()) <= MaxReturned) {
 			queues = append(queues, q)
 		}
 	}
-	slices.SortFunc(requests, func(a, b request) int { return a.Since.Compare(b.Since) })
-	return requests, queues, err
+	return requests, queues, nil
+}
+
+// listWaiting returns the requests that can be handed over if their callers may move, the oldest first. It also returns
+// the accept queues, by port.
+func (p *pod) listWaiting(ctx context.Context, o Order) (waiting []request, byPort map[uint16]*queue, err error) {
+	var direct, relayed []sockets.Socket
+	read := readCounts{}
+	q := o.Pod.Narrow(sockets.Query{States: []sockets.State{sockets.Listen, sockets.Established, sockets.CloseWait}, WithTCPInfo: true})
+	err = p.diag.List(ctx, q, func(s sockets.Socket) error {
+		p.countRead(read, s)
+		// A connection has no inode until the server has accepted it.
+		switch {
+		case !o.Receivers[s.Local.Port()].IsValid(), s.ReadQueue == 0 && s.Inode != 0, len(direct) == maxSurveyed:
+		case p.router.Find(s.Local, s.Remote) == nil:
+			direct = append(direct, s)
+		case s.Inode == 0:
+			relayed = append(relayed, s)
+		}
+		return nil
+	})
+	byPort = map[uint16]*queue{}
+	queueOf := func(s sockets.Socket) *queue {
+		port := s.Local.Port()
+		if byPort[port] == nil {
+			byPort[port] = newQueue(port)
+		}
+		return byPort[port]
+	}
+	var suspects httpflow.Suspects
+	p.withFlows(func(flows *httpflow.Table) {
+		suspects = flows.Suspects(read.of)
+		for _, s := range direct {
+			r, prospect := assessHandover(flows, s)
+			r.caller = callerAt(s)
+			r.caller.IsForwarded = r.Next.IsForwarded
+			if s.State == sockets.Listen || s.Inode == 0 {
+				queueOf(s).add(o, r, prospect)
+			}
+			if prospect == Waiting && o.Pod.IsClient(s) && !suspects.Include(r.Next.Fingerprint, o.IsReceiverLast) {
+				waiting = append(waiting, r)
+			}
+		}
+	})
+	for _, s := range relayed {
+		back := p.findReturned(keyOf(s))
+		queueOf(s).addRelayed(s, back != nil)
+		if back != nil && back.isWaiting(s) && (len(suspects) == 0 || !suspects.Include(back.fingerprint(), o.IsReceiverLast)) {
+			waiting = append(waiting, request{s, httpflow.Boundary{Next: back.request, Since: back.since}, back.caller})
+		}
+	}
+	slices.SortFunc(waiting, func(a, b request) int { return a.Since.Compare(b.Since) })
+	return waiting, byPort, err
 }
 
 // beginRequest starts the handover of a connection that the server has accepted. It returns false if it gets no slot,
@@ -170,7 +216,8 @@ func (p *pod) beginRequest(o Order, r request) bool {
 		x, err := p.takeRequest(o, r, old, slot)
 		p.noteResult(err)
 		if err == nil {
-			p.relay(old.lifetimes, o, x, r.Next)
+			p.reportTaken(o, keyOf(r.Socket))
+			x.relay(old.lifetimes, r.Next)
 		} else if errors.Is(err, takeover.ErrTorn) {
 			o.OnTaken()
 			o.OnEnd(err)
@@ -179,26 +226,20 @@ func (p *pod) beginRequest(o Order, r request) bool {
 	return true
 }
 
-// relay passes a taken request to its receiver.
-func (p *pod) relay(lifetime lifetimes, o Order, x *exchange, r httpflow.Request) {
-	p.reportTaken(o, x.client)
-	x.relay(lifetime, r)
-}
-
 // reportTaken calls o.OnTaken. The receiver's answer leaves through this pod's interface, so reportTaken also tells the
 // counter not to count it as this pod's answer.
-func (p *pod) reportTaken(o Order, client net.Conn) {
-	p.node.counter.Ignore(addressOf(client.LocalAddr()), addressOf(client.RemoteAddr()))
+func (p *pod) reportTaken(o Order, k httpflow.Key) {
+	p.disown(k)
+	p.node.counter.Ignore(k.Local, k.Remote)
 	o.OnTaken()
 }
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.
 func (p *pod) takeRequest(o Order, r request, old serverConnection, slot *slot) (*exchange, error) {
-	receiver, err := p.dialReceiver(o.Receivers[r.Local.Port()])
+	receiver, err := p.dialReceiver(o, r.caller, dialTimeout)
 	if err != nil {
 		return nil, err
 	}
-	slot.concealSockets(cookieOf(receiver))
 	client, unread, err := p.take(r.Socket, old, r.point(slot.bytes), slot)
 	if err != nil {
 		return nil, errors.Join(err, receiver.Close())
@@ -206,4 +247,16 @@ func (p *pod) takeRequest(o Order, r request, old serverConnection, slot *slot) 
 	x := newExchange(o, client)
 	x.server, x.unread = receiver, unread
 	return x, nil
+}
+
+// dialReceiver connects to the receiver from a caller's address. Closing the connection resets it.
+func (p *pod) dialReceiver(o Order, c Caller, timeout time.Duration) (*net.TCPConn, error) {
+	ctx, cancel := context.WithTimeout(p.lifetime, timeout)
+	defer cancel()
+	conn, err := o.Dial(ctx, c.Remote.Addr(), c.Local.Port())
+	if err != nil {
+		return nil, fmt.Errorf("the severer can't reach the receiver, so it hands nothing over: %w", err)
+	}
+	_ = conn.SetLinger(0) // the relay notices a closed connection
+	return conn, nil
 }

@@ -17,7 +17,7 @@ const MaxStandstill = 2 * time.Second
 var errStandstill = fmt.Errorf("the severer can't take the connections, or already relays %d requests", MaxRelays)
 
 // slot reserves a share of the node's limits (MaxRelays and maxUnreadBytes) for relaying one connection. It also
-// keeps the node's watchdog armed, and the pod's network alive.
+// keeps the node's watchdog armed.
 type slot struct {
 	pod *pod
 	// cookie is that of the server's socket, or 0 for a connection from the accept queue.
@@ -26,26 +26,33 @@ type slot struct {
 	bytes int
 	// owned has the cookies of the sockets that Conceal hides for this slot.
 	owned []uint64
+	// keepsNetwork is true if the connection to the client passes through the pod's network: see lingering.
+	keepsNetwork bool
 }
 
-// takeSlot returns nil if the node is at a limit, or the connection has a slot already.
+// takeSlot returns the slot for a connection of one of the pod's clients. It returns nil if the node is at a limit, or the
+// connection has a slot already.
 func (p *pod) takeSlot(cookie uint64, bytes int) *slot {
+	return p.reserve(&slot{pod: p, cookie: cookie, bytes: bytes, keepsNetwork: true})
+}
+
+func (p *pod) reserve(s *slot) *slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.busy[cookie] || !p.node.slots.TryAcquire(1) {
+	if p.busy[s.cookie] || !p.node.slots.TryAcquire(1) {
 		return nil
 	}
-	if !p.node.unreadBytes.TryAcquire(int64(bytes)) {
+	if !p.node.unreadBytes.TryAcquire(int64(s.bytes)) {
 		p.node.slots.Release(1)
 		return nil
 	}
 	p.node.watchdog.Hold()
-	if p.relays == 0 {
+	if s.keepsNetwork {
 		p.lingering.begin()
 	}
 	p.relays++
-	p.busy[cookie] = cookie != 0
-	return &slot{pod: p, cookie: cookie, bytes: bytes}
+	p.busy[s.cookie] = s.cookie != 0
+	return s
 }
 
 // concealSockets makes Conceal hide some sockets, until maxListAge after the slot is released.
@@ -61,7 +68,7 @@ func (s *slot) release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.relays--
-	if p.relays == 0 {
+	if s.keepsNetwork {
 		p.lingering.end()
 	}
 	p.node.watchdog.Release()

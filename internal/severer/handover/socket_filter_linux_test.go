@@ -197,11 +197,14 @@ func TestEachRequestRunsOnceWhileBusyClientsAreDrained(t *testing.T) {
 		})
 	}
 	defer clients.Wait()
-	n.await("the last answer", func() bool {
-		_, err := node.Drain(t.Context(), order, node.clients(t))
-		n.must(err)
-		return finished.Load() == clientCount
-	})
+	// Each wait has its own time limit, because an emulated machine needs about a minute for all requests.
+	for wanted := 100; finished.Load() < clientCount; wanted += 100 {
+		n.await("more answers", func() bool {
+			_, err := node.Drain(t.Context(), order, node.clients(t))
+			n.must(err)
+			return finished.Load() == clientCount || wanted < *posts && int(sent.Load()) >= wanted
+		})
+	}
 	text, err := os.ReadFile(log)
 	runs := slices.Sorted(strings.Lines(string(text)))
 	if distinct := len(slices.Compact(runs)); len(runs) != distinct || distinct != int(sent.Load()) {

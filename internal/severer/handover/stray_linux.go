@@ -3,103 +3,105 @@ package handover
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"io"
 	"net"
 	"net/netip"
-	"slices"
+	"os"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// strayWait is how long the severer waits for the first byte on a connection that it has taken from the accept queue.
-// It then waits as long for the rest of the request's head.
-const strayWait = 5 * time.Second
+const (
+	// strayWait is how long the severer waits for a client's first byte on a connection that it has taken from the accept
+	// queue. It then waits as long for the rest of the request's head.
+	strayWait = 5 * time.Second
+	// ownCallerWait replaces strayWait for observers and for the pod's own programs, which may speak any protocol.
+	ownCallerWait = 100 * time.Millisecond
+)
 
-// mayPipeBack reports whether the severer may connect a caller back to the server. The server then sees the pod's own
-// address instead of the caller's, and some servers trust that address. So only the pod itself and trusted observers
-// qualify.
-func (o Order) mayPipeBack(caller netip.Addr) bool {
-	caller = caller.Unmap().WithZone("")
-	return caller.IsLoopback() || slices.Contains(o.Pod.Addresses, caller) || o.TrustedObservers[caller]
+// taken is a connection that its server has lost before the severer had another server for it.
+type taken struct {
+	*exchange
+	lifetimes
+	pod    *pod
+	slot   *slot
+	caller Caller
+	// request is zero until its head is known, and for other protocols. since is when it arrived.
+	request httpflow.Request
+	since   time.Time
 }
 
-// routeStray finds a server for a stray: a connection that the dequeuer had to accept to reach a request behind it. A
-// stray comes from an observer or from the pod itself, or is half-closed, silent or a repeat, or has arrived after the
-// survey. It gets a reset if it may go neither back to this pod nor to a receiver.
-func (d *dequeuer) routeStray(listener serverSocket, x *exchange, slot *slot) {
-	defer func() { _ = x.client.Close() }() // a relay has closed it already
-	switch remote := addressOf(x.client.RemoteAddr()); {
-	case d.order.mayPipeBack(remote.Addr()):
-		d.pipeBackToServer(listener, x, slot)
-	case d.order.Pod.IsClient(sockets.Socket{Remote: remote}):
-		d.handOverStray(listener, x, slot)
+// routeStray finds a server for a stray: a connection that the dequeuer has accepted without knowing its request. A stray
+// is a monitor's or the pod's own, or is half-closed, silent or a repeat, or has arrived after the survey.
+//
+// Handing it over needs no proof: the server has never had the connection, so its first byte begins a request.
+func (t *taken) routeStray(o Order) {
+	isClient, wait := o.Pod.IsClient(sockets.Socket{Remote: t.caller.Remote}), ownCallerWait
+	if isClient {
+		wait = strayWait
+	}
+	first := make([]byte, 1)
+	n, err := readWithin(t.client, first, wait)
+	t.unread = first[:n]
+	switch {
+	case n == 0 && (isClient || !errors.Is(err, os.ErrDeadlineExceeded)):
+		closeGently(t.client)
+	case !t.readRequest(wait):
+	case isClient && t.mayMove(o):
+		t.handOver(o)
+	default:
+		t.returnToPod(o)
 	}
 }
 
-// pipeBackToServer pipes a stray to the server that it was meant for, because the kernel can't put it back into the
-// accept queue. The server sees a new connection from the pod's own address.
-func (d *dequeuer) pipeBackToServer(listener serverSocket, x *exchange, slot *slot) {
-	var err error
-	if x.server, err = d.dial(addressOf(x.client.LocalAddr()), lastDialTimeout); err != nil {
+// handOver passes a request from the accept queue to the receiver, or else returns it.
+func (t *taken) handOver(o Order) {
+	if t.server == nil && !t.dialReceiver(o) {
+		t.returnToPod(o)
 		return
 	}
-	slot.concealSockets(cookieOf(x.server))
-	x.pipe(listener.relays)
+	t.pod.noteResult(nil)
+	t.pod.reportTaken(o, t.caller.key())
+	t.relay(t.lifetimes, t.request)
 }
 
-// handOverStray hands over the first request of a stray, if any pod can answer that request. This needs no proof: the
-// server has never had the connection, so its first byte begins a request.
-func (d *dequeuer) handOverStray(listener serverSocket, x *exchange, slot *slot) {
-	x.unread = make([]byte, 1)
-	if n, _ := readWithin(x.client, x.unread, strayWait); n == 0 {
-		closeGently(x.client)
-		return
-	}
-	r, err := x.readFirstRequest(d.names, strayWait)
-	if err != nil || r.Kind != httpflow.ForService {
-		return
-	}
-	receiver := d.order.Receivers[d.queue.port]
-	if d.isRepeat(x) {
-		receiver = d.delayRepeat(listener, x)
-	}
-	if receiver.IsValid() {
-		d.reportTaken(d.order, x.client)
-		d.dialAndRelay(listener.lifetimes, x, r, receiver, slot)
-	}
-}
-
-// delayRepeat is awaitTurn for a stray. It needs one of heldSlots, so that repeats can't use up the node's relays.
-func (d *dequeuer) delayRepeat(listener serverSocket, x *exchange) (receiver netip.AddrPort) {
-	if d.order.OnRepeat != nil {
-		onEnd := d.order.OnRepeat()
-		defer func() { onEnd(receiver.IsValid()) }()
-	}
-	if !d.node.heldSlots.TryAcquire(1) {
-		return netip.AddrPort{}
-	}
-	defer d.node.heldSlots.Release(1)
-	return d.awaitTurn(listener.lifetimes, x, d.queue.port)
-}
-
-// readFirstRequest reads and parses the head of a request whose first bytes are in x.unread. It appends all further
-// bytes that it reads to x.unread, so that the receiver gets them too.
-func (x *exchange) readFirstRequest(pod httpflow.Names, timeout time.Duration) (httpflow.Request, error) {
-	if err := x.client.SetReadDeadline(time.Now().Add(timeout)); err != nil {
-		return httpflow.Request{}, err
-	}
-	read := bytes.NewBuffer(bytes.Clone(x.unread))
-	head, err := readHead(bufio.NewReader(io.MultiReader(bytes.NewReader(x.unread), io.TeeReader(x.client, read))))
+// dialReceiver sets t.server, and reports whether it could.
+func (t *taken) dialReceiver(o Order) bool {
+	conn, err := t.pod.dialReceiver(o, t.caller, lastDialTimeout)
 	if err != nil {
-		return httpflow.Request{}, err
+		t.pod.noteResult(err)
+		return false
 	}
-	if err := x.client.SetReadDeadline(time.Time{}); err != nil {
-		return httpflow.Request{}, err
+	t.server = conn
+	return true
+}
+
+// mayMove reports whether the request may go to the order's receiver.
+func (t *taken) mayMove(o Order) bool {
+	return t.request.Kind == httpflow.ForService && o.Receivers[t.caller.Local.Port()].IsValid() &&
+		o.MayMove(t.pod.lifetime, []Caller{t.caller})[0] && !t.isRepeat()
+}
+
+// readRequest reads the head that begins in t.unread, and sets t.request if that is plain HTTP/1.x. It appends all
+// further bytes that it reads to t.unread. It returns false if the client has reset the connection.
+func (t *taken) readRequest(timeout time.Duration) bool {
+	t.since = time.Now()
+	if len(t.unread) > 0 && t.unread[0] >= 'A' && t.unread[0] <= 'Z' {
+		_ = t.client.SetReadDeadline(t.since.Add(timeout)) // the read fails, too, if the connection is closed
+		read := bytes.NewBuffer(bytes.Clone(t.unread))
+		head, err := readHead(bufio.NewReader(io.MultiReader(bytes.NewReader(t.unread), io.TeeReader(t.client, read))))
+		t.unread = read.Bytes()
+		if isReset(err) {
+			return false
+		} else if err == nil {
+			t.request, _ = httpflow.ParseRequest(head) // it stays zero after an error
+			t.caller.IsForwarded = t.request.IsForwarded
+		}
 	}
-	x.unread = read.Bytes()
-	return httpflow.ParseRequest(head, pod)
+	return t.client.SetReadDeadline(time.Time{}) == nil
 }
 
 func addressOf(a net.Addr) netip.AddrPort {

@@ -9,7 +9,7 @@
 // A connection loses its proof for good if a needed packet is missing, or a message is ambiguous.
 //
 // The package also tells which requests may have blocked a pod: see Suspects. For that, it keeps a hash of each request.
-// It does no I/O.
+// It tells which addresses send the requests of users: see Table.UserCallers. It does no I/O.
 package httpflow
 
 import (
@@ -46,6 +46,8 @@ type Boundary struct {
 	// IsClientSending is true if more data may arrive before the next answer ends, because a request is incomplete, or
 	// the client pipelines.
 	IsClientSending bool
+	// IsForwarded is that of the latest request, with or without a response.
+	IsForwarded bool
 	// HasLogin is true once the server has answered a login with NTLM or Negotiate. Another pod wouldn't know the client.
 	HasLogin bool
 	// Received counts the client's bytes, also beyond the boundary. ReceivedAt is when the last of them were seen.
@@ -84,11 +86,11 @@ func (f *flow) boundary() Boundary {
 }
 
 // add adds a segment with data. It returns false if the proof is lost.
-func (f *flow) add(s Segment, pod Names, h *history, now time.Time) (ok bool) {
+func (f *flow) add(s Segment, h *history, c callers, now time.Time) (ok bool) {
 	if s.IsOutgoing {
 		ok = f.out.add(s.Seq, s.Data, func(head []byte) (int64, bool, bool) { return f.addResponse(head, h, now) })
 	} else {
-		ok = f.addFromClient(s, pod, now)
+		ok = f.addFromClient(s, c, now)
 	}
 	// Each request that has ended pairs with a response that has ended. The last such pair is the new boundary.
 	if n := min(len(f.in.ends), len(f.out.ends)); n > 0 {
@@ -98,9 +100,16 @@ func (f *flow) add(s Segment, pod Names, h *history, now time.Time) (ok bool) {
 	return ok
 }
 
-func (f *flow) addFromClient(s Segment, pod Names, now time.Time) (ok bool) {
+// addFromClient notes each request in c, unless that is nil.
+func (f *flow) addFromClient(s Segment, c callers, now time.Time) (ok bool) {
 	f.last.ReceivedAt = now
-	ok = f.in.add(s.Seq, s.Data, func(head []byte) (int64, bool, bool) { return f.addRequest(head, pod, now) })
+	ok = f.in.add(s.Seq, s.Data, func(head []byte) (int64, bool, bool) {
+		r, ok := f.addRequest(head, now)
+		if c != nil && !s.IsRelayed {
+			c.note(s.Key, r, now)
+		}
+		return r.BodyLength, false, ok
+	})
 	f.completeFingerprint()
 	return ok
 }
@@ -112,15 +121,16 @@ func (f *flow) completeFingerprint() {
 	}
 }
 
-func (f *flow) addRequest(head []byte, pod Names, now time.Time) (bodyLength int64, isInterim, ok bool) {
+func (f *flow) addRequest(head []byte, now time.Time) (_ Request, ok bool) {
 	f.completeFingerprint()
 	f.body.begin()
-	r, err := ParseRequest(head, pod)
+	r, err := ParseRequest(head)
+	f.last.IsForwarded = r.IsForwarded
 	f.unanswered = append(f.unanswered, r)
 	if len(f.unanswered) == 1 {
 		f.last.Since = now
 	}
-	return r.BodyLength, false, err == nil && len(f.unanswered) <= maxPipelined
+	return r, err == nil && len(f.unanswered) <= maxPipelined
 }
 
 func (f *flow) addResponse(head []byte, h *history, now time.Time) (bodyLength int64, isInterim, ok bool) {

@@ -32,7 +32,7 @@ type wire struct {
 const firstSeq = math.MaxUint32 - 10
 
 func newWire(budget Budget) wire {
-	w := wire{NewTable(nil, &budget), map[bool]int{}}
+	w := wire{NewTable(&budget), map[bool]int{}}
 	w.Add(Segment{Key: testKey, IsOutgoing: true, Flags: FlagSYN | FlagACK, Seq: firstSeq - 1, Ack: firstSeq}, time.Time{})
 	return w
 }
@@ -109,21 +109,19 @@ func TestOnlyTheEndOfAWholeExchangeIsABoundary(t *testing.T) {
 	}
 }
 
-func TestRequestsAboutThePodStayWithIt(t *testing.T) {
+func TestMonitorsAreKnownByTheirUserAgent(t *testing.T) {
+	const scrape = "GET /metrics HTTP/1.1\r\nHost: 10.0.0.1:80\r\nUser-Agent: "
 	for head, want := range map[string]Kind{
-		"GET /metrics HTTP/1.1\r\nHost: 10.0.0.1:80":                 ForPod,
-		"OPTIONS / HTTP/1.0":                                         ForPod,
-		post + "Upgrade: websocket":                                  ForService,
-		"GET / HTTP/1.1\r\nHost: web\r\nUser-Agent: kube-probe/1.36": Probe,
-		"POST / HTTP/1.1\r\nHost: 10.0.0.1:80":                       ForPod,
-		"PUT / HTTP/1.1\r\nHost: DB-0.db.shop":                       ForPod,
-		"PUT / HTTP/1.1\r\nHost: 10-0-0-1.shop.pod":                  ForPod,
-		"GET / HTTP/1.1\r\nHost: web\r\nUser-Agent: Envoy/HC":        ForPod,
-		"GET / HTTP/1.1\r\nHost: db-0.example.com":                   ForService,
-		"GET / HTTP/1.1\r\nHost: 10.0.0.17":                          ForService,
-		"GET / HTTP/1.1\r\nHost: 10.96.0.7":                          ForService,
+		"OPTIONS / HTTP/1.0":        FromMonitor,
+		scrape + "kube-probe/1.36":  FromMonitor,
+		scrape + "Envoy/HC":         FromMonitor,
+		scrape + "Prometheus/3.5.0": FromMonitor,
+		scrape + "curl/8.5.0":       ForService,
+		post + "User-Agent: Prometheus/3.5.0\r\nContent-Length: 9": ForService,
+		post + "Upgrade: websocket":                                ForService,
+		"PUT / HTTP/1.1\r\nHost: db-0.db.shop":                     ForService,
 	} {
-		if r, err := ParseRequest([]byte(head+"\r\n\r\n"), NamesOf("db-0.db", []netip.Addr{testKey.Local.Addr()})); r.Kind != want {
+		if r, err := ParseRequest([]byte(head + "\r\n\r\n")); r.Kind != want {
 			t.Errorf("%q has the kind %d (%v), want %d", head, r.Kind, err, want)
 		}
 	}

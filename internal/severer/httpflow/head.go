@@ -5,8 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
-	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -26,19 +24,22 @@ const (
 // ErrNotPlain replaces the errors of net/http, because those quote the message.
 var ErrNotPlain = errors.New("not an unambiguous HTTP/1.x message")
 
-// Kind says which pods can answer a request.
+// Kind says whether a request is about the pod that gets it.
 type Kind uint8
 
 // The kinds of requests.
 const (
-	// ForService is an ordinary request. Every pod of the Service can answer it. It may offer an upgrade.
+	// ForService is an ordinary request. It may offer an upgrade.
 	ForService Kind = iota + 1
-	// ForPod is a request that only this pod can answer. It is a health check of Envoy, or its Host is empty or names
-	// the pod itself, as in a scrape of metrics.
-	ForPod
-	// Probe has the User-Agent of the kubelet's probes. Any client can send that header.
-	Probe
+	// FromMonitor is a probe, a health check or a scrape of metrics, so it asks about this very pod.
+	FromMonitor
 )
+
+// monitors has the prefixes of their User-Agents.
+var monitors = []string{"kube-probe/", "Envoy/HC", "Prometheus/", "ELB-HealthChecker/", "GoogleHC/", "Consul Health Check"}
+
+// forwardingHeaders are those that a gateway adds.
+var forwardingHeaders = []string{"X-Forwarded-For", "X-Forwarded-Proto", "X-Forwarded-Host", "Forwarded"}
 
 // Request is what the head of a request says about its handling. It holds none of the client's data.
 type Request struct {
@@ -51,8 +52,10 @@ type Request struct {
 	// OpensWebSocket is true if the upgrade is no mere offer, because the client fails without it.
 	OpensWebSocket bool
 	// MayWrite is false for GET and HEAD, which change nothing (RFC 9110, section 9.2.1).
-	MayWrite                        bool
-	isHead, expectsContinue, logsIn bool
+	MayWrite bool
+	// IsForwarded is true if the request has a header that a gateway adds, such as X-Forwarded-For.
+	IsForwarded                                bool
+	isHead, expectsContinue, logsIn, hasCookie bool
 }
 
 // Response is what the head of a response says about its handling.
@@ -68,8 +71,8 @@ type Response struct {
 
 var readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
 
-// ParseRequest parses the head of a request to a pod.
-func ParseRequest(head []byte, pod Names) (Request, error) {
+// ParseRequest parses the head of a request.
+func ParseRequest(head []byte) (Request, error) {
 	in := readers.Get().(*bufio.Reader)
 	defer readers.Put(in)
 	in.Reset(bytes.NewReader(head))
@@ -78,10 +81,12 @@ func ParseRequest(head []byte, pod Names) (Request, error) {
 		return Request{}, ErrNotPlain
 	}
 	return Request{
-		BodyLength: r.ContentLength, Kind: kindOf(r, pod), OffersH2C: slices.Equal(r.Header["Upgrade"], []string{"h2c"}),
+		BodyLength: r.ContentLength, Kind: kindOf(r), OffersH2C: slices.Equal(r.Header["Upgrade"], []string{"h2c"}),
 		Fingerprint:    fingerprintOfHead(r),
 		OpensWebSocket: strings.EqualFold(r.Header.Get("Upgrade"), "websocket"),
 		MayWrite:       r.Method != http.MethodGet && r.Method != http.MethodHead,
+		IsForwarded:    slices.ContainsFunc(forwardingHeaders, func(name string) bool { return r.Header[name] != nil }),
+		hasCookie:      r.Header["Cookie"] != nil,
 		isHead:         r.Method == http.MethodHead, expectsContinue: r.Header["Expect"] != nil,
 		logsIn: slices.ContainsFunc(r.Header["Authorization"], logsConnectionIn) || slices.ContainsFunc(r.Header["Proxy-Authorization"], logsConnectionIn),
 	}, nil
@@ -93,32 +98,12 @@ func logsConnectionIn(credentials string) bool {
 	return strings.EqualFold(scheme, "NTLM") || strings.EqualFold(scheme, "Negotiate")
 }
 
-// Names has the values of Host that mean one pod: its addresses, and the first labels of its DNS names.
-type Names []string
-
-// NamesOf returns the names of a pod. dnsName is the pod's hostname with its subdomain, or empty. The hostname alone
-// isn't among the names, because a Service could have the same name.
-func NamesOf(dnsName string, addresses []netip.Addr) Names {
-	names := Names{dnsName, ""} // health checks of proxies have no Host
-	for _, a := range addresses {
-		names = append(names, a.String(), strings.NewReplacer(".", "-", ":", "-").Replace(a.String()))
-	}
-	return names
-}
-
-func (n Names) include(host string) bool {
-	return slices.ContainsFunc(n, func(name string) bool {
-		rest, isPrefix := strings.CutPrefix(host, name)
-		return isPrefix && (rest == "" || rest[0] == '.')
-	})
-}
-
-func kindOf(r *http.Request, pod Names) Kind {
-	switch host := strings.ToLower((&url.URL{Host: r.Host}).Hostname()); {
-	case strings.HasPrefix(r.UserAgent(), "kube-probe/"):
-		return Probe
-	case pod.include(host), r.UserAgent() == "Envoy/HC":
-		return ForPod
+// kindOf takes a request without Host for a monitor's, because the health checks of some proxies have none. A known
+// User-Agent counts only without a body: Prometheus also sends samples and alerts.
+func kindOf(r *http.Request) Kind {
+	agent := r.UserAgent()
+	if r.Host == "" || r.ContentLength == 0 && slices.ContainsFunc(monitors, func(prefix string) bool { return strings.HasPrefix(agent, prefix) }) {
+		return FromMonitor
 	}
 	return ForService
 }

@@ -27,6 +27,8 @@ type Segment struct {
 	Flags      uint8
 	Seq, Ack   uint32
 	Data       []byte
+	// IsRelayed is true if the severer has made the connection. Its request says nothing about the pod's own callers.
+	IsRelayed bool
 }
 
 // ParseSegment parses an IP packet without copying it. It refuses fragments, and IPv6 extension headers other than that

@@ -67,7 +67,7 @@ type testConn struct {
 }
 
 func newTestPod() *testPod {
-	return &testPod{Table: NewTable(nil, new(Budget(1<<20))), now: time.Unix(1000, 0), read: map[Key]uint64{}}
+	return &testPod{Table: NewTable(new(Budget(1 << 20))), now: time.Unix(1000, 0), read: map[Key]uint64{}}
 }
 
 func (p *testPod) receives(request string) testConn {

@@ -13,14 +13,14 @@ type Budget int
 // one lock.
 type Table struct {
 	flows   map[Key]*flow
-	pod     Names
+	callers callers
 	budget  *Budget
 	history history
 }
 
 // NewTable returns an empty table.
-func NewTable(pod Names, budget *Budget) *Table {
-	return &Table{flows: map[Key]*flow{}, pod: pod, budget: budget}
+func NewTable(budget *Budget) *Table {
+	return &Table{flows: map[Key]*flow{}, callers: callers{}, budget: budget}
 }
 
 // Add adds a segment that the pod has sent or received.
@@ -46,7 +46,7 @@ func (t *Table) Add(s Segment, now time.Time) {
 // addData returns false if the proof is lost.
 func (t *Table) addData(f *flow, s Segment, now time.Time) bool {
 	before := f.size()
-	ok := f.add(s, t.pod, &t.history, now)
+	ok := f.add(s, &t.history, t.callers, now)
 	*t.budget -= f.size() - before
 	return ok && *t.budget >= 0
 }

@@ -32,12 +32,12 @@ type Obstacle string
 
 // The obstacles. They are label values of a metric.
 const (
-	// OtherService means that the client may have come through a Service that still has the pod.
+	// PickedPod means that the caller has connected to the pod's own address, or that no node can tell.
+	PickedPod Obstacle = "pickedPod"
+	// OtherService means that such a caller may belong to another Service, which still has the pod.
 	OtherService    Obstacle = "otherService"
 	SessionAffinity Obstacle = "sessionAffinity"
-	// PodDNSName means that the client may have chosen this pod by its name, which no longer resolves.
-	PodDNSName Obstacle = "podDNSName"
-	NoReadyPod Obstacle = "noReadyPod"
+	NoReadyPod      Obstacle = "noReadyPod"
 	// FewReadyPods means that the pod is unready, and so are too many of its peers. The others would be overloaded.
 	FewReadyPods Obstacle = "fewReadyPods"
 )
@@ -53,10 +53,10 @@ type membership struct {
 	isForeign bool
 	// hasReportedAffinity is true if the Presence's status lists the Service's affinity: see Tracker.Affinities.
 	hasReportedAffinity bool
-	// isRouted is the current state. wasRouted is true if clients could arrive since the previous scan, except in the
-	// moment since the last update.
-	isRouted, wasRouted bool
+	isRouted            bool
 	cause               Cause
+	// joinedAt is zero if the pod was in the Service when the Tracker first saw it.
+	joinedAt time.Time
 	// leftAt is when the membership got its cause. returnedAt is when the pod last became ready again.
 	leftAt, returnedAt time.Time
 	// steadyAt has the peers that have been ready, and from when their readiness counts as steady.
@@ -77,9 +77,8 @@ func (m *membership) update(now time.Time, pod *corev1.Pod) {
 		*m = membership{isRemoved: true}
 		return
 	}
-	m.PortName = all[i].PortName
+	m.PortName, m.frontend = all[i].PortName, all[i].frontend
 	m.setPeers(now, all[i].Peers)
-	m.wasRouted = m.wasRouted || m.isRouted
 	_, m.isRouted = m.service.Find(pod)
 	cause := causeOf(pod, m.service)
 	switch {
@@ -181,7 +180,7 @@ func (m *membership) findObstacle(now time.Time, pod *corev1.Pod, settings Setti
 	case hasOwnAffinity, m.hasReportedAffinity:
 		return SessionAffinity
 	case pods.ServiceGivesDNSName(m.service.Service, pod) && !settings.ignores(m):
-		return PodDNSName
+		return PickedPod
 	case m.cause == Unready && steady < needed:
 		return FewReadyPods
 	}

@@ -1,5 +1,6 @@
 // Package routes reads from the EndpointSlices which Services route to a pod, and where its clients would go instead.
-// A Tracker also decides which connections follow, after Kubernetes has taken the pod out of a Service.
+// Callers says which of these Services a connection is a client of. A Tracker decides which connections follow, after
+// Kubernetes has taken the pod out of a Service.
 //
 // The package does no I/O, and doesn't decide which pods are in a Service.
 package routes
@@ -28,6 +29,7 @@ type Service struct {
 
 // Route is one TCP port of a Service, as one pod sees it.
 type Route struct {
+	Service string
 	// PortName is the name of the Service's port. Port is the pod's port, or 0 if it has none for this route.
 	PortName string
 	Port     uint16
@@ -36,11 +38,14 @@ type Route struct {
 	Peers map[types.UID]Peer
 	// isNodeLocal is true if the Service has a traffic policy Local.
 	isNodeLocal bool
+	isHeadless  bool
+	frontend    frontend
 }
 
 // Peer is another pod's endpoint.
 type Peer struct {
 	Address               netip.AddrPort
+	Node                  string
 	IsReady, IsOnSameNode bool
 	// nodeHint and zoneHint say whether proxies prefer the peer for the clients of this pod.
 	nodeHint, zoneHint hint
@@ -98,7 +103,10 @@ func (s Service) Routes(pod *corev1.Pod) (all []Route) {
 		if port.Protocol != "" && port.Protocol != corev1.ProtocolTCP {
 			continue
 		}
-		r := Route{PortName: port.Name, Peers: map[types.UID]Peer{}, isNodeLocal: pods.HasLocalTrafficPolicy(s.Service)}
+		r := Route{
+			Service: s.Name, PortName: port.Name, Peers: map[types.UID]Peer{}, frontend: frontendOf(s.Service, port),
+			isNodeLocal: pods.HasLocalTrafficPolicy(s.Service), isHeadless: s.Spec.ClusterIP == corev1.ClusterIPNone,
+		}
 		r.Port, _ = pods.TCPTargetPort(port, pod)
 		for i := range s.Slices {
 			r.addEndpoints(&s.Slices[i], pod, zones)
@@ -149,6 +157,7 @@ func (r *Route) addEndpoints(slice *discoveryv1.EndpointSlice, pod *corev1.Pod, 
 			hints := ptr.Deref(e.Hints, discoveryv1.EndpointHints{})
 			r.Peers[id] = Peer{
 				Address:      netip.AddrPortFrom(address, port),
+				Node:         ptr.Deref(e.NodeName, ""),
 				IsReady:      ptr.Deref(e.Conditions.Ready, true) && ptr.Deref(e.Conditions.Serving, true),
 				IsOnSameNode: ptr.Deref(e.NodeName, "") == pod.Spec.NodeName,
 				nodeHint:     hintOf(hints.ForNodes, []discoveryv1.ForNode{{Name: pod.Spec.NodeName}}),
@@ -190,24 +199,15 @@ func (r *Route) chosenPeers() map[types.UID]netip.AddrPort {
 	return ready
 }
 
-// Receivers returns an endpoint that may get the requests to each port of a pod. If only is set, no other pod may.
+// Receiver returns a peer that may get the requests of this route's clients. If only is set, no other pod may.
 //
-// A connection doesn't show which Service its client has used. So all routes to the port must choose the peer.
-func Receivers(all []Route, only types.UID) map[uint16]netip.AddrPort {
-	byPort := map[uint16]map[types.UID]netip.AddrPort{}
-	for _, r := range all {
-		ready := r.chosenPeers()
-		before, isShared := byPort[r.Port]
-		maps.DeleteFunc(ready, func(id types.UID, address netip.AddrPort) bool {
-			return only != "" && id != only || isShared && before[id].Port() != address.Port()
-		})
-		byPort[r.Port] = ready
-	}
-	receivers := map[uint16]netip.AddrPort{}
-	for port, ready := range byPort {
-		if port != 0 && len(ready) > 0 {
-			receivers[port] = slices.MinFunc(slices.Collect(maps.Values(ready)), netip.AddrPort.Compare)
+// The peer must serve the route on the same port. A NetworkPolicy could otherwise refuse the client there.
+func (r *Route) Receiver(only types.UID) (_ Peer, exists bool) {
+	var lowest Peer
+	for id, address := range r.chosenPeers() {
+		if (only == "" || id == only) && address.Port() == r.Port && (!exists || address.Compare(lowest.Address) < 0) {
+			lowest, exists = r.Peers[id], true
 		}
 	}
-	return receivers
+	return lowest, exists
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
-	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 )
 
 const (
@@ -34,6 +34,7 @@ type Settings struct {
 	// Service is servers.service, or empty.
 	Service    string
 	MinHealthy intstr.IntOrString
+	Callers    Callers
 	// CloseAfter is nil if no connection may be closed.
 	CloseAfter *time.Duration
 	// IgnoresOtherServices is followEndpoints.ignoreOtherServices.
@@ -47,13 +48,8 @@ func (s Settings) ignores(m *membership) bool {
 
 // Tracker decides which connections of one pod follow its EndpointSlices. The zero value is ready to use.
 //
-// The client's node replaces the Service's address, so a connection doesn't show which Service it came through. But it
-// can only have come through one that routed to the pod when it began. These are the connection's origins. So the
-// caller scans the connections whenever the pod joins or leaves a Service. A connection moves only if the pod has left
-// all of its origins.
-//
-// A connection from the address and port of one that was just reset has that one's origins. The client's node still
-// tracks the old connection, and sends the new one to the same pod without looking at the Service.
+// A connection moves if the pod has left all Services that it is a client of. A pinned caller is never drained. With
+// CloseAfter, it counts as a client of all Services of its port, and gets its reset.
 type Tracker struct {
 	// ProxyDelay is for the caller to set before the first Update. Zero means the default.
 	ProxyDelay time.Duration
@@ -64,53 +60,35 @@ type Tracker struct {
 
 	pod         *corev1.Pod
 	memberships []*membership
-	// origins has the connections of the last scan, by socket cookie.
-	origins   map[uint64]origins
+	// arrivals has the connections of the last scan, by socket cookie.
+	arrivals  map[uint64]arrival
 	scannedAt time.Time
+	// partialSince is zero unless the last scan has missed connections. These may be as old as that time.
+	partialSince time.Time
 	// hasLeftClients is true if the last scan found a client of a Service that the pod has left.
 	hasLeftClients bool
-	// resets has the connections that were reset within returnTime.
-	resets map[flow]recentReset
+	// resets has the connections that were reset within returnTime. Their keys have no cookie.
+	resets map[origin.Flow]recentReset
 }
 
-// Conn is a client's connection to the pod.
-type Conn struct {
-	// Cookie identifies the socket.
-	Cookie uint64
-	Remote netip.AddrPort
-	// Port is the pod's port.
-	Port uint16
-}
-
-// flow is what connection tracking knows a connection by.
-type flow struct {
-	remote netip.AddrPort
-	port   uint16
+// arrival is the history of a connection.
+type arrival struct {
+	// at is when a scan first saw the connection.
+	at time.Time
+	// returns counts the resets after which the caller has come back from the same port. Its node still tracks the old
+	// connection then, and sends the new one to the same pod without looking at the Service.
+	returns int
 }
 
 type recentReset struct {
-	origins
-	at time.Time
-}
-
-// origins are the routes through which a connection may have come. Many connections share one slice.
-type origins struct {
-	routes []*membership
-	// staysUntil is set if the connection began after the drain had. A slow proxy would otherwise lose each new
-	// connection at once, possibly before its first request.
-	staysUntil time.Time
-	// sparedUntil is set if the connection began after the resets had. Its caller may have just got one, and come back.
-	// The next reset waits until all proxies have followed, so that it is the last.
-	sparedUntil time.Time
-	// returns counts the resets after which the caller has come back from the same port.
 	returns int
+	at      time.Time
 }
 
 // Fate is the decision on one connection. With the zero value, the connection is where it belongs, or isn't due yet.
 type Fate struct {
-	Moves bool
-	// MayClose is true if a moving connection may be closed now, in case it can't be drained.
-	MayClose bool
+	// MayDrain is true if the connection should move. MayClose is true if it may be closed, unless it can be drained.
+	MayDrain, MayClose bool
 	// Obstacle says why the connection stays. Service has caused that.
 	Obstacle Obstacle
 	Service  string
@@ -122,7 +100,7 @@ func (t *Tracker) Update(now time.Time, pod *corev1.Pod, changed ...Service) (de
 	for _, s := range changed {
 		// If the pod had left before the first call, it may still have that Service's clients.
 		if isListed, isRouted := s.Find(pod); isRouted || t.pod == nil && isListed && hasBeenReady(pod) {
-			t.join(s, pod)
+			t.join(now, s, pod)
 		}
 	}
 	for _, m := range t.memberships {
@@ -148,27 +126,25 @@ func (t *Tracker) updateAffinity(m *membership, pod *corev1.Pod) {
 	m.hasReportedAffinity = isListed || m.hasReportedAffinity && (t.HasLeftPresence || !Selects(m.service.Service, pod))
 }
 
-func (t *Tracker) join(s Service, pod *corev1.Pod) {
+func (t *Tracker) join(now time.Time, s Service, pod *corev1.Pod) {
+	if t.pod == nil {
+		now = time.Time{}
+	}
 	for _, r := range s.Routes(pod) {
 		isSame := func(m *membership) bool {
 			return m.service.Name == s.Name && m.Port == r.Port
 		}
 		if !slices.ContainsFunc(t.memberships, isSame) {
 			t.memberships = append(t.memberships, &membership{
-				Route: r, service: s, proxyDelay: cmp.Or(t.ProxyDelay, ProxyDelay), wasRouted: t.pod == nil, isForeign: t.HasLeftPresence,
+				Route: r, service: s, proxyDelay: cmp.Or(t.ProxyDelay, ProxyDelay), joinedAt: now, isForeign: t.HasLeftPresence,
 			})
 		}
 	}
 }
 
-// NeedsScan is false while the pod's Services stay the same, and none that it has left can have clients on it.
+// NeedsScan is false while no Service that the pod has left can have clients on it.
 func (t *Tracker) NeedsScan() bool {
-	return t.hasLeftClients || len(t.resets) > 0 || t.HaveRoutesChanged() || t.IsLeaving(t.scannedAt)
-}
-
-// HaveRoutesChanged reports whether the pod has joined or left a Service since the last scan. The next one is urgent.
-func (t *Tracker) HaveRoutesChanged() bool {
-	return slices.ContainsFunc(t.memberships, func(m *membership) bool { return m.isRouted != m.wasRouted })
+	return t.hasLeftClients || len(t.resets) > 0 || t.IsLeaving(t.scannedAt)
 }
 
 // IsLeaving reports whether scans must be frequent. Clients may still arrive through a Service that the pod has left, or
@@ -177,8 +153,8 @@ func (t *Tracker) IsLeaving(now time.Time) bool {
 	return slices.ContainsFunc(t.memberships, func(m *membership) bool { return m.mayStillBringClients(now) || m.beginsToMove(now) })
 }
 
-// Scan decides about all client connections. list must call fateOf for each. After an error, scan again.
-func (t *Tracker) Scan(now time.Time, settings Settings, list func(fateOf func(Conn) Fate) error) error {
+// Scan returns a Fate for each of the pod's client connections. hasMore is true if the pod has too many for one scan.
+func (t *Tracker) Scan(now time.Time, settings Settings, conns []Conn, hasMore bool) []Fate {
 	for _, m := range t.memberships {
 		// After a switch of the selector, the severers watch the new pods only once the Presence has followed. A client
 		// that moved earlier could never be moved again.
@@ -187,86 +163,112 @@ func (t *Tracker) Scan(now time.Time, settings Settings, list func(fateOf func(C
 		}
 		m.prepareScan(now, t.pod, settings)
 	}
-	byPort, seen, hasLeftClients := t.originsOfNewConns(now, settings), map[uint64]origins{}, false
-	err := list(func(c Conn) Fate {
-		o, isKnown := t.origins[c.Cookie]
+	fates, arrivals := make([]Fate, len(conns)), make(map[uint64]arrival, len(conns))
+	t.hasLeftClients = false
+	for i, c := range conns {
+		a, isKnown := t.arrivals[c.Cookie]
 		if !isKnown {
-			o = byPort[c.Port]
-			if r, isReturn := t.resets[flow{c.Remote, c.Port}]; isReturn && r.returns < maxReturns {
-				o = origins{routes: r.routes, staysUntil: now.Add(firstRequestTime), returns: r.returns + 1}
+			a.at = cmp.Or(t.partialSince, now)
+			if r, isReturn := t.resets[portsOf(c)]; isReturn {
+				a.returns = r.returns + 1
 			}
 		}
-		seen[c.Cookie] = o
-		if !o.hasPodLeft() {
-			return Fate{}
+		arrivals[c.Cookie] = a
+		if client := t.clientOf(c, a, settings); client.hasPodLeft() {
+			fates[i], t.hasLeftClients = client.decide(now, settings), true
 		}
-		hasLeftClients = true
-		return o.decide(now, settings)
-	})
-	if err != nil {
-		return err
 	}
-	for _, m := range t.memberships {
-		m.wasRouted = m.isRouted
+	t.arrivals, t.scannedAt, t.partialSince = arrivals, now, cmp.Or(t.partialSince, now)
+	if !hasMore {
+		t.partialSince = time.Time{}
 	}
-	t.origins, t.scannedAt, t.hasLeftClients = seen, now, hasLeftClients
-	maps.DeleteFunc(t.resets, func(_ flow, r recentReset) bool { return now.Sub(r.at) > returnTime || !r.hasPodLeft() })
-	return nil
+	hasLeft := slices.ContainsFunc(t.memberships, func(m *membership) bool { return m.cause != "" })
+	maps.DeleteFunc(t.resets, func(_ origin.Flow, r recentReset) bool { return now.Sub(r.at) > returnTime || !hasLeft })
+	if !t.NeedsScan() {
+		t.arrivals = nil // the next scan can be days away
+	}
+	return fates
 }
 
 // NoteReset records that the caller has reset a connection of the last scan.
 func (t *Tracker) NoteReset(now time.Time, c Conn) {
 	if t.resets == nil {
-		t.resets = map[flow]recentReset{}
+		t.resets = map[origin.Flow]recentReset{}
 	}
-	t.resets[flow{c.Remote, c.Port}] = recentReset{t.origins[c.Cookie], now}
+	t.resets[portsOf(c)] = recentReset{t.arrivals[c.Cookie].returns, now}
 }
 
-// originsOfNewConns returns the origins of the connections that have begun since the last scan, by port. Proxies can be
-// ahead of the Tracker, or behind it. So if no Service routed to a port, those count that have just come or gone.
-func (t *Tracker) originsOfNewConns(now time.Time, settings Settings) map[uint16]origins {
-	wasRouted := func(m *membership) bool {
-		return m.wasRouted || m.cause != "" && now.Before(m.leftAt.Add(m.proxyDelay))
+func portsOf(c Conn) origin.Flow { return origin.Flow{Local: c.Local, Remote: c.Remote} }
+
+// client is a connection with the routes that decide about it.
+type client struct {
+	arrival
+	routes   []*membership
+	isPinned bool
+}
+
+func (t *Tracker) clientOf(c Conn, a arrival, settings Settings) client {
+	found := client{arrival: a}
+	if a.returns > maxReturns {
+		return found
 	}
-	byPort := map[uint16]origins{}
+	isUsed := func(m *membership) bool { return settings.Callers.Uses(c, &m.Route) }
+	found.isPinned = !slices.ContainsFunc(t.memberships, isUsed)
 	for _, m := range t.memberships {
-		hadRoute := slices.ContainsFunc(t.memberships, func(other *membership) bool {
-			return other.Port == m.Port && wasRouted(other) && (other.cause != "" || m.cause == "" || !settings.ignores(other))
-		})
-		if wasRouted(m) || !hadRoute && (m.isRouted || m.mayStillBringClients(now)) {
-			o := byPort[m.Port]
-			o.routes = append(o.routes, m)
-			if !m.wasRouted && m.obstacle == "" && !now.Before(m.movesAt) {
-				o.staysUntil = now.Add(firstRequestTime)
-				if settings.CloseAfter != nil && !now.Before(m.closesAt(settings)) {
-					o.sparedUntil = timing.Latest(o.sparedUntil, m.lagEndsAt())
-				}
-			}
-			byPort[m.Port] = o
+		if (isUsed(m) || found.isPinned && m.Port == c.Local.Port()) && m.mayHaveBrought(a) {
+			found.routes = append(found.routes, m)
 		}
 	}
-	return byPort
+	return found
 }
 
-func (o origins) hasPodLeft() bool {
-	return slices.ContainsFunc(o.routes, func(m *membership) bool { return m.cause != "" })
+// mayHaveBrought reports whether proxies could route to the pod when a connection arrived. A caller that arrives later
+// would only come back.
+func (m *membership) mayHaveBrought(a arrival) bool {
+	if m.cause == "" {
+		return a.at.After(m.joinedAt.Add(m.proxyDelay))
+	}
+	return m.mayStillBringClients(a.at) || a.returns > 0
 }
 
-// decide returns the fate of a connection after the pod has left at least one of its origins.
-func (o origins) decide(now time.Time, settings Settings) Fate {
-	if now.Before(o.staysUntil) || slices.ContainsFunc(o.routes, func(m *membership) bool { return m.cause != "" && now.Before(m.movesAt) }) {
+func (c client) hasPodLeft() bool {
+	return slices.ContainsFunc(c.routes, func(m *membership) bool { return m.cause != "" })
+}
+
+// decide returns the fate of a connection after the pod has left at least one of its Services.
+func (c client) decide(now time.Time, settings Settings) Fate {
+	if slices.ContainsFunc(c.routes, func(m *membership) bool { return m.cause != "" && now.Before(c.movesAt(m)) }) {
 		return Fate{}
 	}
-	for _, m := range o.routes {
+	if c.isPinned && settings.CloseAfter == nil {
+		return Fate{Obstacle: PickedPod}
+	}
+	fate := Fate{MayDrain: !c.isPinned, MayClose: settings.CloseAfter != nil}
+	for _, m := range c.routes {
 		if m.obstacle != "" {
 			return Fate{Obstacle: m.obstacle, Service: m.service.Name}
 		}
-	}
-	fate := Fate{Moves: true, MayClose: settings.CloseAfter != nil && !now.Before(o.sparedUntil)}
-	for _, m := range o.routes {
-		fate.MayClose = fate.MayClose && !now.Before(m.closesAt(settings))
+		fate.MayClose = fate.MayClose && (m.cause == "" || !now.Before(c.closesAt(m, settings)))
 	}
 	return fate
+}
+
+// movesAt gives a connection time for its first request, if it began after the drain had. A slow proxy would otherwise
+// lose each new connection at once.
+func (c client) movesAt(m *membership) time.Time {
+	if c.at.Before(m.movesAt) {
+		return m.movesAt
+	}
+	return c.at.Add(firstRequestTime)
+}
+
+// closesAt spares a connection that began after the resets had. Its caller may have just got one, and come back. The
+// next reset waits until all proxies have followed, so that it is the last.
+func (c client) closesAt(m *membership, settings Settings) time.Time {
+	if at := m.closesAt(settings); c.at.Before(at) || c.returns > 0 {
+		return at
+	}
+	return m.lagEndsAt()
 }
 
 // PeerAddresses returns the addresses of the other pods in the pod's current and former Services.

@@ -2,6 +2,7 @@ package routes
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -14,9 +15,15 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 )
 
-const stays, moves = "stays", "moves"
+const stays, moves, closes = "stays", "moves", "closes"
+
+var (
+	podAddress = netip.MustParseAddrPort("10.0.0.1:80")
+	clusterIPs = map[string]string{"web": "10.96.0.1", "replicas": "10.96.0.2", "all": "10.96.0.3", "metrics": "10.96.0.4", "names": corev1.ClusterIPNone}
+)
 
 // world has pod 1 with a readiness probe every 2 s, and its Tracker.
 type world struct {
@@ -26,6 +33,8 @@ type world struct {
 	current  *corev1.Pod
 	services map[string]Service
 	settings Settings
+	conns    []Conn
+	hasMore  bool
 	fates    []Fate // one for each connection
 }
 
@@ -46,7 +55,7 @@ func (w *world) spec(service string) *corev1.ServiceSpec {
 	if w.services[service].Service == nil {
 		w.services[service] = Service{Service: &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Name: service},
-			Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80}}},
+			Spec:       corev1.ServiceSpec{ClusterIP: clusterIPs[service], Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80}}},
 		}}
 	}
 	return &w.services[service].Spec
@@ -88,7 +97,28 @@ func (w *world) deselect(endpoints string) {
 	w.route("web", endpoints)
 }
 
-func (w *world) connect() { w.fates = append(w.fates, Fate{}) }
+func (w *world) connect() { w.connectThrough("web") }
+
+func (w *world) connectThrough(service string) {
+	w.add(origin.Origin{Destination: netip.MustParseAddrPort(clusterIPs[service] + ":80")}, OwnRequests)
+}
+
+func (w *world) connectDirectly() {
+	w.add(origin.Origin{Destination: podAddress, Caller: origin.Workload}, OwnRequests)
+}
+
+func (w *world) add(o origin.Origin, speech Speech) {
+	n := len(w.conns)
+	flow := origin.Flow{Local: podAddress, Remote: netip.AddrPortFrom(netip.MustParseAddr("10.1.0.1"), uint16(40000+n)), Cookie: uint64(n)}
+	w.conns, w.fates = append(w.conns, Conn{Flow: flow, Origin: o, Speech: speech}), append(w.fates, Fate{})
+}
+
+// addNames gives the pod a DNS name, as a StatefulSet does.
+func (w *world) addNames() {
+	w.current.Spec.Hostname, w.current.Spec.Subdomain, w.settings.Callers.HasIdentity = "web-0", "names", true
+	w.route("names", "1 2 3")
+	w.pass(time.Minute)
+}
 
 // pass lets time pass. Like the severer, it scans only if the Tracker asks for that.
 func (w *world) pass(d time.Duration) {
@@ -96,12 +126,7 @@ func (w *world) pass(d time.Duration) {
 	w.Update(w.now, w.current, slices.Collect(maps.Values(w.services))...)
 	clear(w.fates)
 	if w.NeedsScan() {
-		w.Scan(w.now, w.settings, func(fateOf func(Conn) Fate) error {
-			for i := range w.fates {
-				w.fates[i] = fateOf(Conn{Cookie: uint64(i), Port: 80})
-			}
-			return nil
-		})
+		w.fates = w.Scan(w.now, w.settings, w.conns, w.hasMore)
 	}
 }
 
@@ -112,8 +137,10 @@ func (w *world) expect(seconds float64, want ...Obstacle) {
 	var got []Obstacle
 	for _, f := range w.fates {
 		switch {
-		case f.Moves:
+		case f.MayDrain:
 			got = append(got, moves)
+		case f.MayClose:
+			got = append(got, closes)
 		case f.Obstacle == "":
 			got = append(got, stays)
 		default:
@@ -158,45 +185,41 @@ func TestClientsMove(t *testing.T) {
 				w.Errorf("want no more scans")
 			}
 		},
-		"from a former primary, except those of the Service that it has joined": func(w *world) {
+		"from a former primary, except those of its other Services": func(w *world) {
+			w.route("all", "1 2 3")
+			w.connectThrough("all")
 			w.route("replicas", "1 3")
 			w.deselect("2")
-			w.connect()
-			w.pass(time.Second / 2)
-			w.connect()
-			w.expect(0.5, moves, OtherService, stays)
+			w.connectThrough("replicas")
+			w.expect(1, moves, stays, stays)
 		},
-		"from a former primary in a second Service, if the owner says so, and also if a proxy is late": func(w *world) {
-			w.settings.IgnoresOtherServices = true
-			w.route("all", "1 2 3")
-			w.connect()
+		"from a StatefulSet's pod, unless they have used its name": func(w *world) {
+			w.addNames()
+			w.connectDirectly()
+			w.terminate("1! 2 3")
+			w.route("names", "1! 2 3")
+			w.expect(1, moves, PickedPod)
+		},
+		"although the port is renamed": func(w *world) {
+			w.deselect("2")
+			w.spec("web").Ports[0].Name = "http"
+			w.route("web", "2")
+			w.expect(1, moves)
+		},
+		"if a gateway has sent them": func(w *world) {
+			w.settings.Callers.RoutedServices = []string{"web"}
+			w.add(origin.Origin{Destination: podAddress, Caller: origin.PossibleGateway}, ForwardedRequests)
+			w.terminate("1! 2 3")
+			w.expect(1, moves, moves)
+		},
+		"if any pod can serve any caller, but not if they come back on purpose": func(w *world) {
+			w.settings.Callers.AreInterchangeable = true
+			w.connectDirectly()
 			w.deselect("2")
 			w.expect(1, moves, moves)
-			w.pass(2 * time.Second)
-			w.connect()
-			w.pass(0)
-			w.expect(1, moves, moves, moves)
-			w.pass(10 * time.Second)
-			w.connect()
-			w.expect(5, moves, moves, moves, stays)
-		},
-		"from an unready primary that has a DNS name, if the owner says so": func(w *world) {
-			w.settings.Service, w.settings.IgnoresOtherServices = "web", true
-			w.spec("names").ClusterIP, w.current.Spec.Hostname, w.current.Spec.Subdomain = corev1.ClusterIPNone, "web-0", "names"
-			w.route("names", "1 2 3")
-			w.connect()
-			w.turnUnready("1? 2 3")
-			w.route("names", "1? 2 3")
-			w.expect(3, moves, moves)
-		},
-		"once another Service has lost the port, and although the port is renamed": func(w *world) {
-			w.route("names", "1 2 3")
-			w.connect()
-			w.deselect("2")
-			w.expect(1, moves, OtherService)
-			w.spec("names").Ports[0], w.spec("web").Ports[0].Name = corev1.ServicePort{Name: "gossip", Port: 7000}, "http"
-			w.route("web", "2")
-			w.expect(0, moves, moves)
+			w.connectDirectly()
+			w.expect(9, moves, moves, stays)
+			w.expect(60, moves, moves, stays)
 		},
 		"once the Presence has followed a switch of the selector": func(w *world) {
 			w.settings.Service = "web"
@@ -216,16 +239,26 @@ func TestClientsMove(t *testing.T) {
 		"although a Service routes to another port": func(w *world) {
 			w.spec("metrics").Ports[0].Port = 9090
 			w.route("metrics", "1")
-			w.connect()
+			w.settings.Callers.AreInterchangeable = true
+			w.connectDirectly()
 			w.deselect("2")
 			w.expect(1, moves, moves)
 		},
-		"if a slow proxy has brought them, but not if they have chosen the pod": func(w *world) {
+		"after their first request, if a slow proxy has brought them": func(w *world) {
 			w.deselect("2")
 			w.connect()
-			w.expect(9, moves, stays)
+			w.expect(5, moves, stays)
+			w.expect(1, moves, moves)
+		},
+		"if they didn't fit into the first scans": func(w *world) {
+			w.hasMore = true
+			w.deselect("2")
+			w.pass(time.Minute)
+			w.hasMore = false
 			w.connect()
-			w.expect(1, moves, moves, stays)
+			w.expect(0, moves, moves)
+			w.connect()
+			w.expect(5, moves, moves, stays)
 		},
 		"if they have arrived before the pod was seen to join": func(w *world) {
 			w.Tracker = Tracker{}
@@ -249,6 +282,7 @@ func TestClientsStay(t *testing.T) {
 			w.terminate("1! 2! 3?")
 			w.expect(1, NoReadyPod)
 			w.connect()
+			w.pass(0)
 			w.expect(20, NoReadyPod, NoReadyPod)
 			w.route("web", "1! 3")
 			w.expect(0.9, stays, stays)
@@ -259,7 +293,7 @@ func TestClientsStay(t *testing.T) {
 			w.deselect("2")
 			w.route("replicas", "1 3")
 			w.pass(time.Minute)
-			w.connect()
+			w.connectThrough("replicas")
 			w.setReady(corev1.ConditionFalse)
 			w.route("replicas", "1? 3")
 			w.expect(60, moves, stays)
@@ -289,24 +323,19 @@ func TestClientsStay(t *testing.T) {
 			w.deselect("4 5")
 			w.expect(1, SessionAffinity)
 		},
-		"if they may have used the pod's name": func(w *world) {
-			w.spec("web").ClusterIP, w.current.Spec.Hostname, w.current.Spec.Subdomain = corev1.ClusterIPNone, "web-0", "web"
+		"if they have picked the pod, or no node can tell": func(w *world) {
+			w.connectDirectly()
+			w.add(origin.Origin{}, OwnRequests)
+			w.terminate("1! 2 3")
+			w.expect(1, moves, PickedPod, PickedPod)
+		},
+		"if they may have used the pod's name, although any pod can serve them": func(w *world) {
+			w.settings.Callers.AreInterchangeable = true
+			w.addNames()
+			w.connectDirectly()
 			w.turnUnready("1? 2 3")
-			w.expect(3, PodDNSName)
-		},
-		"if they may have come through a Service that still has the pod": func(w *world) {
-			w.route("all", "1 2 3")
-			w.connect()
-			w.deselect("2")
-			w.expect(1, moves, OtherService)
-		},
-		"if the Presence's own Service has the pod, although it ignores the others": func(w *world) {
-			w.settings.Service, w.settings.IgnoresOtherServices = "web", true
-			w.route("replicas", "1 2 3")
-			w.connect()
-			w.spec("replicas").Selector["role"] = "replica"
-			w.route("replicas", "2 3")
-			w.expect(1, stays, OtherService)
+			w.route("names", "1? 2 3")
+			w.expect(3, moves, PickedPod)
 		},
 		"while most pods are unready, or have just returned": func(w *world) {
 			w.turnUnready("1? 2? 3")
@@ -355,6 +384,65 @@ func TestClientsStay(t *testing.T) {
 			w.expect(60, stays)
 		},
 	})
+}
+
+func TestCloseAfterAlsoResetsPinnedCallers(t *testing.T) {
+	stories := map[string]func(*world){
+		"but not again when they come back": func(w *world) {
+			w.deselect("2")
+			w.expect(3, moves, closes)
+			w.pass(10 * time.Second)
+			w.connectDirectly()
+			w.expect(60, moves, closes, stays)
+		},
+		"of a former primary that has just become a replica": func(w *world) {
+			w.route("replicas", "1 3")
+			w.pass(time.Second / 2)
+			w.deselect("2")
+			w.expect(3, moves, closes)
+		},
+		"unless another Service has long had the pod": func(w *world) {
+			w.route("all", "1 2 3")
+			w.pass(time.Minute)
+			w.deselect("2")
+			w.expect(3, moves, OtherService)
+			w.settings.IgnoresOtherServices = true
+			w.expect(1, moves, closes)
+		},
+		"unless the pod has a DNS name": func(w *world) {
+			w.addNames()
+			w.turnUnready("1? 2 3")
+			w.route("names", "1? 2 3")
+			w.expect(3, moves, PickedPod)
+			w.settings.IgnoresOtherServices = true
+			w.pass(0)
+			w.expect(1, moves, closes)
+		},
+	}
+	for name, story := range stories {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.settings.CloseAfter = new(3 * time.Second)
+			w.connectDirectly()
+			story(w)
+		})
+	}
+}
+
+func TestACallerThatKeepsItsPortIsResetOnlyAFewTimes(t *testing.T) {
+	w, resets := newWorld(t), 0
+	w.settings.CloseAfter = new(time.Duration(0))
+	w.deselect("2")
+	for range 60 {
+		if w.pass(time.Second); w.fates[0].MayClose {
+			w.NoteReset(w.now, w.conns[0])
+			w.conns[0].Cookie++
+			resets++
+		}
+	}
+	if resets != 1+maxReturns {
+		t.Errorf("the caller has got %d resets, want %d", resets, 1+maxReturns)
+	}
 }
 
 func TestReplicasShareAnOwnerOrAnApplication(t *testing.T) {

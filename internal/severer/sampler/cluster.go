@@ -23,6 +23,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/nodeshard"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -50,7 +51,8 @@ type KubeCluster struct {
 	targets                atomic.Pointer[[]Target]
 	hangRoles              atomic.Pointer[map[string]HangRole]
 	observerAddresses      atomic.Pointer[map[netip.Addr]bool]
-	observersForSeverer    atomic.Pointer[sever.ObserverAddresses] // nil until the cache has synced
+	neighbourhoods         atomic.Pointer[origin.Neighbourhoods] // nil until the cache has synced
+	localPodsByAddress     atomic.Pointer[map[netip.Addr]*corev1.Pod]
 	presencesMovingClients atomic.Pointer[map[types.NamespacedName]bool]
 	suspectServers         atomic.Pointer[map[string]bool]
 	isOnlyAgentNode        atomic.Bool // no other node has an agent
@@ -79,7 +81,7 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, node st
 		return nil, err
 	}
 	k.observerPodCache, err = api.Cache(map[client.Object]cache.ByObject{
-		&corev1.Pod{}: {Namespaces: map[string]cache.Config{installation.Namespace: {}}, Label: observers, Transform: stripObserver},
+		&corev1.Pod{}: {Namespaces: map[string]cache.Config{installation.Namespace: {}}, Label: observers, Transform: pods.StripUnusedFields},
 	})
 	return k, err
 }
@@ -204,15 +206,15 @@ func (k *KubeCluster) refreshObservers(ctx context.Context) error {
 		return fmt.Errorf("list observers: %w", err)
 	}
 	addresses, isOnlyAgentNode := sever.AddressesOfObservers(observers.Items), true
-	k.observersForSeverer.Store(&addresses)
 	for i := range observers.Items {
 		o := &observers.Items[i]
 		isOnlyAgentNode = isOnlyAgentNode && (!pods.IsAgent(o) || o.Spec.NodeName == k.node || pods.IsFinished(o))
 	}
-	if !maps.Equal(addresses.All, *k.observerAddresses.Load()) {
-		k.observerAddresses.Store(&addresses.All)
+	if !maps.Equal(addresses, *k.observerAddresses.Load()) {
+		k.observerAddresses.Store(&addresses)
 		timing.Wake(k.changed)
 	}
+	k.neighbourhoods.Store(origin.NewNeighbourhoods(observers.Items))
 	if k.isOnlyAgentNode.Swap(isOnlyAgentNode) != isOnlyAgentNode {
 		timing.Wake(k.changed)
 	}
@@ -226,6 +228,7 @@ func (k *KubeCluster) refreshTargets(ctx context.Context, mustSelect bool) error
 	if err := k.nodeLocalCache.List(ctx, &localPods, client.UnsafeDisableDeepCopy); err != nil {
 		return fmt.Errorf("list pods: %w", err)
 	}
+	k.localPodsByAddress.Store(indexByAddress(localPods.Items))
 	if mustSelect {
 		if err := k.findLocalPresences(ctx, localPods.Items); err != nil {
 			return err
@@ -279,15 +282,6 @@ func (k *KubeCluster) findLocalPresences(ctx context.Context, localPods []corev1
 	}
 	k.localPresences.Store(&found)
 	return nil
-}
-
-// stripObserver is the cache transform for the pods that probe servers.
-func stripObserver(o any) (any, error) {
-	result, err := pods.StripUnusedFields(o)
-	if pod, isPod := o.(*corev1.Pod); err == nil && isPod {
-		result.(*corev1.Pod).DeletionTimestamp = pod.DeletionTimestamp
-	}
-	return result, err
 }
 
 // stripFailover is the cache transform for Failovers. The severer reads them too: see FollowedOf.

@@ -1,6 +1,7 @@
 package sampler
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -59,8 +60,11 @@ type sharedWatches struct{ *KubeCluster }
 func (w sharedWatches) FailoverCache() cache.Cache { return w.nodeLocalCache }
 
 // ObserverAddresses implements sever.ObserverWatch.
-func (w sharedWatches) ObserverAddresses() *sever.ObserverAddresses {
-	return w.observersForSeverer.Load()
+func (w sharedWatches) ObserverAddresses() map[netip.Addr]bool {
+	if w.neighbourhoods.Load() == nil {
+		return nil
+	}
+	return w.Observers()
 }
 
 // refreshFollowed updates the followed pods, and returns targets with those that their Presence no longer selects.

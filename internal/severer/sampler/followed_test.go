@@ -38,15 +38,6 @@ func TestADeselectedPodStaysATargetUntilTheSevererReleasesIt(t *testing.T) {
 	}
 }
 
-func TestACachedPodKeepsItsDNSName(t *testing.T) {
-	pod := newTestPod("a")
-	pod.Spec.Hostname, pod.Spec.Subdomain = "db-0", "db"
-	cached, _ := stripLocalPod(&pod)
-	if target, _ := targetForPod(new(newTestPresence("web", 1)), cached.(*corev1.Pod)); target.dnsName != "db-0.db" {
-		t.Errorf("got the DNS name %q", target.dnsName)
-	}
-}
-
 func TestACachedPodKeepsTheLengthOfItsHook(t *testing.T) {
 	pod := newTestPod("a")
 	hook := &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{"sleep", "15"}}}

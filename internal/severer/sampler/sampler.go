@@ -8,6 +8,7 @@
 //     they use (internal/severer/cgroup).
 //   - If connections wait in a pod with several processes, it checks whether one of the processes hangs
 //     (internal/severer/hungprocess).
+//   - It finds out whether callers send their users to a pod's own address (internal/severer/origin).
 //   - While a server may hang, it looks for the cause (internal/severer/hangcause).
 //
 // The sampler reports changes to the heartbeat servers, as agents do, under a separate observer name for the
@@ -38,6 +39,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/cgroup"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -67,6 +69,9 @@ type Config struct {
 	// Handover may be nil. The sampler tells it which pods to follow. Only Rollcall's own binary can set it, because
 	// its type is internal.
 	Handover *handover.Node
+	// Origins and Witness tell how clients have reached the servers. If Origins is nil, the sampler doesn't report that.
+	Origins sever.Origins
+	Witness *origin.Witness
 	// Counter counts requests in the kernel. If it is nil, the sampler counts none. Its type is internal, too.
 	Counter *outcomes.Counter
 	// NodeSources are the addresses from which the kubelet probes pods. If they are zero, the sampler guesses them.
@@ -137,6 +142,7 @@ type Sampler struct {
 	nodeProcesses        processReader  // nil if they can't be read
 	source               *timing.Source // nil, except in the simulator
 	pauseDetector        pausedetector.Detector
+	traceBudget          *traceBudget
 	fullScansTotal       prometheus.Counter
 	serversByProbeResult *prometheus.GaugeVec
 	serversByPressure    *prometheus.GaugeVec
@@ -200,7 +206,7 @@ func New(cfg Config) (*Sampler, error) {
 // newSampler returns a Sampler without a reporter.
 func newSampler(cfg Config) *Sampler {
 	return &Sampler{
-		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{}, history: newHistory(),
+		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{}, history: newHistory(), traceBudget: newTraceBudget(),
 		openNamespace: func(ctx context.Context, addresses []netip.Addr) (podSockets, error) {
 			conn, err := sever.Enter(ctx, cfg.Namespaces, addresses)
 			if err != nil {
@@ -315,6 +321,7 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 	for _, t := range targets {
 		wanted[t.Server] = true
 		var tap podTap
+		pinned := s.newPinnedCallers()
 		if r, ok := watchers[t.Server]; ok {
 			if r.target.equal(t) {
 				if s.cfg.Cluster.Awaited(t.Server) || s.cfg.Cluster.HangRole(t.Server) != (HangRole{}) {
@@ -325,11 +332,13 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 			r.stop()
 			if r.target.UID != t.UID {
 				r.closeTap()
+			} else {
+				pinned = r.pinnedCallers
 			}
 			tap = r.podTap
 		}
 		w := s.newWatcher(t)
-		w.podTap = tap
+		w.podTap, w.pinnedCallers = tap, pinned
 		watchers[t.Server] = runningWatcher{w, start(w)}
 	}
 	for server, r := range watchers {
@@ -339,6 +348,17 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 			delete(watchers, server)
 			s.removeServer(server)
 		}
+	}
+}
+
+// newPinnedCallers returns nil if the sampler has no Origins.
+func (s *Sampler) newPinnedCallers() *pinnedCallers {
+	if s.cfg.Origins == nil {
+		return nil
+	}
+	return &pinnedCallers{
+		origins: s.cfg.Origins, budget: s.traceBudget, nodeProblem: s.cfg.Witness.Problem, listCallers: s.cfg.Handover.UserCallers,
+		byAddress: map[netip.Addr]*tracedCaller{},
 	}
 }
 

@@ -53,7 +53,9 @@ type Target struct {
 	nodeAddress             netip.Addr
 	handsOver, actsOnErrors bool
 	rebalances              bool
-	dnsName                 string
+	// owner is the pod's controller. isInterchangeable and hasRoutedService are as in routes.Callers.
+	owner                               types.UID
+	isInterchangeable, hasRoutedService bool
 }
 
 // StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
@@ -77,7 +79,9 @@ func stallConfigFor(spec *v1alpha1.ServersSpec, window time.Duration) StallConfi
 
 func (t Target) equal(o Target) bool {
 	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
-		t.Stall == o.Stall && t.handsOver == o.handsOver && t.actsOnErrors == o.actsOnErrors && t.rebalances == o.rebalances && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
+		t.Stall == o.Stall && t.handsOver == o.handsOver && t.actsOnErrors == o.actsOnErrors && t.rebalances == o.rebalances && t.ProbePort == o.ProbePort &&
+		t.isInterchangeable == o.isInterchangeable && t.hasRoutedService == o.hasRoutedService &&
+		slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
 func (t Target) ports() []uint16 { return append([]uint16{t.Port}, t.OtherPorts...) }
@@ -121,9 +125,10 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	}
 	t.Stall = stallConfigFor(p.Spec.Servers, t.Window)
 	t.handsOver, t.actsOnErrors = p.Spec.Servers.Failover.HandsOver(), p.Spec.Servers.Failover.OnErrors
-	if pod.Spec.Hostname != "" && pod.Spec.Subdomain != "" {
-		t.dnsName = pod.Spec.Hostname + "." + pod.Spec.Subdomain
+	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
+		t.owner = owner.UID
 	}
+	t.isInterchangeable, t.hasRoutedService = p.Spec.Servers.Interchangeable, len(p.Status.RoutedServices) > 0
 	t.rebalances = p.Spec.Servers.Rebalance != nil
 	t.nodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
@@ -149,7 +154,7 @@ func handoverTargets(all []Target) map[types.UID]handover.Target {
 	targets := map[types.UID]handover.Target{}
 	for _, t := range all {
 		if ports := t.followedPorts(); t.handsOver && len(ports) > 0 {
-			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: ports, DNSName: t.dnsName}
+			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: ports}
 		}
 	}
 	return targets

@@ -135,6 +135,7 @@ type serverWatcher struct {
 	callers                 callerList
 	requests                requestState
 	podTap                  podTap
+	pinnedCallers           *pinnedCallers
 }
 
 // run observes the server until ctx ends. The caller then closes the tap, or passes it on.
@@ -196,6 +197,7 @@ func roundDownWakeupTime(t time.Time) time.Time {
 func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Duration {
 	cgroupWait := w.readCgroups(now)
 	w.readRequests(now)
+	w.pinnedCallers.update(ctx, now, &w.target, w.waits.Unread > 0 || w.waitReport.count > 0)
 	backendWait := w.followSilence(ctx, now)
 	w.setFailoverLikely(now, w.cgroups.pressure.NeedsRecheck || w.isServerSuspect())
 	// The watcher may have woken up only for the cgroups, the processes or the backends, which can need more frequent
@@ -228,6 +230,7 @@ func (w *serverWatcher) copyReadingsTo(o *wire.Observation) {
 	o.Stuck, o.Hang = w.stuckFinder.found, w.causeFinder.findings()
 	o.WaitingConnections, o.Waits = w.waitReport.count, w.waitReport.ClientWaits
 	o.Requests, o.CannotCountRequests = w.requests.reported, w.requests.problem
+	o.HasPinnedCallers, o.CannotTellOrigins = w.pinnedCallers.findings(&w.target)
 }
 
 // scanSockets runs a quick or a full scan, and returns the wait until the next one.
@@ -336,7 +339,8 @@ func (w *serverWatcher) reportScanResult(now time.Time) {
 	o.CannotHandOver = w.handoverProblem()
 	if o.CannotHandOver == "" {
 		o.UnmovableConnections = unmovableToReport(w.lastReportedObservation.UnmovableConnections, w.movableCounts.tooOld)
-		o.AreClientsMovable = w.movableCounts.areAllMovable()
+		hasPinned, _ := w.pinnedCallers.findings(&w.target)
+		o.AreClientsMovable = w.movableCounts.areAllMovable() && !hasPinned
 	}
 	o.BusyConnections = w.busyConns.FinishScan(now, w.isMovingClients())
 	w.reportObservation(o, now)

@@ -23,8 +23,9 @@ type keptConns struct {
 	// byFate counts the connections that package policy keeps open, by the reason. It leaves out the ports of a
 	// separate program that works, such as Redis Sentinel: the clients of that program don't wait, and needn't move.
 	byFate [policy.MayStillWrite + 1]int
-	// withObstacle counts the connections to the ports in severTarget.obstacleByPort, by port.
-	withObstacle map[uint16]int
+	// withObstacle counts the connections by way.obstacle. pinned counts those with way.staysForGood.
+	withObstacle map[string]int
+	pinned       int
 	// forHandover counts the connections that stay open so that their requests can be handed over.
 	forHandover int
 	// awaitsAnswers is true while requests that were handed over still need the pod's network.
@@ -34,7 +35,7 @@ type keptConns struct {
 // total returns how many kept connections the status reports as remaining. The Failover waits for them before it ends.
 // It is at least 1 while awaitsAnswers is true.
 func (k keptConns) total() int {
-	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun] + k.byFate[policy.MayStillWrite] + k.forHandover
+	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun] + k.byFate[policy.MayStillWrite] + k.forHandover + k.pinned
 	for _, conns := range k.withObstacle {
 		n += conns
 	}
@@ -56,10 +57,11 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 		size += int(order.FirstWave)
 	}
 	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
-	j.keptConns = keptConns{withObstacle: map[uint16]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
+	j.keptConns = keptConns{withObstacle: map[string]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
 	j.resetter.beginListing(j.target.Pod)
 	j.forwarded = map[uint16]*forwardedRequests{}
-	// undecided are the clients whose fate depends on the server's progress, which is known only after the whole scan.
+	// undecided are the clients whose fate depends on their origin, or on the server's progress. Both are known only
+	// after the whole scan.
 	var undecided []podconns.Conn
 	observerConns := 0
 	visit := func(c podconns.Conn) {
@@ -70,8 +72,8 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 		case c.Caller == podconns.Sidecar && c.ReadQueue > 0:
 			j.noteForwarded(c)
 		case c.Caller != podconns.Client:
-		case !checksProgress:
-			j.classifyClient(ctx, c, order)
+		case isForHeartbeatServer(order): // its clients know the other servers, however they have come
+			j.classifyClient(ctx, c, way{obstacle: j.target.obstacleOf(c.Port, nil)}, order)
 		case len(undecided) < maxSampledConns:
 			undecided = append(undecided, c)
 		default:
@@ -87,14 +89,22 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	if err != nil {
 		return err
 	}
+	ways := j.waysOf(ctx, order, undecided, originPatience)
+	for i, c := range undecided {
+		if ways[i].staysForGood && !ways[i].isMonitor && podconns.Counters(c.Socket).IsQueued {
+			j.resetter.spareQueue(c.Local.Port())
+		}
+	}
+	if checksProgress {
+		j.drainClients(ctx, order, undecided, ways, now)
+	}
+	for i, c := range undecided {
+		j.classifyClient(ctx, c, ways[i], order)
+	}
 	if !checksProgress && !isForHeartbeatServer(order) {
 		for _, s := range slices.Concat(j.sampledClientConns.items, j.reconnectedConns) {
 			j.resetter.examineOnce(ctx, s) // all connections close, but their unread requests must not run
 		}
-	}
-	j.drainClients(ctx, order, undecided, now)
-	for _, c := range undecided {
-		j.classifyClient(ctx, c, order)
 	}
 	j.connsListedAt = now
 	if j.sampledClientConns.offeredCount == 0 {
@@ -104,18 +114,20 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 }
 
 // classifyClient adds a client's connection to those that are to be closed, or to keptConns.
-func (j *severJob) classifyClient(ctx context.Context, c podconns.Conn, order *v1alpha1.SeverOrder) {
-	fate := j.fateOf(ctx, c, order)
+func (j *severJob) classifyClient(ctx context.Context, c podconns.Conn, w way, order *v1alpha1.SeverOrder) {
+	fate := j.fateOf(ctx, c, w, order)
 	if fate == policy.Served && c.Port != j.target.Port && j.separatePorts == nil {
 		j.separatePorts = j.findSeparatePorts(ctx)
 	}
 	switch {
-	case fate == policy.NoClient, fate == policy.Served && j.separatePorts[c.Port]:
-	case j.target.obstacleByPort[c.Port] != "":
-		j.keptConns.withObstacle[c.Port]++
+	case fate == policy.NoClient, fate == policy.Served && j.separatePorts[c.Port], w.staysForGood && w.isMonitor:
+	case w.obstacle != "":
+		j.keptConns.withObstacle[w.obstacle]++
+	case w.staysForGood:
+		j.keptConns.pinned++
 	case fate != policy.Close:
 		j.keptConns.byFate[fate]++
-	case j.keepsOpenForHandover(c.Socket, order, order.After != nil && j.stall.stillReads(c.Port, limitsOf(order).Deadline)):
+	case j.keepsOpenForHandover(c.Socket, w, order, order.After != nil && j.stall.stillReads(c.Port, limitsOf(order).Deadline)):
 		j.keptConns.forHandover++
 	case j.recentlyClosedAddresses.contains(c.Remote):
 		j.reconnectedConns = append(j.reconnectedConns, c.Socket)
@@ -149,9 +161,9 @@ func (j *severJob) findSeparatePorts(ctx context.Context) map[uint16]bool {
 // reportNothingToClose explains in the condition Severing why the severer closes no connections.
 func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConns int) {
 	c := severCondition{status: metav1.ConditionFalse}
-	switch ports := slices.Sorted(maps.Keys(j.keptConns.withObstacle)); {
-	case len(ports) > 0:
-		c.reason, c.message = v1alpha1.ReasonNotDiverted, j.target.obstacleByPort[ports[0]]
+	switch obstacles := slices.Sorted(maps.Keys(j.keptConns.withObstacle)); {
+	case len(obstacles) > 0:
+		c.reason, c.message = v1alpha1.ReasonNotDiverted, obstacles[0]
 	case j.keptConns.byFate[policy.Served] > 0:
 		c.reason, c.message = v1alpha1.ReasonServerProgresses, "The server still answers clients, so their connections stay open."
 	case j.keptConns.byFate[policy.TooEarly] > 0:
@@ -162,6 +174,8 @@ func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConn
 		c = j.requestsRunningCondition(order)
 	case j.keptConns.forHandover > 0:
 		c = awaitingHandoverCondition(order)
+	case j.keptConns.pinned > 0:
+		c.reason, c.message = v1alpha1.ReasonCallersPickedPod, describePinned(j.keptConns.pinned)
 	case j.statusReporter.hasReason(v1alpha1.ReasonNoneLeft):
 		return // set the message only once, because the number of connected observers changes all the time
 	default:

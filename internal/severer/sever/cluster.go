@@ -138,7 +138,7 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 	var services []routes.Service
 	mustBeDiverted := !fo.Trims() && !fo.ClosesStuckConnections() && !order.Handover.InService
 	needsReceivers := order.Handover.RequestsPerSecond > 0 || order.Drain.ToAnyPod && !fo.Trims()
-	if mustBeDiverted || needsReceivers {
+	if mustBeDiverted || needsReceivers || !order.Interchangeable {
 		if services, err = k.readServices(ctx, &pod); err != nil {
 			return t, err
 		}
@@ -154,14 +154,14 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 		if err != nil {
 			return t, err
 		}
-		t.obstacleByPort = findObstacles(&pod, slices.Concat(services, withoutSelector), t.OtherPorts, order)
+		t.obstacles = findObstacles(&pod, slices.Concat(services, withoutSelector), t.OtherPorts, order)
 	}
+	t.routes = routesTo(&pod, services)
+	t.callers = routes.Callers{AreInterchangeable: order.Interchangeable, RoutedServices: order.RoutedServices, HasIdentity: pods.HasIdentity(&pod)}
 	if needsReceivers {
-		t.receiverUID = order.Handover.ReceiverUID
-		t.receivers, t.isReceiverLast = findReceivers(routesTo(&pod, services), order.Handover)
+		t.receivers = findReceivers(t.routes, order.Handover)
 	}
-	observers, err := k.findObservers(ctx)
-	t.Observers, t.trustedObservers = observers.All, observers.Exclusive
+	t.Observers, err = k.findObservers(ctx)
 	return t, err
 }
 

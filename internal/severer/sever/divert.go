@@ -59,12 +59,19 @@ func checkNoServiceRoutesToPod(pod *corev1.Pod, services []routes.Service, order
 	return nil
 }
 
-// findObstacles returns why the clients of some ports must stay, with one sentence for each such port.
-//
-// A connection doesn't show which Service it came through. So each Service of its port must have another ready pod, and
-// none may still route to this one. For the main port, checkNoServiceRoutesToPod has checked the latter.
-func findObstacles(pod *corev1.Pod, services []routes.Service, otherPorts []uint16, order *v1alpha1.SeverOrder) map[uint16]string {
-	obstacles := map[uint16]string{}
+// routeKey names a route. port is the pod's.
+type routeKey struct {
+	service string
+	port    uint16
+}
+
+func keyOf(r *routes.Route) routeKey { return routeKey{r.Service, r.Port} }
+
+// findObstacles returns why the clients of some routes must stay, with one sentence for each such route. A route must
+// have another ready pod, and must not lead to this one any more. For the main port, checkNoServiceRoutesToPod has
+// checked the latter.
+func findObstacles(pod *corev1.Pod, services []routes.Service, otherPorts []uint16, order *v1alpha1.SeverOrder) map[routeKey]string {
+	obstacles := map[routeKey]string{}
 	for _, s := range services {
 		if len(s.Spec.Selector) > 0 && !routes.Selects(s.Service, pod) {
 			continue
@@ -74,9 +81,9 @@ func findObstacles(pod *corev1.Pod, services []routes.Service, otherPorts []uint
 		for _, r := range s.Routes(pod) {
 			switch {
 			case isRouted && slices.Contains(otherPorts, r.Port):
-				obstacles[r.Port] = fmt.Sprintf("Service %s still routes to port %d of the pod, so its clients would reconnect to the pod.", name, r.Port)
+				obstacles[keyOf(&r)] = fmt.Sprintf("Service %s still routes to port %d of the pod, so its clients would reconnect to the pod.", name, r.Port)
 			case r.Port != 0 && !hasOtherPod(s, &r) && !isForHeartbeatServer(order):
-				obstacles[r.Port] = fmt.Sprintf("Service %s has no other ready pod, so the clients of port %d would have nowhere to go.", name, r.Port)
+				obstacles[keyOf(&r)] = fmt.Sprintf("Service %s has no other ready pod, so the clients of port %d would have nowhere to go.", name, r.Port)
 			}
 		}
 	}

@@ -77,7 +77,7 @@ func TestEndpointSlicesRoutingToPodAreDetected(t *testing.T) {
 	}
 }
 
-func TestClientsStayUnlessEachServiceOfTheirPortHasAnotherPod(t *testing.T) {
+func TestClientsStayUnlessTheirServiceHasAnotherPod(t *testing.T) {
 	pod := newTestPod()
 	service := func(port int32, isPeerReady bool, changes ...func(*corev1.ServiceSpec)) routes.Service {
 		s := &corev1.Service{Spec: corev1.ServiceSpec{Selector: map[string]string{"app": pod.Labels["app"]}, Ports: []corev1.ServicePort{{Port: port}}}}
@@ -105,7 +105,8 @@ func TestClientsStayUnlessEachServiceOfTheirPortHasAnotherPod(t *testing.T) {
 		{"a Service that keeps its clients on their node", service(1883, true, internalLocal), true},
 		{"a load balancer that chooses another node", service(1883, true, externalLocal), false},
 	} {
-		obstacle := findObstacles(pod, []routes.Service{service(1883, true), c.other}, nil, order)[1883]
+		c.other.Name = "other"
+		obstacle := findObstacles(pod, []routes.Service{service(1883, true), c.other}, nil, order)[routeKey{"other", 1883}]
 		if stays := obstacle != ""; stays != c.wantStay {
 			t.Errorf("%s: got the obstacle %q, want one: %t", c.name, obstacle, c.wantStay)
 		}
@@ -132,7 +133,7 @@ func TestAPrimaryWhoseOperatorWritesItsEndpointKeepsItsClients(t *testing.T) {
 	).Build()}}
 	services, err := k.readServicesWithoutSelector(t.Context(), pod)
 	obstacles := findObstacles(pod, services, nil, &v1alpha1.SeverOrder{After: &metav1.Duration{}})
-	if err != nil || len(obstacles) != 1 || obstacles[5432] == "" {
+	if err != nil || len(obstacles) != 1 || obstacles[routeKey{"primary", 5432}] == "" {
 		t.Errorf("got the obstacles %v and the error %v, want one for the primary's port", obstacles, err)
 	}
 }

@@ -3,7 +3,6 @@ package sever
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -22,15 +21,20 @@ func (j *severJob) canDrain(order *v1alpha1.SeverOrder) bool {
 	return order.Drain.ConnectionsPerSecond > 0 && j.severer.taker.Problem(order.PodUID) == nil
 }
 
-// drainClients moves the clients of a pod that Rollcall has taken out of service.
-func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, now time.Time) {
+// drainClients moves the clients of a pod that Rollcall has taken out of service. ways has one for each client.
+func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, ways []way, now time.Time) {
 	j.countDrained(j.drain.forgetDeparted(clients), now)
 	j.drain.hasWork = j.canDrain(order)
 	if !j.drain.hasWork || now.Sub(j.unroutedSince) < j.severer.proxyDelay {
 		return
 	}
-	unrouted := slices.DeleteFunc(slices.Clone(clients), func(c podconns.Conn) bool { return j.target.obstacleByPort[c.Port] != "" })
-	if err := j.drain.moveClients(ctx, j.drainTerms(ctx, order, unrouted), unrouted, now); err != nil && ctx.Err() == nil {
+	var movable []podconns.Conn
+	for i, w := range ways {
+		if !w.isPinned && w.obstacle == "" {
+			movable = append(movable, clients[i])
+		}
+	}
+	if err := j.drain.moveClients(ctx, j.drainTerms(ctx, order, movable), movable, now); err != nil && ctx.Err() == nil {
 		j.reportHandoverProblem(err)
 	}
 }
@@ -39,17 +43,17 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 func (j *severJob) drainTerms(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn) drainTerms {
 	t := drainTerms{
 		order:     handover.Order{UID: order.PodUID, Pod: j.target.Pod, PodEndsAt: j.target.endsAt},
-		hasPeer:   func(port uint16) bool { return j.target.receivers[port].IsValid() },
+		hasPeer:   func(port uint16) bool { return j.target.receivers.byPort[port].IsValid() },
 		perSecond: order.Drain.ConnectionsPerSecond,
 	}
 	if order.Drain.ToAnyPod {
 		return t
 	}
-	t.order.SilentPorts, t.order.ProxiedPorts = j.findSilentPorts(clients), j.stall.proxiedPorts
-	if order.Handover.RequestsPerSecond > 0 && j.target.receiverUID == order.Handover.ReceiverUID {
-		t.order.Receivers, t.order.IsReceiverLast, t.order.Standing = j.target.receivers, j.target.isReceiverLast, j.standingOf(ctx, order)
+	t.order = j.orderWithReceiver(order)
+	if order.Handover.RequestsPerSecond == 0 || j.target.receivers.uid != order.Handover.ReceiverUID {
+		t.order.Receivers = nil
 	}
-	t.order.SparesWrites = !limitsOf(order).ResetsWrites
+	t.order.SilentPorts, t.order.ProxiedPorts = j.findSilentPorts(clients), j.stall.proxiedPorts
 	t.hang = &hangTerms{
 		maxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit),
 		stillReads: func(port uint16) bool { return j.stall.stillReads(port, maxIdleTime) },
@@ -63,8 +67,7 @@ func (j *severJob) drainTerms(ctx context.Context, order *v1alpha1.SeverOrder, c
 }
 
 // findSilentPorts returns the ports on which clients have waited while the server has answered none. On its other ports,
-// even a failed pod gets the last request of each connection. That request may fail, as it would without Rollcall. A
-// receiver could refuse all of them, because it doesn't see the client's address.
+// even a failed pod gets the last request of each connection. That request may fail, as it would without Rollcall.
 func (j *severJob) findSilentPorts(clients []podconns.Conn) map[uint16]bool {
 	silent := map[uint16]bool{}
 	for _, c := range clients {

@@ -12,13 +12,16 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -37,6 +40,9 @@ type severFixture struct {
 	// unread is what Peek returns. cannotDiscard is true for a severer without the privileges of handover.
 	unread        string
 	cannotDiscard bool
+	// origins has the clients that haven't come through the Service, by their addresses.
+	origins map[netip.AddrPort]origin.Origin
+	callers routes.Callers
 
 	mu               sync.Mutex
 	otherPorts       []uint16
@@ -62,7 +68,32 @@ func (s *severFixture) resolveTarget(context.Context, *v1alpha1.Failover, *v1alp
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	pod := podconns.Pod{Addresses: []netip.Addr{s.podAddress}, Port: 1883, OtherPorts: s.otherPorts, Observers: map[netip.Addr]bool{netip.MustParseAddr("10.0.0.99"): true}}
-	return severTarget{Pod: pod, obstacleByPort: s.obstacles, receivers: s.receivers}, s.targetErr
+	t := severTarget{Pod: pod, callers: s.callers, obstacles: map[routeKey]string{}, receivers: receivers{byPort: s.receivers, isChosenBy: map[routeKey]bool{}}}
+	service := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: clusterIP.String()}}
+	for _, port := range append([]uint16{pod.Port}, pod.OtherPorts...) {
+		service.Spec.Ports = append(service.Spec.Ports, corev1.ServicePort{Port: int32(port)})
+		t.receivers.isChosenBy[routeKey{port: port}] = s.receivers[port].IsValid()
+		if obstacle := s.obstacles[port]; obstacle != "" {
+			t.obstacles[routeKey{port: port}] = obstacle
+		}
+	}
+	t.routes = routes.Service{Service: service}.Routes(&corev1.Pod{})
+	return t, s.targetErr
+}
+
+// clusterIP is that of the fixture's Service.
+var clusterIP = netip.MustParseAddr("10.96.0.1")
+
+// Find implements Origins. All clients have come through the Service, except those in s.origins.
+func (s *severFixture) Find(_ context.Context, flows []origin.Flow, _ time.Duration) []origin.Origin {
+	found := make([]origin.Origin, len(flows))
+	for i, f := range flows {
+		var isListed bool
+		if found[i], isListed = s.origins[f.Remote]; !isListed {
+			found[i].Destination = netip.AddrPortFrom(clusterIP, f.Local.Port())
+		}
+	}
+	return found
 }
 
 func (s *severFixture) updateStatus(_ context.Context, _ *v1alpha1.Failover, severed v1alpha1.Severed, c severCondition) error {
@@ -183,7 +214,7 @@ func newSeverFixture(t *testing.T, clients int) *severFixture {
 func (s *severFixture) startSeverer() {
 	s.t.Helper()
 	var err error
-	s.severer, err = newSeverer(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()},
+	s.severer, err = newSeverer(Config{Node: "here", Namespace: "rollcall", Origins: s, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()},
 		fakeCluster{s}, func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()

@@ -120,7 +120,7 @@ func (f *podFollower) step(ctx context.Context, now time.Time) error {
 	f.readChanges(now)
 	if f.tracker.NeedsScan() {
 		// Any change of its Services wakes the follower.
-		if f.lastError == "" && !f.tracker.HaveRoutesChanged() && now.Sub(f.scannedAt) < f.nextStepIn(now) {
+		if f.lastError == "" && now.Sub(f.scannedAt) < f.nextStepIn(now) {
 			return nil
 		}
 		f.scannedAt = now
@@ -180,8 +180,27 @@ type leavingClients struct {
 	staying map[stayReason]int
 }
 
+// add files a connection whose pod has left its Service.
+func (l *leavingClients) add(c podconns.Conn, fate routes.Fate, isDrainable, isListening bool) {
+	switch {
+	// No Event is worth it for a connection that would stay anyway, such as that of a scrape.
+	case fate.Obstacle == routes.PickedPod && fate.Service == "" && !isDrainable:
+		l.staying[stayReason{obstacle: undrainable}]++
+	case fate.Obstacle != "":
+		l.staying[stayReason{fate.Obstacle, fate.Service}]++
+	case fate.MayDrain && isDrainable:
+		if isListening {
+			l.toDrain = append(l.toDrain, c)
+		}
+	case fate.MayClose:
+		l.toClose = append(l.toClose, c)
+	default:
+		l.staying[stayReason{obstacle: undrainable}]++
+	}
+}
+
 // moveClients scans the pod's connections, and runs one round of drains and resets. It scans even if it may not act,
-// because only a scan tells the tracker which Services a connection can have come through.
+// because only a scan tells the tracker when a connection has arrived.
 func (f *podFollower) moveClients(ctx context.Context, now time.Time) error {
 	isTakenOut := f.severer.isTakenOutByFailover(f.Pod, now)
 	found, err := f.scan(ctx, f.mayAct() && !isTakenOut, now)
@@ -228,33 +247,35 @@ func (f *podFollower) scan(ctx context.Context, mayAct bool, now time.Time) (fou
 	if err != nil {
 		return found, err
 	}
+	var clients []podconns.Conn
+	err = f.connLister.List(ctx, f.podSockets, f.Conns, sockets.Query{WithTCPInfo: true}, now, func(c podconns.Conn) {
+		if c.Caller == podconns.Client && len(clients) < maxSampledConns {
+			clients = append(clients, c)
+		}
+	})
+	if err != nil {
+		return found, err
+	}
+	found.staying = map[stayReason]int{}
+	conns := f.severer.trace(ctx, f.Pod.UID, clients, originPatience)
+	for i, fate := range f.tracker.Scan(now, f.settings(), conns, len(clients) == maxSampledConns) {
+		if c := clients[i]; mayAct && fate != (routes.Fate{}) {
+			found.add(c, fate, f.isDrainable(c), isListening[c.Port])
+		}
+	}
+	return found, nil
+}
+
+func (f *podFollower) settings() routes.Settings {
 	spec := f.Presence.Spec.Servers
-	settings := routes.Settings{Service: spec.Service, MinHealthy: spec.Failover.MinHealthy, IgnoresOtherServices: spec.FollowEndpoints.IgnoreOtherServices}
+	settings := routes.Settings{
+		Service: spec.Service, MinHealthy: spec.Failover.MinHealthy, IgnoresOtherServices: spec.FollowEndpoints.IgnoreOtherServices,
+		Callers: routes.Callers{AreInterchangeable: spec.Interchangeable, RoutedServices: f.Presence.Status.RoutedServices, HasIdentity: pods.HasIdentity(f.Pod)},
+	}
 	if after := spec.FollowEndpoints.CloseAfter; after != nil {
 		settings.CloseAfter = &after.Duration
 	}
-	found.staying = map[stayReason]int{}
-	err = f.tracker.Scan(now, settings, func(fateOf func(routes.Conn) routes.Fate) error {
-		return f.connLister.List(ctx, f.podSockets, f.Conns, sockets.Query{WithTCPInfo: true}, now, func(c podconns.Conn) {
-			if c.Caller != podconns.Client {
-				return
-			}
-			switch fate := fateOf(trackedConn(c)); {
-			case !mayAct, !fate.Moves && fate.Obstacle == "":
-			case !fate.Moves:
-				found.staying[stayReason{fate.Obstacle, fate.Service}]++
-			case f.isDrainable(c):
-				if isListening[c.Port] && len(found.toDrain) < maxSampledConns {
-					found.toDrain = append(found.toDrain, c)
-				}
-			case !fate.MayClose:
-				found.staying[stayReason{obstacle: undrainable}]++
-			case len(found.toClose) < maxSampledConns:
-				found.toClose = append(found.toClose, c)
-			}
-		})
-	})
-	return found, err
+	return settings
 }
 
 // isDrainable reports whether a connection can leave without a reset, if only after its stream has ended.

@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -67,7 +68,7 @@ func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, n
 		resetter.examineOnce(ctx, c.Socket) // closeAfter resets running requests too, but unread ones must not run
 		switch err := resetter.reset(ctx, c.Socket); {
 		case err == nil:
-			f.tracker.NoteReset(now, trackedConn(c))
+			f.tracker.NoteReset(now, routes.Conn{Flow: origin.Flow{Local: netip.AddrPortFrom(c.Local.Addr(), c.Port), Remote: c.Remote, Cookie: c.Cookie}})
 			allowed--
 			s.limiter.consume(1)
 			f.severer.metrics.followedConnsTotal.WithLabelValues(wayClosed).Inc()
@@ -76,10 +77,6 @@ func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, n
 		}
 	}
 	return nil
-}
-
-func trackedConn(c podconns.Conn) routes.Conn {
-	return routes.Conn{Cookie: c.Cookie, Remote: c.Remote, Port: c.Port}
 }
 
 func (f *podFollower) readReplicas(ctx context.Context, now time.Time) error {

@@ -18,7 +18,7 @@ func TestAClientThatComesBackAfterItsReset(t *testing.T) {
 		wantResets       int
 	}{
 		"through a slow proxy gets another":                     {closeAfter: 3 * time.Second, returns: 1, wantResets: 2},
-		"because it calls the pod itself gets only one more":    {closeAfter: 3 * time.Second, returns: always, wantResets: 2},
+		"again and again gets only one more":                    {closeAfter: 3 * time.Second, returns: always, wantResets: 2},
 		"from a new port gets none once proxies have followed":  {closeAfter: 10 * time.Second, returns: always, wantResets: 1},
 		"through its old conntrack entry gets another":          {closeAfter: 20 * time.Second, returns: 1, seconds: 9, keepsPort: true, wantResets: 2},
 		"from its old port gets none once that entry has ended": {closeAfter: 20 * time.Second, returns: 1, seconds: 15, keepsPort: true, wantResets: 1},

@@ -62,13 +62,14 @@ func (f *podFollower) reportStaying(staying map[stayReason]int) {
 // explain returns "" for connections that only closeAfter could move. The user expects them to stay.
 func (r stayReason) explain() string {
 	switch service := "Service " + r.detail; r.obstacle {
+	case routes.PickedPod:
+		return "Their callers have picked the pod by its address or its name, or their nodes can't tell. " +
+			"If any pod can serve any caller, set servers.interchangeable."
 	case routes.OtherService:
-		return service + " still has the pod on the same port, and the severer can't tell which Service a client has used. " +
-			"Give each Service its own targetPort, or set servers.followEndpoints.ignoreOtherServices."
+		return "Their callers have used the pod's own address, and " + service + " still has the pod on the same port. " +
+			"To move them anyway, set servers.followEndpoints.ignoreOtherServices."
 	case routes.SessionAffinity:
 		return service + " has sessionAffinity or an ingress with sticky sessions, so its clients would lose their sessions."
-	case routes.PodDNSName:
-		return service + " gives the pod a DNS name, so a client may have chosen this pod. If none does, remove the port from that Service."
 	case routes.NoReadyPod:
 		return service + " has no other ready pod for them."
 	case routes.FewReadyPods:

@@ -52,7 +52,7 @@ func newFollowFixture(t *testing.T, protocols ...handover.Protocol) *followFixtu
 		Failover:        v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Handover: v1alpha1.HandoverHTTP, ClientsPerSecond: 100},
 		FollowEndpoints: &v1alpha1.FollowEndpointsPolicy{CloseAfter: &metav1.Duration{Duration: 3 * time.Second}},
 	}
-	f.service = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 1883}}}}
+	f.service = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: corev1.ServiceSpec{ClusterIP: clusterIP.String(), Ports: []corev1.ServicePort{{Port: 1883}}}}
 	f.slice = &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "db", Labels: map[string]string{discoveryv1.LabelServiceName: "db"}}, AddressType: discoveryv1.AddressTypeIPv4,
 		Ports: []discoveryv1.EndpointPort{{Port: new(int32(1883))}}, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.0.0.1"}}},
@@ -137,6 +137,17 @@ func TestHTTPIsDrainedAndOnlyOtherConnectionsAreClosed(t *testing.T) {
 	if got != [...]float64{1, 1, 3, 0} || len(f.events) > 0 {
 		t.Errorf("got the metrics %v and %d Events", got, len(f.events))
 	}
+}
+
+func TestARolloutDrainsNoCallerThatHasPickedThePod(t *testing.T) {
+	f := newFollowFixture(t, handover.HTTP1)
+	f.Presence.Spec.Servers.FollowEndpoints.CloseAfter = nil
+	f.pin(2)
+	f.leave()
+	f.expect(20, 10, 0)
+	f.expectOneEvent("keeps 2 of its connections. Their callers have picked the pod")
+	f.Presence.Spec.Servers.Interchangeable = true
+	f.expect(2, 12, 0)
 }
 
 func TestClosingIsPacedAndStopsWhenThePodReturns(t *testing.T) {
@@ -235,6 +246,7 @@ func TestTheSevererWatchesTheEndpointSlicesOfARealAPIServer(t *testing.T) {
 	api, err := kube.New(cp.AdminConfig())
 	f.must(err)
 	f.severer.kube.api, f.api, f.slice.Endpoints[0].Conditions.Ready = api, api, new(false)
+	f.service.Spec.ClusterIP, f.service.Spec.ExternalIPs = "", []string{clusterIP.String()}
 	for _, o := range []client.Object{f.service, f.slice} {
 		o.SetNamespace(f.Pod.Namespace)
 		f.must(api.Create(t.Context(), o))

@@ -3,9 +3,10 @@ package sever
 import (
 	"context"
 	"fmt"
+	"net"
+	"net/netip"
 	"time"
 
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -34,6 +35,7 @@ type requestTaker interface {
 	Round(context.Context, handover.Order) (int, error)
 	Prospect(types.UID, sockets.Socket) handover.Prospect
 	OpenRequests(types.UID, sockets.Socket) handover.OpenRequests
+	CallerOf(types.UID, sockets.Socket) handover.Caller
 	Problem(types.UID) error
 	Protocol(types.UID, sockets.Socket) handover.Protocol
 	Drain(context.Context, handover.Order, []sockets.Socket) ([]uint64, error)
@@ -66,28 +68,47 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 		j.reportHandoverProblem(errOldController)
 	}
 	// If the order names a new receiver, wait until the next check of the pod has found the receiver's endpoints.
-	if rate == 0 || j.target.receiverUID != order.Handover.ReceiverUID {
+	if rate == 0 || j.target.receivers.uid != order.Handover.ReceiverUID {
 		return false
 	}
 	limits := limitsOf(order)
-	begun, err := j.severer.taker.Round(ctx, handover.Order{
-		UID: order.PodUID, Pod: j.target.Pod, PodEndsAt: j.target.endsAt, TrustedObservers: j.target.trustedObservers,
-		Receivers: j.target.receivers, IsReceiverLast: j.target.isReceiverLast, Limit: h.limiter.refill(now, rate, int(rate*initialBurstShare)),
-		MinWait: minWait, MaxSilence: max(limits.Running, policy.DefaultRunningLimit), SparesWrites: !limits.ResetsWrites,
-		OnTaken: j.countHandover, OnEnd: j.drain.endRelay, OnRepeat: j.countRepeat, Standing: j.standingOf(ctx, order),
-	})
+	o := j.orderWithReceiver(order)
+	o.Limit, o.MinWait, o.MaxSilence = h.limiter.refill(now, rate, int(rate*initialBurstShare)), minWait, max(limits.Running, policy.DefaultRunningLimit)
+	o.OnTaken, o.OnEnd = j.countHandover, j.drain.endRelay
+	begun, err := j.severer.taker.Round(ctx, o)
 	h.limiter.consume(begun)
 	if begun > 0 {
 		j.drain.begunAt, h.overdueSince = now, now
 	}
 	h.works = err == nil
-	if h.works && len(j.target.receivers) == 0 {
+	if h.works && len(j.target.receivers.byPort) == 0 {
 		err = errNoReceiver
 	}
 	if err != nil && ctx.Err() == nil {
 		j.reportHandoverProblem(err)
 	}
 	return begun > 0
+}
+
+// orderWithReceiver returns the parts of a handover.Order that say which requests may go where. Its functions outlive
+// this step of the job, so they have their own copy of the target.
+func (j *severJob) orderWithReceiver(order *v1alpha1.SeverOrder) handover.Order {
+	s, target, failover := j.severer, j.target, j.failoverName
+	return handover.Order{
+		UID: order.PodUID, Pod: target.Pod, PodEndsAt: target.endsAt, SparesWrites: !limitsOf(order).ResetsWrites,
+		Receivers: target.receivers.byPort, IsReceiverLast: target.receivers.isLast,
+		MayMove: func(ctx context.Context, callers []handover.Caller) []bool {
+			mayMove := make([]bool, len(callers))
+			for i, c := range s.traceRequests(ctx, callers) {
+				mayMove[i] = target.wayOf(c).hasReceiver
+			}
+			return mayMove
+		},
+		Dial: func(ctx context.Context, client netip.Addr, port uint16) (*net.TCPConn, error) {
+			hop := hopRequest{Failover: failover, Receiver: target.receivers.uid, Client: client, Port: port}
+			return s.cfg.Channel.Connect(ctx, target.receivers.node, hopPath, hop)
+		},
+	}
 }
 
 // handOverInService runs a round for a failed pod that still gets new connections.
@@ -109,33 +130,6 @@ func (j *severJob) countHandover() {
 	})
 }
 
-// countRepeat keeps the Failover going while a repeat waits in the severer. Any goroutine may call it.
-func (j *severJob) countRepeat() (onEnd func(isHandedOver bool)) {
-	j.drain.relays.Add(1)
-	return func(isHandedOver bool) {
-		j.drain.relays.Add(-1)
-		if !isHandedOver {
-			j.countUnproven()
-		}
-	}
-}
-
-// standingOf returns handover.Order.Standing for an order. That function also works after the job's ctx has ended.
-func (j *severJob) standingOf(ctx context.Context, order *v1alpha1.SeverOrder) func() handover.Standing {
-	return func() handover.Standing {
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		status := j.failover.Status
-		processing := meta.FindStatusCondition(status.Conditions, v1alpha1.ConditionProcessing)
-		return handover.Standing{
-			HasEnded:   ctx.Err() != nil,
-			IsWithheld: status.Handover.Message != "" || status.Handover.ReceiverUID != order.Handover.ReceiverUID,
-			// The Failover of one process also ends as Recovered if the clients have merely left.
-			HasRecovered: processing != nil && processing.Reason == v1alpha1.ReasonRecovered && !j.failover.ClosesStuckConnections(),
-		}
-	}
-}
-
 // awaitsAnswers reports whether requests that were handed over still wait for their answers, and have time left. They
 // keep the Failover going, because the answers pass through the pod's network, and an eviction would cut them off.
 func (j *severJob) awaitsAnswers(order *v1alpha1.SeverOrder, now time.Time) bool {
@@ -146,9 +140,9 @@ func (j *severJob) awaitsAnswers(order *v1alpha1.SeverOrder, now time.Time) bool
 // handed over. Connections stay open for at most as long as a request that the server has begun
 // (policy.Limits.Running). If serverStillReads, an idle connection doesn't stay open: the server would read its next
 // request, and only unread requests can be handed over.
-func (j *severJob) keepsOpenForHandover(s sockets.Socket, order *v1alpha1.SeverOrder, serverStillReads bool) bool {
+func (j *severJob) keepsOpenForHandover(s sockets.Socket, w way, order *v1alpha1.SeverOrder, serverStillReads bool) bool {
 	h, now := &j.handover, j.severer.source.Now()
-	if !h.works || !j.target.receivers[s.Local.Port()].IsValid() {
+	if !h.works || !w.hasReceiver {
 		return false
 	}
 	switch prospect := j.severer.taker.Prospect(order.PodUID, s); {
@@ -170,13 +164,9 @@ func (j *severJob) keepsOpenForHandover(s sockets.Socket, order *v1alpha1.SeverO
 // countMissedHandover counts a connection that was reset with an unread request, although handovers work.
 func (j *severJob) countMissedHandover(s sockets.Socket) {
 	if j.handover.works && s.ReadQueue > 0 {
-		j.countUnproven()
+		j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.NotHandedOver++ })
+		j.severer.metrics.handoversTotal.WithLabelValues(resultUnproven).Inc()
 	}
-}
-
-func (j *severJob) countUnproven() {
-	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.NotHandedOver++ })
-	j.severer.metrics.handoversTotal.WithLabelValues(resultUnproven).Inc()
 }
 
 func awaitingHandoverCondition(order *v1alpha1.SeverOrder) severCondition {

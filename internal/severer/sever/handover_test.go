@@ -3,8 +3,8 @@ package sever
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,10 +27,15 @@ type fakeTaker struct {
 	prospect handover.Prospect
 	err      error
 	open     handover.OpenRequests
+	monitor  netip.AddrPort
 }
 
 func (fakeTaker) DequeuedAt(types.UID) time.Time { return time.Time{} }
 func (fakeTaker) PausedAt(types.UID) time.Time   { return time.Time{} }
+
+func (f fakeTaker) CallerOf(_ types.UID, s sockets.Socket) handover.Caller {
+	return handover.Caller{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie, IsMonitor: s.Remote == f.monitor}
+}
 
 func (f fakeTaker) OpenRequests(types.UID, sockets.Socket) handover.OpenRequests { return f.open }
 
@@ -83,7 +88,7 @@ func TestAPodInServiceLosesNoConnectionBeforeACheckShowsThatItHasLeft(t *testing
 	})
 }
 
-func TestAReceiverIsReadyInAllServicesOfThePort(t *testing.T) {
+func TestAReceiverIsReadyInTheClientsService(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "1", UID: "1", Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "false"}}}
 	var services []routes.Service
 	add := func(name, app string, port int32, pods ...string) {
@@ -104,17 +109,23 @@ func TestAReceiverIsReadyInAllServicesOfThePort(t *testing.T) {
 	add("primary", "web", 9090, "1", "9")
 	add("other", "shop", 8080, "7")
 	all := routesTo(pod, services)
-	const none = "map[]"
-	for receiver, want := range map[types.UID]string{"3": "map[8080:10.0.0.3:8080]", "1": none, "2": none, "4": none, "5": none, "6": none, "7": none, "9": none} {
-		if got, _ := findReceivers(all, v1alpha1.HandoverOrder{ReceiverUID: receiver}); fmt.Sprint(got) != want {
-			t.Errorf("receiver %s: got %v, want %s", receiver, got, want)
+	chosenBy := func(order v1alpha1.HandoverOrder) (names []string, isLast bool) {
+		found := findReceivers(all, order)
+		for key := range found.isChosenBy {
+			names = append(names, key.service)
+		}
+		slices.Sort(names)
+		return names, found.isLast
+	}
+	for receiver, want := range map[types.UID][]string{"3": {"all", "canary"}, "2": {"all"}, "1": nil, "4": nil, "5": nil, "6": nil, "7": nil, "9": nil} {
+		if got, _ := chosenBy(v1alpha1.HandoverOrder{ReceiverUID: receiver}); !slices.Equal(got, want) {
+			t.Errorf("receiver %s: got the Services %v, want %v", receiver, got, want)
 		}
 	}
-	got, isLast := findReceivers(all, v1alpha1.HandoverOrder{ReceiverUID: "9", ToLastPod: true})
-	if want := "map[8080:10.0.0.9:8080 9090:10.0.0.9:9090]"; !isLast || fmt.Sprint(got) != want {
-		t.Errorf("with toLastPod: got %v, and that it is the last pod: %t. Want %s of the last pod", got, isLast, want)
+	if got, isLast := chosenBy(v1alpha1.HandoverOrder{ReceiverUID: "9", ToLastPod: true}); !isLast || len(got) != 3 {
+		t.Errorf("with toLastPod: got the Services %v, and that it is the last pod: %t. Want all three of the last pod", got, isLast)
 	}
-	if _, isLast := findReceivers(all, v1alpha1.HandoverOrder{ReceiverUID: "3", ToLastPod: true}); isLast {
+	if _, isLast := chosenBy(v1alpha1.HandoverOrder{ReceiverUID: "3", ToLastPod: true}); isLast {
 		t.Error("a receiver with ready peers counts as the last pod")
 	}
 }
@@ -189,53 +200,4 @@ type orderKeeper struct {
 func (k *orderKeeper) Round(_ context.Context, o handover.Order) (int, error) {
 	k.order = o
 	return 0, nil
-}
-
-func TestOnlyTheFailoverSaysThatAPodHasRecovered(t *testing.T) {
-	obstacle := v1alpha1.HandoverStatus{Message: "Fewer than two pods work."}
-	for name, c := range map[string]struct {
-		status                   v1alpha1.HandoverStatus
-		end                      string
-		isStuck                  bool
-		isWithheld, hasRecovered bool
-	}{
-		"the order is withdrawn":        {},
-		"an obstacle":                   {status: obstacle, isWithheld: true},
-		"another receiver":              {status: v1alpha1.HandoverStatus{ReceiverUID: "other"}, isWithheld: true},
-		"a recovery":                    {end: v1alpha1.ReasonRecovered, hasRecovered: true},
-		"a recovery with an obstacle":   {status: obstacle, end: v1alpha1.ReasonRecovered, isWithheld: true, hasRecovered: true},
-		"all clients have moved":        {end: v1alpha1.ReasonMoved},
-		"no client waits for a process": {end: v1alpha1.ReasonRecovered, isStuck: true},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			s, k := newUnansweredFixture(t, 3), &orderKeeper{}
-			s.severer.taker, s.handoversPerSecond = k, 100
-			s.renewWatchingOrder(0, 2, nil)
-			s.failover.Status.Sever, s.failover.Status.Handover = nil, c.status
-			if c.isStuck {
-				s.failover.Spec.Reason = v1alpha1.FailoverStuck
-			}
-			if c.end != "" {
-				s.failover.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionFalse, Reason: c.end}}
-			}
-			s.deliverFailover()
-			synctest.Wait()
-			want := handover.Standing{HasEnded: c.end != "", IsWithheld: c.isWithheld, HasRecovered: c.hasRecovered}
-			if got := k.order.Standing(); got != want {
-				t.Errorf("%s: got %+v, want %+v", name, got, want)
-			}
-		})
-	}
-}
-
-func TestOnlyObserversWithTheirOwnAddressAreTrusted(t *testing.T) {
-	observer := func(ip string, phase corev1.PodPhase, hostNetwork bool) corev1.Pod {
-		return corev1.Pod{Spec: corev1.PodSpec{HostNetwork: hostNetwork}, Status: corev1.PodStatus{Phase: phase, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}}}}
-	}
-	got := AddressesOfObservers([]corev1.Pod{
-		observer("10.0.0.1", corev1.PodRunning, false), observer("10.0.0.2", corev1.PodRunning, true), observer("10.0.0.3", corev1.PodFailed, false),
-	}).Exclusive
-	if want := "map[10.0.0.1:true]"; fmt.Sprint(got) != want {
-		t.Errorf("got %v, want %s", got, want)
-	}
 }

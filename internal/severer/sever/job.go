@@ -10,6 +10,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
@@ -71,11 +72,12 @@ type severCondition struct {
 
 // severJob closes connections for one Failover.
 type severJob struct {
-	severer     *Severer
-	log         *slog.Logger
-	failoverUID types.UID
-	stop        func()
-	wake        chan struct{}
+	severer      *Severer
+	log          *slog.Logger
+	failoverUID  types.UID
+	failoverName types.NamespacedName
+	stop         func()
+	wake         chan struct{}
 	// launch starts the job's goroutine, and is nil afterwards. That waits for an order, because most Failovers concern
 	// other nodes. The Severer's mu guards it.
 	launch func()
@@ -119,7 +121,8 @@ type severJob struct {
 func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 	ctx, cancel := context.WithCancelCause(s.ctx)
 	j := &severJob{
-		severer: s, failoverUID: fo.UID, stop: func() { cancel(errFailoverEnded) }, wake: make(chan struct{}, 1), failover: fo, hasReceivedOrder: s.hasUnfinishedSevering(fo),
+		severer: s, failover: fo, failoverUID: fo.UID, failoverName: client.ObjectKeyFromObject(fo),
+		stop: func() { cancel(errFailoverEnded) }, wake: make(chan struct{}, 1), hasReceivedOrder: s.hasUnfinishedSevering(fo),
 		log:            s.cfg.Logger.With("failover", fo.Namespace+"/"+fo.Name, "server", fo.Namespace+"/"+fo.Spec.Server),
 		statusReporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
 		drain:          newDrainer(s),

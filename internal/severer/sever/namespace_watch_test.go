@@ -117,11 +117,13 @@ func TestTheCachesKeepOnlyWhatTheSevererReads(t *testing.T) {
 	service.Annotations = map[string]string{"haproxy.org/cookie-persistence": "route"}
 	service.Spec.ClusterIP, service.Spec.SessionAffinity, service.Spec.PublishNotReadyAddresses = corev1.ClusterIPNone, corev1.ServiceAffinityClientIP, true
 	service.Spec.ExternalTrafficPolicy, service.Spec.InternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal, new(corev1.ServiceInternalTrafficPolicyLocal)
+	service.Spec.ClusterIPs, service.Spec.ExternalIPs = []string{"None"}, []string{"192.0.2.1"}
+	service.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.2"}}
 	slice.Endpoints[0].Hints = &discoveryv1.EndpointHints{ForZones: []discoveryv1.ForZone{{Name: "a"}}}
 	want.Service, want.Slices = service.DeepCopy(), append(want.Slices, *slice.DeepCopy())
 
 	service.Annotations["note"], service.Labels, service.ManagedFields = "text", map[string]string{"team": "a"}, []metav1.ManagedFieldsEntry{{}}
-	service.Spec.ClusterIPs, service.Status.Conditions = []string{"None"}, []metav1.Condition{{}}
+	service.Spec.Type, service.Status.Conditions = corev1.ServiceTypeLoadBalancer, []metav1.Condition{{}}
 	slice.Labels["team"], slice.OwnerReferences, slice.Endpoints[0].TargetRef.Name = "a", []metav1.OwnerReference{{}}, "pod"
 	if got := (routes.Service{Service: stripService(service), Slices: []discoveryv1.EndpointSlice{*stripSlice(slice)}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v with %v, want %v with %v", got.Service, got.Slices, want.Service, want.Slices)

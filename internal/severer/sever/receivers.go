@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
@@ -13,7 +14,7 @@ import (
 )
 
 var (
-	errNoReceiver    = errors.New("each Service of this pod must have the receiver ready and allow it by its traffic policy and hints. Without handoverToLastPod, one more pod must be ready")
+	errNoReceiver    = errors.New("a Service of this pod must have the receiver ready on the same port, and allow it by its traffic policy and hints. Without handoverToLastPod, one more pod must be ready")
 	errOldController = errors.New("the controller names no receiver, because it is older than the severer")
 )
 
@@ -27,17 +28,38 @@ func routesTo(pod *corev1.Pod, services []routes.Service) (all []routes.Route) {
 	return all
 }
 
-// findReceivers returns the endpoints that may get the requests to each port of a pod. These are the endpoints of the
-// order's receiver, or those of any peer if it names none.
+// receivers says where the requests of a pod may go.
+type receivers struct {
+	// uid is the order's receiver, and node is its node. Both are empty if any peer may get the clients.
+	uid  types.UID
+	node string
+	// byPort has an endpoint for each port with at least one of the routes in isChosenBy.
+	byPort     map[uint16]netip.AddrPort
+	isChosenBy map[routeKey]bool
+	// isLast is true if the receiver is the last ready pod of a Service.
+	isLast bool
+}
+
+// findReceivers returns the routes that would send their clients to the order's receiver, or to any peer if it names
+// none.
 //
-// isLast is true if the receiver is the last ready pod of a Service. There are then no endpoints, unless the order
-// accepts that risk. That holds for all ports, because a request on any port could block the receiver.
-func findReceivers(all []routes.Route, order v1alpha1.HandoverOrder) (_ map[uint16]netip.AddrPort, isLast bool) {
-	isLast = slices.ContainsFunc(all, func(r routes.Route) bool {
+// The last ready pod of a Service gets no requests, unless the order accepts that risk. That holds for all routes,
+// because a request on any of them could block the receiver.
+func findReceivers(all []routes.Route, order v1alpha1.HandoverOrder) receivers {
+	found := receivers{uid: order.ReceiverUID, byPort: map[uint16]netip.AddrPort{}, isChosenBy: map[routeKey]bool{}}
+	found.isLast = slices.ContainsFunc(all, func(r routes.Route) bool {
 		return r.Port != 0 && r.Peers[order.ReceiverUID].IsReady && len(r.ReadyPeers()) < policy.MinHandoverPeers
 	})
-	if isLast && !order.ToLastPod {
-		all = nil
+	if found.isLast && !order.ToLastPod {
+		return found
 	}
-	return routes.Receivers(all, order.ReceiverUID), isLast
+	for i := range all {
+		if peer, exists := all[i].Receiver(order.ReceiverUID); exists {
+			found.byPort[all[i].Port], found.isChosenBy[keyOf(&all[i])] = peer.Address, true
+			if order.ReceiverUID != "" {
+				found.node = peer.Node
+			}
+		}
+	}
+	return found
 }

@@ -25,8 +25,8 @@ type resetter struct {
 	// findings has the examined connections of the current listing, and previous those of the listing before, both by
 	// cookie.
 	findings, previous map[uint64]finding
-	// hasQueuedMessages has the results of queueHasMessages in the current listing, by port.
-	hasQueuedMessages map[uint16]bool
+	// isQueueSpared has the results of mustSpareQueue in the current listing, by port.
+	isQueueSpared map[uint16]bool
 }
 
 // finding is what examine has found out about a connection.
@@ -45,7 +45,7 @@ func (s *Severer) newResetter(uid types.UID, pod podconns.Pod, ns podSockets) *r
 
 // beginListing forgets what may have changed since the connections were last listed.
 func (r *resetter) beginListing(pod podconns.Pod) {
-	r.pod, r.previous, r.findings, r.hasQueuedMessages = pod, r.findings, map[uint64]finding{}, map[uint16]bool{}
+	r.pod, r.previous, r.findings, r.isQueueSpared = pod, r.findings, map[uint64]finding{}, map[uint16]bool{}
 }
 
 // examine corrects what the kernel's counters have shown about a connection, with what its bytes show. It also decides
@@ -67,7 +67,7 @@ func (r *resetter) examine(ctx context.Context, s sockets.Socket, c policy.Conn)
 		hasUnreadRequest = true
 	}
 	if hasUnreadRequest {
-		f.mustDiscard = r.podSockets.CanDiscard() && (!c.IsQueued || !r.queueHasMessages(ctx, s.Local.Port()))
+		f.mustDiscard = r.podSockets.CanDiscard() && (!c.IsQueued || !r.mustSpareQueue(ctx, s.Local.Port()))
 		c.IsBegun = c.IsBegun || !f.mustDiscard
 	}
 	f.isBegun = c.IsBegun
@@ -92,10 +92,13 @@ func (r *resetter) peekAtMessages(s sockets.Socket, f *finding) bool {
 	return f.hasMessages
 }
 
-// queueHasMessages reports whether a client may have left messages in the accept queue of a port. To discard a request
-// from the queue, the severer must discard all connections ahead of it too.
-func (r *resetter) queueHasMessages(ctx context.Context, port uint16) bool {
-	has, isKnown := r.hasQueuedMessages[port]
+// spareQueue records for the current listing that the accept queue of a port has a client that must get no reset.
+func (r *resetter) spareQueue(port uint16) { r.isQueueSpared[port] = true }
+
+// mustSpareQueue reports whether the accept queue of a port has such a client, or one that may have left messages. To
+// discard a request from the queue, the severer must discard all connections ahead of it too.
+func (r *resetter) mustSpareQueue(ctx context.Context, port uint16) bool {
+	has, isKnown := r.isQueueSpared[port]
 	if isKnown {
 		return has
 	}
@@ -104,7 +107,7 @@ func (r *resetter) queueHasMessages(ctx context.Context, port uint16) bool {
 		has = has || r.pod.IsClient(s) && podconns.Counters(s).HasQueuedMessages()
 		return nil
 	})
-	r.hasQueuedMessages[port] = has || err != nil
+	r.isQueueSpared[port] = has || err != nil
 	return has || err != nil
 }
 

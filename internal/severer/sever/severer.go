@@ -8,7 +8,8 @@
 // unread requests from the reset.
 //
 // If Kubernetes takes a pod out of a Service, the severer needs no order: see podFollower. Either way, package routes
-// reads from the EndpointSlices where the clients can go, and a drainer moves them.
+// reads from the EndpointSlices where the clients can go, and a drainer moves them. A caller that has picked the pod by
+// its address doesn't move: see routes.Callers.
 //
 // The severer doesn't end MQTT sessions: these last until their lease expires. It runs in a separate process,
 // because it needs privileges that an agent must not have.
@@ -33,6 +34,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/channel"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
@@ -66,7 +68,11 @@ type Config struct {
 	NodeSources sockets.Sources
 	// Handover passes unread requests to other pods. If it is nil, no request is handed over. Only Rollcall's own
 	// binary can set it, because its type is internal.
-	Handover   *handover.Node
+	Handover *handover.Node
+	// Origins tells which Service a connection came through. If it is nil, all callers count as pinned.
+	Origins Origins
+	// Channel leads to the severers of other nodes. Handover needs it.
+	Channel    *channel.Channel
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
@@ -161,15 +167,13 @@ type clusterAPI interface {
 type severTarget struct {
 	podconns.Pod
 	endsAt time.Time // see endOf
-	// obstacleByPort is the result of findObstacles. The connections to these ports stay open.
-	obstacleByPort map[uint16]string
-	// receivers is the result of findReceivers for receiverUID. It is set only if the order asks for handovers, or for
-	// drains to any pod.
-	receivers      map[uint16]netip.AddrPort
-	receiverUID    types.UID
-	isReceiverLast bool
-	// trustedObservers are the addresses that only observers can have: see handover.Order.TrustedObservers.
-	trustedObservers map[netip.Addr]bool
+	// routes are those of the pod's Services, and callers says which of them a connection uses.
+	routes  []routes.Route
+	callers routes.Callers
+	// obstacles is the result of findObstacles. The clients of these routes stay.
+	obstacles map[routeKey]string
+	// receivers is set only if the order asks for handovers, or for drains to any pod.
+	receivers receivers
 }
 
 // Severer closes client connections to the pods on one node, when the status of a Failover orders it to.
@@ -214,6 +218,9 @@ func NewWithProxyDelay(cfg Config, proxyDelay time.Duration) (*Severer, error) {
 		return nil, err
 	}
 	s.kube, s.proxyDelay = k, proxyDelay
+	if cfg.Channel != nil {
+		channel.HandleTunnels(cfg.Channel, hopPath, newHopKeeper(cfg, k.api).open)
+	}
 	if cfg.ProcDir != "" {
 		processes, err := hungprocess.OpenNodeProcesses(cfg.ProcDir)
 		if err != nil {

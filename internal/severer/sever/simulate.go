@@ -15,6 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/kube"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 	"github.com/rollcall-dev/rollcall/internal/severer/simhost"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -26,7 +27,8 @@ func Simulate(ctx context.Context, host simhost.Host, api client.Client, history
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	cfg := Config{Node: host.Node, Namespace: host.Installation.Namespace, History: history, Logger: host.Logger, Registerer: prometheus.NewRegistry()}
+	cfg := Config{Node: host.Node, Namespace: host.Installation.Namespace, History: history, Origins: throughService(host.Service),
+		Logger: host.Logger, Registerer: prometheus.NewRegistry()}
 	k := &kubeCluster{namespace: cfg.Namespace, node: cfg.Node, api: &kube.API{Client: api}, observerSelector: observers}
 	s, err := newSeverer(cfg, simulatedCluster{k, host}, func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
 		return host.Kernel.Enter(addresses)
@@ -40,6 +42,13 @@ func Simulate(ctx context.Context, host simhost.Host, api client.Client, history
 		simulated.jobs = append(simulated.jobs, &simulatedJob{severJob: j, ctx: ctx})
 	}
 	return simulated, nil
+}
+
+// throughService is the Origins of clients that all use one Service.
+type throughService netip.AddrPort
+
+func (s throughService) Find(_ context.Context, flows []origin.Flow, _ time.Duration) []origin.Origin {
+	return slices.Repeat([]origin.Origin{{Destination: netip.AddrPort(s)}}, len(flows))
 }
 
 // simulatedSeverer takes the place of the goroutines of a Severer.

@@ -128,13 +128,13 @@ func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, no
 // fateOf decides whether a client's connection may be closed. If the order asks for no check of the server's progress
 // (After is nil), all connections may be closed. If the order is only to watch (ClientsPerSecond is 0), none may be
 // closed.
-func (j *severJob) fateOf(ctx context.Context, c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
+func (j *severJob) fateOf(ctx context.Context, c podconns.Conn, w way, order *v1alpha1.SeverOrder) policy.Fate {
 	fate := policy.Close
 	if order.After != nil {
 		described := j.describe(c)
 		fate = j.stallFateOf(c.Port, described, order)
 		// Examining is expensive, so only do it before a reset.
-		if fate.IsDue() && order.ClientsPerSecond > 0 && j.target.obstacleByPort[c.Port] == "" {
+		if fate.IsDue() && order.ClientsPerSecond > 0 && w.allowsReset() {
 			fate = j.stallFateOf(c.Port, j.resetter.examine(ctx, c.Socket, described), order)
 			if fate == policy.Close && c.EndsAtSidecar {
 				return j.fateBehindSidecar(ctx, c, order)

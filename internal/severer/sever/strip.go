@@ -47,10 +47,12 @@ func StripFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
 
 func stripService(s *corev1.Service) *corev1.Service {
 	stripped := &corev1.Service{ObjectMeta: cacheKeyOf(s), Spec: corev1.ServiceSpec{
-		Selector: s.Spec.Selector, Ports: s.Spec.Ports, ClusterIP: s.Spec.ClusterIP, SessionAffinity: s.Spec.SessionAffinity,
+		Selector: s.Spec.Selector, Ports: s.Spec.Ports, SessionAffinity: s.Spec.SessionAffinity,
+		ClusterIP: s.Spec.ClusterIP, ClusterIPs: s.Spec.ClusterIPs, ExternalIPs: s.Spec.ExternalIPs,
 		ExternalTrafficPolicy: s.Spec.ExternalTrafficPolicy, InternalTrafficPolicy: s.Spec.InternalTrafficPolicy,
 		PublishNotReadyAddresses: s.Spec.PublishNotReadyAddresses,
 	}}
+	stripped.Status.LoadBalancer = s.Status.LoadBalancer
 	if key := affinity.FindAnnotation(s.Annotations); key != "" {
 		stripped.Annotations = map[string]string{key: s.Annotations[key]}
 	}

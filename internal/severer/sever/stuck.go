@@ -104,10 +104,20 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 		return found, 0, err
 	}
 	j.resetter.beginListing(j.target.Pod)
+	if callers := j.target.callers; callers.HasIdentity && !callers.AreInterchangeable {
+		for _, c := range found.Overdue { // this check hasn't listed the rest of their accept queues
+			j.resetter.spareQueue(c.Local.Port())
+		}
+	}
 	s.closable = nil
-	for _, c := range found.Overdue {
+	overdue := make([]podconns.Conn, len(found.Overdue))
+	for i, c := range found.Overdue {
+		overdue[i] = podconns.Conn{Socket: c.Socket, Port: c.Local.Port()}
+	}
+	for i, w := range j.waysOf(ctx, order, overdue, originPatience) {
+		c := found.Overdue[i]
 		fate := limitsOf(order).FateAfter(c.HungFor, j.resetter.examine(ctx, c.Socket, podconns.Counters(c.Socket).Describe(c.UnreadFor)))
-		if fate == policy.Close && j.target.obstacleByPort[c.Local.Port()] == "" && !j.keepsOpenForHandover(c.Socket, order, false) {
+		if fate == policy.Close && w.allowsReset() && !j.keepsOpenForHandover(c.Socket, w, order, false) {
 			s.closable = append(s.closable, c.Socket)
 		}
 	}

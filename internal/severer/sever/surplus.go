@@ -7,7 +7,6 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
@@ -18,6 +17,9 @@ import (
 
 // maxSurplusConns limits how many surplus connections of one server may be closed, to bound memory use.
 const maxSurplusConns = 50000
+
+// surplusOriginPatience is longer than originPatience, because the connections are chosen only once, and nobody waits.
+const surplusOriginPatience = 2 * time.Second
 
 // surplusConnState tracks the connections of a healthy server that has too many.
 //
@@ -36,6 +38,8 @@ type surplusConnState struct {
 	// unprovenConns counts the HTTP/2 connections that stay open, because the severer hasn't seen all of their frames.
 	// It can't drain them, and a reset would fail their calls.
 	unprovenConns int
+	// pinnedConns counts those that stay open, because their callers have picked the pod.
+	pinnedConns int
 	// hasFewConns is true if closableConns began with all connections of the server. Then picker chooses
 	// among them.
 	hasFewConns bool
@@ -57,7 +61,7 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	}
 	if now.Sub(s.connsListedAt) >= maxConnListAge {
 		isFirstCount := !s.isClosableListFinal
-		if err := j.recountSurplusConns(ctx, order.PodUID, max(count, wire.MaxFewConnections)); err != nil {
+		if err := j.recountSurplusConns(ctx, order, max(count, wire.MaxFewConnections)); err != nil {
 			return err
 		}
 		if isFirstCount {
@@ -95,6 +99,8 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("The server has at most %d connections.", keep)})
 	case len(s.closableConns) == 0 && s.unprovenConns > 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("%d HTTP/2 connections stay, because the severer hasn't seen them from their start. A reset would fail their calls.", s.unprovenConns)})
+	case len(s.closableConns) == 0 && s.pinnedConns > 0 && s.closedConns < count:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, describePinned(s.pinnedConns)})
 	case len(s.closableConns) == 0 || s.closedConns >= count:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, "The severer has closed all connections that it may close. The others may be from clients that have moved already."})
 	case rate == 0:
@@ -146,13 +152,13 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 
 // recountSurplusConns counts the server's connections. On the first call, it also chooses the connections
 // that may be closed.
-func (j *severJob) recountSurplusConns(ctx context.Context, uid types.UID, limit int) error {
-	s := &j.surplus
-	found := reservoirSample[sockets.Socket]{capacity: min(limit, maxSurplusConns), random: j.severer.source}
+func (j *severJob) recountSurplusConns(ctx context.Context, order *v1alpha1.SeverOrder, limit int) error {
+	s, uid, idle := &j.surplus, order.PodUID, 0
+	// Some of the connections may be pinned, so the sample is larger than the limit.
+	found := reservoirSample[podconns.Conn]{capacity: min(max(limit, maxSampledConns), maxSurplusConns), random: j.severer.source}
 	if s.isClosableListFinal {
 		found.capacity = 0
 	}
-	idle := 0
 	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: s.onlyDrains}, j.severer.source.Now(), func(c podconns.Conn) {
 		if j.drain.leaving[c.Cookie] && j.severer.taker.Protocol(uid, c.Socket) == handover.Streaming {
 			// The connection was to leave at the end of its answer, but that has turned out to be a stream.
@@ -164,15 +170,24 @@ func (j *severJob) recountSurplusConns(ctx context.Context, uid types.UID, limit
 		case s.onlyDrains && !isInUse(c):
 			idle++
 		default:
-			found.offer(c.Socket)
+			found.offer(c)
 		}
 	})
 	if err != nil {
 		return err
 	}
 	s.openConns = found.offeredCount + idle
-	if !s.isClosableListFinal {
-		s.closableConns, s.isClosableListFinal = found.items, true
+	if s.isClosableListFinal {
+		return nil
 	}
+	chosen := reservoirSample[sockets.Socket]{capacity: limit, random: j.severer.source}
+	for i, w := range j.waysOf(ctx, order, found.items, surplusOriginPatience) {
+		if w.isPinned {
+			s.pinnedConns++
+		} else {
+			chosen.offer(found.items[i].Socket)
+		}
+	}
+	s.closableConns, s.isClosableListFinal = chosen.items, true
 	return nil
 }

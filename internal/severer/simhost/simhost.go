@@ -29,6 +29,8 @@ type Host struct {
 	Source       *timing.Source
 	Kernel       Kernel
 	Handover     Handover
+	// Service is the address to which all clients connect.
+	Service netip.AddrPort
 	// Collector receives the sampler's observations.
 	Collector *report.Collector
 	// WriteStatus writes the severer's part of a Failover's status.
@@ -68,6 +70,7 @@ type Handover interface {
 	Prospect(types.UID, sockets.Socket) handover.Prospect
 	Protocol(types.UID, sockets.Socket) handover.Protocol
 	OpenRequests(types.UID, sockets.Socket) handover.OpenRequests
+	CallerOf(types.UID, sockets.Socket) handover.Caller
 	Problem(types.UID) error
 	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time

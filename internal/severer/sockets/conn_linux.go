@@ -6,14 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 
 	"golang.org/x/sys/unix"
 )
-
-// socketLookupBatchSize is how many sock_diag requests are sent before their responses are read. Until then, the
-// responses stay in the socket's buffer of 208 KiB. Each takes about 2 KiB.
-const socketLookupBatchSize = 32
 
 // DiagConn is a sock_diag netlink connection for one network namespace. Its methods may be called
 // concurrently, from threads in any namespace.
@@ -195,61 +190,45 @@ func (c *DiagConn) Refresh(ctx context.Context, connections []Socket, visit func
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	c.lock()
-	defer c.unlock()
-	for batch := range slices.Chunk(connections, socketLookupBatchSize) {
-		if err := c.refreshBatch(batch, visit); err != nil {
-			return fmt.Errorf("look at connections: %w", err)
+	return c.lookUpSockets(ctx, len(connections), func(i int) (socketID, bool) {
+		return connections[i].id, connections[i].id.hasValidCookie()
+	}, func(_ int, s Socket) {
+		if s.State == Established || s.State == Listen {
+			visit(s)
 		}
-	}
-	return nil
+	})
 }
 
-func (c *DiagConn) refreshBatch(connections []Socket, visit func(Socket)) error {
-	requests := c.buf[:0]
-	last := c.seq
-	for _, s := range connections {
-		if s.id.hasValidCookie() {
-			c.seq++
-			r := diagRequest{messageType: unix.SOCK_DIAG_BY_FAMILY, flags: unix.NLM_F_REQUEST, id: s.id, stateMask: 1 << Established, extensionMask: 1 << (attrInetDiagInfo - 1)}
-			requests = r.appendTo(requests, c.seq)
+// Find calls visit for each path that has a socket in any state, with the index of the path. The socket's local address
+// is the path's source. visit must not use the DiagConn.
+func (c *DiagConn) Find(ctx context.Context, paths []Path, visit func(int, Socket)) error {
+	return c.lookUpSockets(ctx, len(paths), func(i int) (socketID, bool) {
+		return socketIDOf(paths[i]), paths[i].isValid()
+	}, func(i int, s Socket) {
+		if s.State != Listen { // the kernel falls back to the listener of the port
+			visit(i, s)
 		}
-	}
-	if len(requests) == 0 {
-		return nil
-	}
-	if err := c.send(requests); err != nil {
+	})
+}
+
+// lookUpSockets asks for count sockets. It skips those for which idOf returns false.
+func (c *DiagConn) lookUpSockets(ctx context.Context, count int, idOf func(int) (socketID, bool), visit func(int, Socket)) error {
+	err := c.lookUp(ctx, count, func(b []byte, i int, seq uint32) []byte {
+		id, isValid := idOf(i)
+		if !isValid {
+			return b
+		}
+		r := diagRequest{messageType: unix.SOCK_DIAG_BY_FAMILY, flags: unix.NLM_F_REQUEST, id: id, stateMask: 1 << Established, extensionMask: 1 << (attrInetDiagInfo - 1)}
+		return r.appendTo(b, seq)
+	}, func(i int, body []byte) error {
+		s, err := parseSocket(body)
+		if s, isShown := c.passFilter(s); err == nil && isShown {
+			visit(i, s)
+		}
 		return err
-	}
-	// The kernel answers each request with the socket or with an error, in the order of the
-	// requests.
-	for last != c.seq {
-		err := c.readDatagram(func(m netlinkMessage) error {
-			// A response that is still due has a sequence number in (last, c.seq]. This comparison also works when the
-			// numbers wrap around.
-			if m.seq-last-1 >= c.seq-last {
-				return nil // skip a late response to an earlier request
-			}
-			last = m.seq
-			switch m.messageType {
-			case messageTypeError:
-				number, err := m.errno()
-				if err == nil && number != 0 && unix.Errno(number) != unix.ENOENT {
-					err = unix.Errno(number)
-				}
-				return err
-			case unix.SOCK_DIAG_BY_FAMILY:
-				s, err := parseSocket(m.body)
-				if s, isShown := c.passFilter(s); err == nil && isShown && (s.State == Established || s.State == Listen) {
-					visit(s)
-				}
-				return err
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
+	})
+	if err != nil {
+		return fmt.Errorf("look at connections: %w", err)
 	}
 	return nil
 }

@@ -38,6 +38,8 @@ type ConntrackEntry struct {
 	// Source and Destination are the addresses that the client uses. Backend is where the kernel sends
 	// the packets. It differs from Destination for a Service.
 	Source, Destination, Backend netip.AddrPort
+	// SourceAtBackend is the client's address as the backend sees it. It differs from Source after masquerading.
+	SourceAtBackend netip.AddrPort
 	// IsClosed is true for a TCP connection that was closed or reset. A new connection may replace the entry
 	// at any time.
 	IsClosed bool
@@ -133,7 +135,8 @@ func parseConntrackEntry(b []byte) (ConntrackEntry, error) {
 	if err != nil {
 		return ConntrackEntry{}, err
 	}
-	f := ConntrackEntry{Source: original.source, Destination: original.destination, Backend: reply.source, protocol: original.protocol, originalDirectionZone: original.zone}
+	f := ConntrackEntry{Source: original.source, Destination: original.destination, Backend: reply.source, SourceAtBackend: reply.destination}
+	f.protocol, f.originalDirectionZone = original.protocol, original.zone
 	copy(f.id[:], all[attrFlowID])
 	copy(f.zone[:], all[attrFlowZone])
 	if info.parse(all[attrProtocolInfo]) == nil && info.parse(info[attrTCPInfo]) == nil && len(info[attrTCPState]) == 1 {
@@ -145,38 +148,39 @@ func parseConntrackEntry(b []byte) (ConntrackEntry, error) {
 
 // appendKeyAttributes appends the attributes that identify exactly this flow.
 func (f ConntrackEntry) appendKeyAttributes(b []byte) []byte {
-	source, destination := uint16(attrSourceIPv6), uint16(attrDestinationIPv6)
-	if f.family() == familyIPv4 {
-		source, destination = attrSourceIPv4, attrDestinationIPv4
-	}
-	original := len(b)
-	b = beginAttribute(b, attrOriginalTuple|attrNestedFlag)
-	inner := len(b)
-	b = beginAttribute(b, attrTupleAddresses|attrNestedFlag)
-	b = appendAttribute(b, source, f.Source.Addr().AsSlice()...)
-	b = appendAttribute(b, destination, f.Destination.Addr().AsSlice()...)
-	b = endAttribute(b, inner)
-	inner = len(b)
-	b = beginAttribute(b, attrTupleProtocol|attrNestedFlag)
-	b = appendAttribute(b, attrProtocolNumber, f.protocol)
-	b = appendAttribute(b, attrSourcePort, byte(f.Source.Port()>>8), byte(f.Source.Port()))
-	b = appendAttribute(b, attrDestinationPort, byte(f.Destination.Port()>>8), byte(f.Destination.Port()))
-	b = endAttribute(b, inner)
-	if f.originalDirectionZone != [2]byte{} {
-		b = appendAttribute(b, attrTupleZone, f.originalDirectionZone[:]...)
-	}
-	b = endAttribute(b, original)
+	b = conntrackTuple{f.Source, f.Destination, f.protocol, f.originalDirectionZone}.appendTo(b)
 	if f.zone != [2]byte{} { // a kernel without zones refuses the attribute
 		b = appendAttribute(b, attrFlowZone, f.zone[:]...)
 	}
 	return appendAttribute(b, attrFlowID, f.id[:]...)
 }
 
-func (f ConntrackEntry) family() uint8 {
-	if f.Source.Addr().Is4() {
-		return familyIPv4
+func (f ConntrackEntry) family() uint8 { return Path{f.Source, f.Destination}.family() }
+
+// appendTo appends the tuple as the attribute by which the kernel finds a flow. The kernel compares it with both
+// directions of each flow.
+func (t conntrackTuple) appendTo(b []byte) []byte {
+	source, destination := uint16(attrSourceIPv6), uint16(attrDestinationIPv6)
+	if t.source.Addr().Is4() {
+		source, destination = attrSourceIPv4, attrDestinationIPv4
 	}
-	return familyIPv6
+	outer := len(b)
+	b = beginAttribute(b, attrOriginalTuple|attrNestedFlag)
+	inner := len(b)
+	b = beginAttribute(b, attrTupleAddresses|attrNestedFlag)
+	b = appendAttribute(b, source, t.source.Addr().AsSlice()...)
+	b = appendAttribute(b, destination, t.destination.Addr().AsSlice()...)
+	b = endAttribute(b, inner)
+	inner = len(b)
+	b = beginAttribute(b, attrTupleProtocol|attrNestedFlag)
+	b = appendAttribute(b, attrProtocolNumber, t.protocol)
+	b = appendAttribute(b, attrSourcePort, byte(t.source.Port()>>8), byte(t.source.Port()))
+	b = appendAttribute(b, attrDestinationPort, byte(t.destination.Port()>>8), byte(t.destination.Port()))
+	b = endAttribute(b, inner)
+	if t.zone != [2]byte{} {
+		b = appendAttribute(b, attrTupleZone, t.zone[:]...)
+	}
+	return endAttribute(b, outer)
 }
 
 func beginAttribute(b []byte, kind uint16) []byte {

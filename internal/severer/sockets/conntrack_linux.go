@@ -1,6 +1,7 @@
 package sockets
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -36,6 +37,27 @@ func OpenConntrack(ns *os.File) (*Conntrack, error) {
 	return c, nil
 }
 
+// OpenNodeNetwork opens the node's own network namespace and its conntrack table. The caller closes both. The errors name
+// the Helm value or the privilege that is missing.
+func OpenNodeNetwork(path string) (*os.File, *Conntrack, error) {
+	if path == "" {
+		return nil, nil, errors.New("set the Helm value agent.sever.nodeNamespaces to /proc/1/ns")
+	}
+	node, err := OpenNamespace(path)
+	if errors.Is(err, ErrNotPermitted) {
+		return nil, nil, errors.New("opening the node's network namespace needs CAP_SYS_PTRACE, and SELinux or AppArmor must allow it")
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	table, err := OpenConntrack(node)
+	if err != nil {
+		closeFiles(node)
+		return nil, nil, err
+	}
+	return node, table, nil
+}
+
 // Close closes the connection to the kernel.
 func (c *Conntrack) Close() error { return c.close() }
 
@@ -50,6 +72,31 @@ func (c *Conntrack) List(visit func(ConntrackEntry)) error {
 	})
 	if err != nil {
 		return fmt.Errorf("list the conntrack table: %w", translateKernelError(err))
+	}
+	return nil
+}
+
+// Find calls visit for each path that is one of the two directions of a TCP connection, with the index of the path. Its
+// cost doesn't depend on the size of the table. It only searches the default zone. visit must not use the Conntrack.
+func (c *Conntrack) Find(ctx context.Context, paths []Path, visit func(int, ConntrackEntry)) error {
+	err := c.lookUp(ctx, len(paths), func(b []byte, i int, seq uint32) []byte {
+		if !paths[i].isValid() {
+			return b
+		}
+		start := len(b)
+		b = append(appendHeader(b, 0, conntrackGet, unix.NLM_F_REQUEST, seq), paths[i].family(), unix.NFNETLINK_V0, 0, 0)
+		b = conntrackTuple{source: paths[i].Source, destination: paths[i].Destination, protocol: protocolTCP}.appendTo(b)
+		binary.NativeEndian.PutUint32(b[start:], uint32(len(b)-start))
+		return b
+	}, func(i int, body []byte) error {
+		f, err := parseConntrackEntry(body)
+		if err == nil {
+			visit(i, f)
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("search the conntrack table: %w", translateKernelError(err))
 	}
 	return nil
 }

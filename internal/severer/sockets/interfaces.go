@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 )
 
@@ -27,6 +28,21 @@ func InterfacesWith(addresses []netip.Addr) (found []net.Interface, err error) {
 		return nil, errors.New("no interface of the pod has its address")
 	}
 	return found, nil
+}
+
+// AddressesOf returns the addresses of all interfaces in the network namespace ns. A nil ns means the namespace of the
+// caller.
+func AddressesOf(ns *os.File) (assigned []netip.Addr, err error) {
+	err = RunInNamespace(ns, func() error {
+		all, err := net.InterfaceAddrs()
+		for _, a := range all {
+			if address := addressOf(a); address.IsValid() {
+				assigned = append(assigned, address.Unmap())
+			}
+		}
+		return err
+	})
+	return assigned, err
 }
 
 func addressOf(a net.Addr) netip.Addr {

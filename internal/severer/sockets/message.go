@@ -92,6 +92,17 @@ func wildcardSocketID(family uint8, port uint16) socketID {
 	return i
 }
 
+// socketIDOf returns the socketID that selects the socket at the source of a path, whatever its cookie is.
+func socketIDOf(p Path) socketID {
+	i := socketID{family: p.family()}
+	binary.BigEndian.PutUint16(i.raw[:], p.Source.Port())
+	binary.BigEndian.PutUint16(i.raw[2:], p.Destination.Port())
+	copy(i.raw[4:], p.Source.Addr().AsSlice())
+	copy(i.raw[20:], p.Destination.Addr().AsSlice())
+	binary.NativeEndian.PutUint64(i.raw[socketIDSize-8:], ^uint64(0))
+	return i
+}
+
 type netlinkMessage struct {
 	messageType uint16
 	seq         uint32

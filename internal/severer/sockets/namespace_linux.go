@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -137,15 +136,9 @@ func namespaceHasAddresses(ns *os.File, own os.FileInfo, addresses []netip.Addr)
 	if err := enterNamespace(ns); err != nil {
 		return false, err
 	}
-	all, err := net.InterfaceAddrs()
+	assigned, err := AddressesOf(nil)
 	if err != nil {
 		return false, err
-	}
-	var assigned []netip.Addr
-	for _, a := range all {
-		if prefix, err := netip.ParsePrefix(a.String()); err == nil {
-			assigned = append(assigned, prefix.Addr().Unmap().WithZone(""))
-		}
 	}
 	return !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return !slices.Contains(assigned, a.Unmap()) }), nil
 }

@@ -1,6 +1,7 @@
 package sockets
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +15,10 @@ var receiveTimeout = unix.Timeval{Sec: 5}
 
 // receiveBufferSize is the size of the buffer for an answer. The kernel sends at most 32 KiB at a time.
 const receiveBufferSize = 64 << 10
+
+// lookupBatchSize is how many lookups are sent before their responses are read. Until then, the responses stay in the
+// socket's buffer of 208 KiB. Each takes about 2 KiB.
+const lookupBatchSize = 32
 
 // receiveBufferPool shares buffers, because there may be hundreds of netlink sockets, and few are in use at a
 // time.
@@ -106,6 +111,54 @@ func (c *netlinkSocket) receiveAll(visit func(netlinkMessage) error) error {
 			return err
 		}
 	}
+}
+
+// lookUp sends count requests for one object each, and calls visit for each object that exists. appendRequest appends
+// request i to b, or returns b to skip it.
+func (c *netlinkSocket) lookUp(ctx context.Context, count int, appendRequest func(b []byte, i int, seq uint32) []byte, visit func(i int, body []byte) error) error {
+	c.lock()
+	defer c.unlock()
+	for first := 0; first < count; first += lookupBatchSize {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		requests, firstSeq, due := c.buf[:0], c.seq+1, 0
+		size := min(lookupBatchSize, count-first)
+		for i := range size {
+			c.seq++
+			before := len(requests)
+			requests = appendRequest(requests, first+i, c.seq)
+			if len(requests) > before {
+				due++
+			}
+		}
+		if due == 0 {
+			continue
+		}
+		err := c.send(requests)
+		// The kernel answers each request with the object or with an error.
+		for err == nil && due > 0 {
+			err = c.readDatagram(func(m netlinkMessage) error {
+				i := m.seq - firstSeq // this also works when the numbers wrap around
+				if i >= uint32(size) {
+					return nil // skip a late response to an earlier request
+				}
+				due--
+				if m.messageType != messageTypeError {
+					return visit(first+int(i), m.body)
+				}
+				number, err := m.errno()
+				if err == nil && number != 0 && unix.Errno(number) != unix.ENOENT {
+					err = unix.Errno(number)
+				}
+				return err
+			})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // discardMessage ignores a netlink message. It is the callback for requests whose response only indicates

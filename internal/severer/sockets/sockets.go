@@ -87,6 +87,20 @@ const (
 	FamilyIPv6 Family = familyIPv6
 )
 
+// Path has the addresses of a connection's packets in one direction. An IPv4 address must not be mapped to IPv6.
+type Path struct{ Source, Destination netip.AddrPort }
+
+func (p Path) isValid() bool {
+	return p.Source.IsValid() && p.Source.Addr().BitLen() == p.Destination.Addr().BitLen()
+}
+
+func (p Path) family() uint8 {
+	if p.Source.Addr().Is4() {
+		return familyIPv4
+	}
+	return familyIPv6
+}
+
 // Query selects the sockets to list.
 type Query struct {
 	// LocalPort selects the sockets of one local port. 0 means all ports.

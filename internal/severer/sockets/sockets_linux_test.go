@@ -372,7 +372,7 @@ func openConnections(tb testing.TB, ns *os.File, n int) {
 
 func TestRefreshKeepsOrderAndOmitsClosedConnections(t *testing.T) {
 	ns := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32")
-	const n = 100 // more than socketLookupBatchSize
+	const n = 100 // more than lookupBatchSize
 	openConnections(t, ns, n)
 	conn := mustOpen(t, ns)
 	all := mustList(t, conn, sockets.Query{LocalPort: 1883})

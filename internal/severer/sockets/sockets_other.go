@@ -33,6 +33,9 @@ func (*DiagConn) List(context.Context, Query, func(Socket) error) error { return
 // Refresh returns ErrUnsupported.
 func (*DiagConn) Refresh(context.Context, []Socket, func(Socket)) error { return ErrUnsupported }
 
+// Find returns ErrUnsupported.
+func (*DiagConn) Find(context.Context, []Path, func(int, Socket)) error { return ErrUnsupported }
+
 // Destroy returns ErrUnsupported.
 func (*DiagConn) Destroy(context.Context, Socket) error { return ErrUnsupported }
 
@@ -78,6 +81,14 @@ func (*Conntrack) Close() error { return ErrUnsupported }
 
 // List returns ErrUnsupported.
 func (*Conntrack) List(func(ConntrackEntry)) error { return ErrUnsupported }
+
+// Find returns ErrUnsupported.
+func (*Conntrack) Find(context.Context, []Path, func(int, ConntrackEntry)) error {
+	return ErrUnsupported
+}
+
+// OpenNodeNetwork returns ErrUnsupported.
+func OpenNodeNetwork(string) (*os.File, *Conntrack, error) { return nil, nil, ErrUnsupported }
 
 // Delete returns ErrUnsupported.
 func (*Conntrack) Delete(ConntrackEntry) error { return ErrUnsupported }

@@ -28,30 +28,10 @@ func bypassedConntrackError(clusterIP netip.Addr, ciliumErr error) error {
 	return fmt.Errorf("%w: the network plugin routes those to %v without conntrack%s. With Cilium, set socketLB.enabled=true and socketLB.hostNamespaceOnly=false", errNoNodeConntrack, clusterIP, cause)
 }
 
-// findCiliumRoutes returns the wanted routes from Cilium's maps. On a node without Cilium, it finds none. Callers
-// report its error only if the conntrack table doesn't show a Service's connections either.
-func (s *Sweeper) findCiliumRoutes(isWanted func(client, backend netip.AddrPort) bool) (cilium.Findings, error) {
-	if s.cfg.NodeRoot == "" {
-		return cilium.Findings{}, errors.New("the severer needs the Helm value agent.sever.processes to read Cilium's maps")
-	}
-	return cilium.FindRoutes(s.cfg.NodeRoot, isWanted)
-}
-
 // openNodeNetwork opens the node's own network namespace and its conntrack table. The caller closes both.
 func (s *Sweeper) openNodeNetwork() (*os.File, *sockets.Conntrack, error) {
-	if s.cfg.NodeNetnsPath == "" {
-		return nil, nil, fmt.Errorf("%w: set the Helm value agent.sever.nodeNamespaces to /proc/1/ns", errNoNodeConntrack)
-	}
-	node, err := sockets.OpenNamespace(s.cfg.NodeNetnsPath)
-	if errors.Is(err, sockets.ErrNotPermitted) {
-		return nil, nil, fmt.Errorf("%w: opening the node's network namespace needs CAP_SYS_PTRACE, and SELinux or AppArmor must allow it", errNoNodeConntrack)
-	}
+	node, table, err := sockets.OpenNodeNetwork(s.cfg.NodeNetnsPath)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", errNoNodeConntrack, err)
-	}
-	table, err := sockets.OpenConntrack(node)
-	if err != nil {
-		_ = node.Close() // ignore the error, because nothing was written to the file
 		return nil, nil, fmt.Errorf("%w: %w", errNoNodeConntrack, err)
 	}
 	return node, table, nil
@@ -113,7 +93,7 @@ func (s *Sweeper) checkServiceRouting(ctx context.Context, table *sockets.Conntr
 	if err != nil || s.canSeeServiceBackends {
 		return err
 	}
-	found, err := s.findCiliumRoutes(func(client, _ netip.AddrPort) bool { return slices.Contains(ownAddresses, client) })
+	found, err := cilium.FindRoutes(s.cfg.NodeRoot, func(client, _ netip.AddrPort) bool { return slices.Contains(ownAddresses, client) })
 	s.canSeeServiceBackends = slices.ContainsFunc(found.Routes, func(r cilium.Route) bool { return r.Service.Addr() == clusterIP })
 	if !s.canSeeServiceBackends {
 		return bypassedConntrackError(clusterIP, err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/cilium/ciliumtest"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -64,5 +65,20 @@ func TestCiliumsMapsShowTheConnectionsThroughServices(t *testing.T) {
 	got, err := n.sweeper.sweepOnce(t.Context(), newSweepTargets(order))
 	if err != nil || got.ClosedConnections != 1 || n.isEstablished(toFailing) || !n.isEstablished(toHealthy) {
 		t.Errorf("The sweep reports %+v and %v, want only the connection to the failed pod closed", got, err)
+	}
+}
+
+func TestASocketThatCiliumHasConnectedForAServiceIsNotDirect(t *testing.T) {
+	node, n, order := ciliumtest.NewNode(t, ciliumtest.ValueSize), newTestNetwork(t), failingPodOrder()
+	order.SparesDirect, n.sweeper.cfg.NodeRoot = order.Addresses, node.Root
+	n.startEchoServer(hostFailing)
+	ofService := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080")
+	node.ConnectSocket(n.clientSockets(sockets.Established)[0].Cookie, failingService, "10.0.2.2:8080")
+	direct := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080")
+
+	n.powerOffFailingPod()
+	n.expectSweep(order, wire.SweepReport{ClosedConnections: 1})
+	if n.isEstablished(ofService) || !n.isEstablished(direct) {
+		t.Error("The sweep has closed the wrong connection")
 	}
 }

@@ -34,6 +34,8 @@ type stuckSocket struct {
 // sweepPass goes once through the node's tables and sockets, for any number of orders.
 type sweepPass struct {
 	handover *handover.Node
+	// cilium shows which sockets Cilium has connected straight to the backend of a Service.
+	cilium *cilium.Maps
 	// sweepsByPod has the sweeps for each pod's address. The orders of two nodes can have the same address.
 	sweepsByPod map[netip.Addr][]*sweepState
 	// backendByConnection has the entries of all sweeps.
@@ -102,12 +104,15 @@ func newSweepPass(sweeps []*sweepState, taker *handover.Node) *sweepPass {
 func (s *Sweeper) sweepAll(ctx context.Context, sweeps []*sweepState) error {
 	p := newSweepPass(sweeps, s.cfg.Handover)
 	defer p.closeDiagConns()
+	p.cilium, _ = cilium.OpenMaps(s.cfg.NodeRoot) // without the maps, such a socket counts as direct, and may be spared
+	defer p.cilium.Close()
 	node, table, nodeErr := s.openNodeNetwork()
 	if nodeErr == nil {
 		defer func() { _, _ = node.Close(), table.Close() }() // ignore errors from Close, because no requests are outstanding
 		nodeErr = cmp.Or(table.List(p.addConntrackEntry), p.collectStuckSockets(ctx, node, nil))
 	}
-	found, ciliumErr := s.findCiliumRoutes(func(_, backend netip.AddrPort) bool { return p.sweepsByPod[backend.Addr()] != nil })
+	// ciliumErr is reported only if the conntrack table doesn't show a Service's connections either.
+	found, ciliumErr := cilium.FindRoutes(s.cfg.NodeRoot, func(_, backend netip.AddrPort) bool { return p.sweepsByPod[backend.Addr()] != nil })
 	p.addCiliumRoutes(found)
 	observers := s.cfg.ObserverAddresses()
 	podsErr := sockets.ForEachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error { return p.collectStuckSockets(ctx, ns, observers) })
@@ -243,7 +248,7 @@ func (p *sweepPass) offerSocket(diagConn *sockets.DiagConn, s sockets.Socket, st
 		case peerAlive:
 			f.alivePods[pod.Addr()] = true
 		case peerSilent:
-			if f.spares(s, pod) {
+			if f.spares(s, pod) || !isRouted && f.sparesDirect.contains(pod) && !p.cilium.SocketDestination(s.Cookie, pod).IsValid() {
 				continue
 			}
 			found := stuckSocket{s, pod.Addr(), diagConn}

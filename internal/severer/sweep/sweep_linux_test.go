@@ -386,3 +386,18 @@ func TestRequestsToANodeThatMayBeCutOffGetTheirTime(t *testing.T) {
 	expectOnlyClosed(order, undelivered, "with an undelivered request", 0)
 	expectOnlyClosed(failingPodOrder(), delivered, "with a delivered request", 1) // the entry is the NodePort's
 }
+
+func TestCallersThatPickedThePodCanBeSpared(t *testing.T) {
+	n, order := newTestNetwork(t), failingPodOrder()
+	n.startEchoServer(hostFailing)
+	pod := n.hosts[hostClient]
+	ofService := n.dial(pod, "tcp", failingService)
+	direct := []net.Conn{n.dial(pod, "tcp", "10.0.2.2:8080"), n.dial(pod, "tcp", "[fd00:2::2]:8080"), n.dial(n.node, "tcp", "10.0.2.2:8080")}
+	n.powerOffFailingPod()
+
+	order.SparesDirect = order.Addresses
+	n.expectSweep(order, wire.SweepReport{ClosedConnections: 1})
+	_, err := ofService.Read(make([]byte, 1))
+	expectAborted(t, "of the Service", err)
+	n.expectSweep(failingPodOrder(), wire.SweepReport{ClosedConnections: int32(len(direct))})
+}

@@ -19,6 +19,8 @@ type sweepTargets struct {
 	podAddresses podAddressSet
 	// sparesWaiting and sparesDelivered are those of podAddresses whose requests still have time: see v1alpha1.SweepOrder.
 	sparesWaiting, sparesDelivered podAddressSet
+	// sparesDirect are those of podAddresses whose callers stay if they have picked the pod by its address.
+	sparesDirect podAddressSet
 	// Connections through exemptClusterIPs stay open.
 	exemptClusterIPs map[netip.Addr]bool
 	// reroutedClusterIPs are the addresses of the other Services of these pods.
@@ -32,7 +34,7 @@ type sweepTargets struct {
 func newSweepTargets(order *v1alpha1.SweepOrder) sweepTargets {
 	return sweepTargets{
 		podAddresses: parsePodAddresses(order.Addresses), sparesWaiting: parsePodAddresses(order.SparesWaiting), sparesDelivered: parsePodAddresses(order.SparesDelivered),
-		exemptClusterIPs: parseAddresses(order.Except), reroutedClusterIPs: parseAddresses(order.Services),
+		sparesDirect: parsePodAddresses(order.SparesDirect), exemptClusterIPs: parseAddresses(order.Except), reroutedClusterIPs: parseAddresses(order.Services),
 		minPodSilence: order.SilentFor.Duration, isNodeFrozen: order.Frozen,
 	}
 }

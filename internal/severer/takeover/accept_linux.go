@@ -31,7 +31,7 @@ func Accept(listener Socket) (*net.TCPConn, error) {
 	if err := resetOnClose(accepted); err != nil {
 		return nil, err
 	}
-	return newConn(accepted)
+	return NewConn(accepted)
 }
 
 // acceptOrGiveUp accepts a connection within maxAcceptWait. After ErrChanged, the caller can only close the listener.

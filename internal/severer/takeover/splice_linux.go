@@ -67,8 +67,8 @@ func NewSplice(old Socket, spare SpliceSockets, at Point) (*Splice, error) {
 			})
 		},
 		func() error { return checkLoopback(spare.Server) },
-		func() (err error) { s.Client, err = newConn(spare.Client); return err },
-		func() (err error) { s.Server, err = newConn(spare.Server); return err },
+		func() (err error) { s.Client, err = NewConn(spare.Client); return err },
+		func() (err error) { s.Server, err = NewConn(spare.Server); return err },
 		func() error { return old.withCopy(func(fd int) error { return s.divert(fd, spare) }) },
 		func() error { return errors.Join(detachFilter(spare.Client), detachFilter(spare.Server)) },
 	)

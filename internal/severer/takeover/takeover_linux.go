@@ -70,7 +70,7 @@ func Take(old Socket, replacement, shield int, at Point) (conn *net.TCPConn, unr
 	if err != nil {
 		return nil, nil, err
 	}
-	conn, err = newConn(replacement)
+	conn, err = NewConn(replacement)
 	return conn, unread, err
 }
 
@@ -164,8 +164,8 @@ func resetOnClose(fd int) error {
 	return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 }
 
-// newConn returns a connection with a copy of the descriptor.
-func newConn(fd int) (*net.TCPConn, error) {
+// NewConn returns a connection with a copy of the descriptor.
+func NewConn(fd int) (*net.TCPConn, error) {
 	copied, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, os.NewSyscallError("copy the socket", err)

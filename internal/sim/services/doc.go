@@ -27,8 +27,9 @@
 //     add a fixed delay, and never fail.
 //   - An agent's probe, which is a modelled request and has no HTTP text.
 //   - The eBPF program that counts requests.
-//   - Package handover: handovers, repeats, held connections, socket filters, relays and GOAWAY. The limits are the real ones,
-//     and the real severer decides when to use them. The model misses no packet, and takes a connection in no time.
+//   - Package handover: handovers, repeats, held and returned connections, socket filters, relays and GOAWAY. The limits are
+//     the real ones, and the real severer decides when to use them. The model misses no packet, and takes a connection in no
+//     time. It has no limit for returned connections, and doesn't call Order.Dial.
 //   - The severer's loop around the Tracker.
 //
 // These are left out: cgroups and CPU limits, servers that compete for a processor, packet loss, failed nodes,

@@ -17,6 +17,10 @@ const ackDelay = 40 * time.Millisecond
 
 var errNotNow = errors.New("the connection can't be moved now")
 
+func (*nodeHandover) CallerOf(_ types.UID, s sockets.Socket) handover.Caller {
+	return handover.Caller{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie}
+}
+
 func (n *nodeHandover) Protocol(_ types.UID, s sockets.Socket) handover.Protocol {
 	switch c := n.sim.connOf(s); {
 	case !c.isOpen, c.isProbe():
@@ -36,8 +40,8 @@ func (n *nodeHandover) Protocol(_ types.UID, s sockets.Socket) handover.Protocol
 func (n *nodeHandover) Drain(_ context.Context, o handover.Order, conns []sockets.Socket) (drained []uint64, err error) {
 	h := n.forPod(o.UID)
 	h.holdsUntil, h.splicesUntil = 0, n.sim.now+handover.MaxOrderAge
-	if receiver := o.Receivers[serverPort]; receiver.IsValid() {
-		h.holdReceiver, h.holdsUntil = receiver, n.sim.now+handover.MaxOrderAge
+	if o.Receivers[serverPort].IsValid() {
+		h.holdOrder, h.holdsUntil = o, n.sim.now+handover.MaxOrderAge
 	}
 	isSilent := o.SilentPorts[serverPort]
 	for _, s := range conns {

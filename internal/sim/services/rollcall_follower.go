@@ -11,6 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/origin"
 	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -71,19 +72,20 @@ func (f *follower) step() {
 func (f *follower) scan() (leaving []sockets.Socket) {
 	spec, node := f.in.api.presence.Spec.Servers, f.in.severers[f.pod.node].handover
 	settings := routes.Settings{Service: spec.Service, MinHealthy: spec.Failover.MinHealthy}
-	f.in.fail(f.tracker.Scan(f.in.now(), settings, func(fateOf func(routes.Conn) routes.Fate) error {
-		for _, c := range f.pod.conns {
-			if _, isClient := c.caller.(*client); !isClient {
-				continue
-			}
+	var clients []sockets.Socket
+	var conns []routes.Conn
+	for _, c := range f.pod.conns {
+		if _, isClient := c.caller.(*client); isClient {
 			s := socketOf(c, true)
-			protocol := node.Protocol(podUID(f.pod), s)
-			if fateOf(routes.Conn{Cookie: s.Cookie, Remote: c.remote, Port: serverPort}).Moves && (protocol == handover.HTTP1 || protocol == handover.HTTP2) {
-				leaving = append(leaving, s)
-			}
+			flow := origin.Flow{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie}
+			clients, conns = append(clients, s), append(conns, routes.Conn{Flow: flow, Origin: origin.Origin{Destination: serviceAddress}})
 		}
-		return nil
-	}))
+	}
+	for i, fate := range f.tracker.Scan(f.in.now(), settings, conns, false) {
+		if protocol := node.Protocol(podUID(f.pod), clients[i]); fate.MayDrain && (protocol == handover.HTTP1 || protocol == handover.HTTP2) {
+			leaving = append(leaving, clients[i])
+		}
+	}
 	return leaving
 }
 

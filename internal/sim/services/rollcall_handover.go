@@ -17,7 +17,7 @@ import (
 
 var (
 	errStandstill  = errors.New("the severer can't take the connections")
-	errUnreachable = errors.New("the pod can't reach its peers")
+	errUnreachable = errors.New("the severer can't reach the receiver")
 	errUnfinished  = errors.New("the receiver's answer didn't reach the client")
 )
 
@@ -37,12 +37,9 @@ type podHandover struct {
 	dequeuedAt, pausedAt time.Time
 	// standstillSince is since when rounds find requests and take none, or zero.
 	standstillSince, lastRoundAt time.Duration
-	// Idle connections are held until holdsUntil, and their requests go to holdReceiver.
-	holdReceiver netip.AddrPort
-	holdsUntil   time.Duration
-	// receiver is that of the last round that had one, at orderedAt.
-	receiver  netip.AddrPort
-	orderedAt time.Duration
+	// Idle connections are held until holdsUntil, and their requests go to the receiver of holdOrder.
+	holdOrder  handover.Order
+	holdsUntil time.Duration
 	// splicesUntil is when the last order to drain expires.
 	splicesUntil time.Duration
 	// checkedAt is when the severer last tested that it can reach a receiver.
@@ -115,14 +112,14 @@ func (p *pod) suspects(r *request) bool {
 }
 
 // Round hands over the requests in the accept queue, and then those on accepted connections, the oldest first.
-func (n *nodeHandover) Round(_ context.Context, o handover.Order) (begun int, err error) {
+func (n *nodeHandover) Round(ctx context.Context, o handover.Order) (begun int, err error) {
 	h, p := n.forPod(o.UID), n.sim.podAt(o.Pod.Addresses[0])
 	if !o.Receivers[serverPort].IsValid() {
 		return 0, h.checkStandstill(false)
 	}
-	h.receiver, h.orderedAt = o.Receivers[serverPort], n.sim.now
+	movable := findMovable(ctx, p, o)
 	due := slices.DeleteFunc(slices.Clone(p.conns), func(c *conn) bool {
-		return c.owner == nil || prospectOf(c) != handover.Waiting || n.sim.now-c.lastReceiveAt < o.MinWait
+		return c.owner == nil || !movable[c] || n.sim.now-c.lastReceiveAt < o.MinWait
 	})
 	due = slices.DeleteFunc(due, func(c *conn) bool {
 		isSpliced := c.splice != nil
@@ -130,9 +127,9 @@ func (n *nodeHandover) Round(_ context.Context, o handover.Order) (begun int, er
 		return isSpliced
 	})
 	slices.SortStableFunc(due, func(a, b *conn) int { return cmp.Compare(a.lastReceiveAt, b.lastReceiveAt) })
-	queued := countReachableRequests(p, o)
+	queued := countReachableRequests(p, o, movable)
 	begun, err = min(queued, o.Limit), h.checkStandstill(queued+len(due) > 0)
-	h.dequeue(p, o, begun)
+	h.dequeue(ctx, p, o, movable, begun)
 	for _, c := range due {
 		if begun >= o.Limit || n.relays == handover.MaxRelays {
 			break
@@ -145,36 +142,50 @@ func (n *nodeHandover) Round(_ context.Context, o handover.Order) (begun int, er
 	return begun, err
 }
 
-func mayPipeBack(c *conn, o handover.Order) bool {
-	return c.remote.Addr() == c.pod.address || o.TrustedObservers[c.remote.Addr()]
+func callerOf(c *conn) handover.Caller {
+	return handover.Caller{Local: netip.AddrPortFrom(c.pod.address, serverPort), Remote: c.remote}
 }
 
-// countReachableRequests counts the requests in the accept queue that are ahead of the kubelet's probes. It returns zero
-// until a request is due, and while the queue has a client that can't be handed over.
-func countReachableRequests(p *pod, o handover.Order) (count int) {
-	var arrivals []time.Duration
-	probedAt := Forever
+// findMovable returns the connections whose unread requests may go to the receiver. A relay's request goes no further.
+func findMovable(ctx context.Context, p *pod, o handover.Order) map[*conn]bool {
+	var waiting []*conn
+	var callers []handover.Caller
+	for _, c := range p.conns {
+		if _, isRelayed := c.caller.(*relay); !isRelayed && prospectOf(c) == handover.Waiting {
+			waiting, callers = append(waiting, c), append(callers, callerOf(c))
+		}
+	}
+	movable := map[*conn]bool{}
+	if len(waiting) > 0 {
+		for i, mayMove := range o.MayMove(ctx, callers) {
+			movable[waiting[i]] = mayMove
+		}
+	}
+	return movable
+}
+
+// countReachableRequests counts the movable requests in the accept queue. It returns zero until one of them is due, and
+// while the queue has a client with another protocol.
+func countReachableRequests(p *pod, o handover.Order, movable map[*conn]bool) (count int) {
+	isDue := false
 	for _, c := range p.acceptQueue {
 		switch {
-		case !c.isOpen, c.hasFIN, mayPipeBack(c, o), p.suspects(c.unread):
-		case c.isProbe():
-			probedAt = min(probedAt, c.lastReceiveAt)
-		case prospectOf(c) == handover.Waiting:
-			arrivals = append(arrivals, c.lastReceiveAt)
-		default:
+		case movable[c]:
+			count++
+			isDue = isDue || p.sim.now-c.lastReceiveAt >= o.MinWait
+		case c.isOpen && !c.hasFIN && c.isChannel():
 			return 0
 		}
 	}
-	for _, at := range arrivals {
-		if p.sim.now-arrivals[0] >= o.MinWait && probedAt-at > handover.MaxProbeDelay {
-			count++
-		}
+	if !isDue {
+		return 0
 	}
 	return count
 }
 
-// dequeue accepts connections in place of the server, until it has handed over count waiting clients.
-func (h *podHandover) dequeue(p *pod, o handover.Order, count int) {
+// dequeue accepts connections in place of the server, until it has handed over count waiting clients. A returned
+// connection looks the same to the server and to the severer, so the model only moves it to the end of the queue.
+func (h *podHandover) dequeue(ctx context.Context, p *pod, o handover.Order, movable map[*conn]bool, count int) {
 	for count > 0 && h.relays < handover.MaxRelays {
 		h.dequeuedAt = epoch.Add(h.sim.now)
 		to := h.dialReceiver(o.Receivers[serverPort])
@@ -185,19 +196,24 @@ func (h *podHandover) dequeue(p *pod, o handover.Order, count int) {
 		p.acceptQueue = p.acceptQueue[1:]
 		switch {
 		case !c.isOpen:
-		case mayPipeBack(c, o):
-			h.take(c, o.MaxSilence, func(error) {}).dial(p)
-		case c.isProbe(), c.isChannel(), c.unread == nil: // the caller has left
-			c.detach()
-		case p.suspects(c.unread):
-			h.delayRepeat(c, o)
-		case c.hasFIN: // the severer can't tell a client that has left from one that has only finished sending
-			h.handOver(c, to, o)
-		default:
+		case movable[c]:
 			h.handOver(c, to, o)
 			count--
+		case c.hasFIN && (c.isProbe() || c.unread == nil): // nothing is lost with it
+			c.detach()
+		// The severer can't tell a client that has left from one that has only finished sending.
+		case c.hasFIN && !c.isChannel() && mayMove(ctx, c, c.unread, o):
+			h.handOver(c, to, o)
+		default:
+			p.acceptQueue = append(p.acceptQueue, c)
 		}
 	}
+}
+
+// mayMove reports whether the request of one connection may go to the receiver.
+func mayMove(ctx context.Context, c *conn, r *request, o handover.Order) bool {
+	_, isClient := c.caller.(*client)
+	return isClient && !c.pod.suspects(r) && o.MayMove(ctx, []handover.Caller{callerOf(c)})[0]
 }
 
 func (h *podHandover) handOver(c *conn, to *pod, o handover.Order) {
@@ -208,44 +224,6 @@ func (h *podHandover) handOver(c *conn, to *pod, o handover.Order) {
 	h.standstillSince = 0
 	o.OnTaken()
 	h.take(c, o.MaxSilence, o.OnEnd).dial(to)
-}
-
-// delayRepeat lets a repeat from the accept queue wait in the severer, until the pod has answered the first attempt,
-// or has recovered.
-func (h *podHandover) delayRepeat(c *conn, o handover.Order) {
-	s, p, began, run := h.sim, c.pod, h.sim.now, c.pod.startedAt
-	s.note("severer: delays a repeat from %s", p)
-	onEnd := func(bool) {}
-	if o.OnRepeat != nil {
-		onEnd = o.OnRepeat()
-	}
-	x := h.take(c, o.MaxSilence, func(error) { onEnd(false) })
-	var check func()
-	check = func() {
-		var standing handover.Standing
-		if o.Standing != nil {
-			standing = o.Standing()
-		}
-		isRepeat := p.suspects(x.request)
-		isReleased := standing.Releases(isRepeat, s.now-h.orderedAt)
-		switch {
-		case x.hasEnded():
-		case c.hasFIN, s.now-began >= o.MaxSilence, p.startedAt != run, !p.isListening:
-			c.wasStalled, c.stallAtReset = true, s.now-began
-			x.end(handover.ErrRepeat)
-		case !isReleased && (isRepeat || !standing.HasEnded):
-			s.after(handover.RepeatCheckInterval, check)
-		case !isReleased, h.dialReceiver(h.receiver) == nil:
-			c.isClosedByRollcall = true
-			x.end(handover.ErrRepeat)
-		default:
-			onEnd(true)
-			o.OnTaken()
-			x.onEnd = o.OnEnd
-			x.dial(h.dialReceiver(h.receiver))
-		}
-	}
-	check()
 }
 
 // dialReceiver returns nil if the receiver can't be reached.

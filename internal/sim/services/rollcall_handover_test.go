@@ -1,9 +1,11 @@
 package services
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -127,6 +129,9 @@ func newHandoverFixture() *handoverFixture {
 		Pod:       podconns.Pod{Addresses: []netip.Addr{s.victim().address}},
 		Receivers: map[uint16]netip.AddrPort{serverPort: netip.AddrPortFrom(s.pods[1].address, serverPort)},
 		Limit:     1000, MaxSilence: time.Minute, MaxHold: time.Minute, OnTaken: func() {}, OnEnd: func(err error) { f.ends = append(f.ends, err) },
+		MayMove: func(_ context.Context, callers []handover.Caller) []bool {
+			return slices.Repeat([]bool{true}, len(callers))
+		},
 	}
 	return f
 }
@@ -192,13 +197,13 @@ func TestABusyConnectionMovesAfterItsAnswer(t *testing.T) {
 	}
 }
 
-func TestAProbeOfTheKubeletBlocksTheRequestsBehindIt(t *testing.T) {
+func TestAProbeOfTheKubeletLetsTheRequestsBehindItPass(t *testing.T) {
 	f := newHandoverFixture()
 	f.victim().setFault(Fault{Kind: Stop}, true)
 	f.addClients(2)
 	(&kubeletProbe{Probe: Probe{IsHTTP: true, Period: Forever, Timeout: 5 * time.Second}, pod: f.victim()}).probe()
 	f.addClients(3)
-	for _, want := range []int{2, 0, 3} {
+	for _, want := range []int{5, 0} {
 		if begun, err := f.node.Round(t.Context(), f.order); begun != want || err != nil {
 			t.Errorf("after %v: got %d handovers and the error %v, want %d", f.now, begun, err, want)
 		}

@@ -2,6 +2,7 @@ package services
 
 import (
 	"fmt"
+	"net/netip"
 	"strconv"
 	"time"
 
@@ -88,9 +89,11 @@ func probeObject(p Probe, path string) *corev1.Probe {
 	return o
 }
 
+var serviceAddress = netip.AddrPortFrom(netip.MustParseAddr("10.96.0.7"), serverPort)
+
 func serviceObject(w World) *corev1.Service {
 	s := &corev1.Service{ObjectMeta: objectMeta(appNamespace, appName, nil), Spec: corev1.ServiceSpec{
-		ClusterIP: "10.96.0.7", Selector: map[string]string{"app": appName},
+		ClusterIP: serviceAddress.Addr().String(), Selector: map[string]string{"app": appName},
 		Ports: []corev1.ServicePort{{Port: serverPort, TargetPort: intstr.FromInt32(serverPort), Protocol: corev1.ProtocolTCP}},
 	}}
 	if w.IsLabelled() {

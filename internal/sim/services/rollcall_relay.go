@@ -1,6 +1,7 @@
 package services
 
 import (
+	"context"
 	"net/netip"
 	"time"
 
@@ -42,12 +43,9 @@ func (t *tap) ignore(client netip.AddrPort) {
 
 func (x *relay) hasEnded() bool { return x.client.relay == nil }
 
-// isPipe reports whether the relay leads a probe back to its own pod.
-func (x *relay) isPipe() bool { return x.server != nil && x.server.pod == x.client.pod }
-
-// dial connects from the pod that had the connection.
+// dial connects from the client's address.
 func (x *relay) dial(to *pod) {
-	x.server = to.sim.dial(x.client.pod.address, to, x)
+	x.server = to.sim.dial(x.client.remote.Addr(), to, x)
 	x.server.route = x.client.route
 	x.restartSilence()
 }
@@ -63,17 +61,19 @@ func (x *relay) restartSilence() {
 	})
 }
 
-// onRequest receives the next request of a held connection.
+// onRequest receives the next request of a held connection. It returns to its own pod if it can't go to the receiver.
 func (x *relay) onRequest(r *request) {
-	h := x.handover
+	h, o := x.handover, x.handover.holdOrder
 	x.request = r
-	to := h.dialReceiver(h.holdReceiver)
-	if to == nil {
-		x.client.isClosedByRollcall = true
-		x.end(errUnreachable)
+	isWanted := h.sim.now < h.holdsUntil || x.client.owner.hasExited
+	if to := h.dialReceiver(o.Receivers[serverPort]); to != nil && isWanted && mayMove(context.Background(), x.client, r, o) {
+		x.dial(to)
 		return
 	}
-	x.dial(to)
+	h.sim.note("severer: returns a request to %s", x.client.pod)
+	x.onEnd(handover.ErrNoHandover)
+	x.onEnd, x.maxSilence = func(error) {}, time.Hour
+	x.dial(x.client.pod)
 }
 
 // onClientEnd passes the client's FIN on.
@@ -83,16 +83,11 @@ func (x *relay) onClientEnd() {
 		return
 	}
 	x.server.closeWrite()
-	if x.isPipe() {
-		x.maxSilence = handover.CloseGrace
-	}
 	x.restartSilence()
 }
 
 func (x *relay) onConnected(server *conn) {
-	if x.isPipe() {
-		server.pod.tap.ignore(server.remote) // its packets don't pass the pod's interface
-	}
+	server.pod.tap.ignore(server.remote) // its packets don't pass the pod's interface
 	server.send(x.request)
 	if x.client.hasFIN {
 		x.onClientEnd()

@@ -32,7 +32,7 @@ func newSeverer(in *installation, node int) (s *severer, err error) {
 	s = &severer{reporter: newReporter(in, wire.KernelObserverName(nodeName(node))), handover: newNodeHandover(in.sim)}
 	s.nextStep = alarm{sim: in.sim, ring: s.step}
 	host := simhost.Host{
-		Node: nodeName(node), Installation: home, Source: in.source, Kernel: kernel{in.sim, node}, Handover: s.handover,
+		Node: nodeName(node), Installation: home, Source: in.source, Kernel: kernel{in.sim, node}, Handover: s.handover, Service: serviceAddress,
 		Collector: s.collector, WriteStatus: in.api.writeSevererStatus, Logger: in.logger("severer", node),
 	}
 	isLocal := func(p *corev1.Pod) bool { return p.Spec.NodeName == host.Node }

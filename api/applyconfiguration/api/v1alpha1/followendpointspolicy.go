@@ -15,9 +15,8 @@ type FollowEndpointsPolicyApplyConfiguration struct {
 	// How long after the pod has left the Service the severer resets the connections that it can't drain, such as those
 	// with TLS, WebSockets or a database's protocol. At most 1h. Absent: they stay open.
 	CloseAfter *v1.Duration `json:"closeAfter,omitempty"`
-	// Moves or closes a connection even if it may have come through another Service that still has the pod, or that
-	// gives the pod a DNS name. A database's former primary usually has such a Service. That Service's clients then lose
-	// their connections to the pod too. Absent: these connections stay.
+	// Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
+	// DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
 	IgnoreOtherServices *bool `json:"ignoreOtherServices,omitempty"`
 }
 

@@ -17,8 +17,8 @@ type HandoverOrderApplyConfiguration struct {
 	RequestsPerSecond *int32 `json:"requestsPerSecond,omitempty"`
 	// True if the receiver may be the last ready pod of a Service.
 	ToLastPod *bool `json:"toLastPod,omitempty"`
-	// True while the pod stays in its Services, because a request may have blocked it. The severer then closes no
-	// connection, and only hands the other requests over.
+	// True while the pod stays in its Services, because a request may have blocked it, or a caller has picked it by its
+	// address. The severer then closes no connection, and only hands the other requests over.
 	InService *bool `json:"inService,omitempty"`
 }
 

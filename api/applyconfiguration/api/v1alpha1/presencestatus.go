@@ -52,6 +52,9 @@ type PresenceStatusApplyConfiguration struct {
 	FollowsEndpoints *bool `json:"followsEndpoints,omitempty"`
 	// Up to 128 Services of the servers that bind each client to one pod, by themselves or through an ingress.
 	SessionAffinities []SessionAffinityApplyConfiguration `json:"sessionAffinities,omitempty"`
+	// The pods' Services that an Ingress or a route of the Gateway API leads to, without any sign of affinity. An
+	// ingress or a gateway that calls the pods by their addresses counts as a client of these Services.
+	RoutedServices []string `json:"routedServices,omitempty"`
 	// What clients get if a pod hangs and in a rollout, and the step that would improve that most. Absent for
 	// heartbeat servers, in the mode Off, and while no pod serves.
 	Protection *ProtectionApplyConfiguration `json:"protection,omitempty"`
@@ -250,6 +253,16 @@ func (b *PresenceStatusApplyConfiguration) WithSessionAffinities(values ...*Sess
 			panic("nil value passed to WithSessionAffinities")
 		}
 		b.SessionAffinities = append(b.SessionAffinities, *values[i])
+	}
+	return b
+}
+
+// WithRoutedServices adds the given value to the RoutedServices field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the RoutedServices field.
+func (b *PresenceStatusApplyConfiguration) WithRoutedServices(values ...string) *PresenceStatusApplyConfiguration {
+	for i := range values {
+		b.RoutedServices = append(b.RoutedServices, values[i])
 	}
 	return b
 }

@@ -20,7 +20,7 @@ type ProtectionApplyConfiguration struct {
 	Instructions *string `json:"instructions,omitempty"`
 	// What is missing for all this to hold, such as the label rollcall.dev/mode=Automatic. Absent: it holds now.
 	OnlyWith *string `json:"onlyWith,omitempty"`
-	// True if this counts on a handover. NetworkPolicies must then let the pods reach each other.
+	// True if this counts on a handover.
 	HandsOver *bool `json:"handsOver,omitempty"`
 }
 

@@ -34,6 +34,9 @@ type ServersSpecApplyConfiguration struct {
 	// or is no longer selected. Needs failover.mode=Automatic, and failover.handover or followEndpoints.closeAfter.
 	// Absent: these clients stay. Not for heartbeat servers.
 	FollowEndpoints *FollowEndpointsPolicyApplyConfiguration `json:"followEndpoints,omitempty"`
+	// True if any pod can serve any caller. A caller that picks a pod by its address then moves like the clients of the
+	// pod's Services. Absent: such a caller keeps its pod, which may have its sessions or its data.
+	Interchangeable *bool `json:"interchangeable,omitempty"`
 }
 
 // ServersSpecApplyConfiguration constructs a declarative configuration of the ServersSpec type for use with
@@ -103,5 +106,13 @@ func (b *ServersSpecApplyConfiguration) WithService(value string) *ServersSpecAp
 // If called multiple times, the FollowEndpoints field is set to the value of the last call.
 func (b *ServersSpecApplyConfiguration) WithFollowEndpoints(value *FollowEndpointsPolicyApplyConfiguration) *ServersSpecApplyConfiguration {
 	b.FollowEndpoints = value
+	return b
+}
+
+// WithInterchangeable sets the Interchangeable field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Interchangeable field is set to the value of the last call.
+func (b *ServersSpecApplyConfiguration) WithInterchangeable(value bool) *ServersSpecApplyConfiguration {
+	b.Interchangeable = &value
 	return b
 }

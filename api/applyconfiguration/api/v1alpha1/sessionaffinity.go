@@ -9,10 +9,12 @@ package v1alpha1
 type SessionAffinityApplyConfiguration struct {
 	// The name of the Service.
 	Service *string `json:"service,omitempty"`
-	// The annotation that turns affinity on. Absent if the Service has sessionAffinity ClientIP.
+	// The annotation that turns affinity on. Absent if a field does, such as the Service's sessionAffinity.
 	Annotation *string `json:"annotation,omitempty"`
 	// The Ingress with that annotation. Absent if the Service has the annotation.
 	Ingress *string `json:"ingress,omitempty"`
+	// The route or policy of the Gateway API that turns affinity on, such as HTTPRoute/shop.
+	GatewayObject *string `json:"gatewayObject,omitempty"`
 }
 
 // SessionAffinityApplyConfiguration constructs a declarative configuration of the SessionAffinity type for use with
@@ -42,5 +44,13 @@ func (b *SessionAffinityApplyConfiguration) WithAnnotation(value string) *Sessio
 // If called multiple times, the Ingress field is set to the value of the last call.
 func (b *SessionAffinityApplyConfiguration) WithIngress(value string) *SessionAffinityApplyConfiguration {
 	b.Ingress = &value
+	return b
+}
+
+// WithGatewayObject sets the GatewayObject field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the GatewayObject field is set to the value of the last call.
+func (b *SessionAffinityApplyConfiguration) WithGatewayObject(value string) *SessionAffinityApplyConfiguration {
+	b.GatewayObject = &value
 	return b
 }

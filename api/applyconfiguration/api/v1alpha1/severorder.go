@@ -48,6 +48,10 @@ type SeverOrderApplyConfiguration struct {
 	Handover *HandoverOrderApplyConfiguration `json:"handover,omitempty"`
 	// How fast the severer drains HTTP connections. Absent: it drains none.
 	Drain *DrainOrderApplyConfiguration `json:"drain,omitempty"`
+	// True if any pod can serve any caller: see servers.interchangeable of the Presence.
+	Interchangeable *bool `json:"interchangeable,omitempty"`
+	// The Services that an ingress or a gateway balances: see status.routedServices of the Presence.
+	RoutedServices []string `json:"routedServices,omitempty"`
 	// Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
 	// nothing over.
 	HandoversPerSecond *int32 `json:"handoversPerSecond,omitempty"`
@@ -172,6 +176,24 @@ func (b *SeverOrderApplyConfiguration) WithHandover(value *HandoverOrderApplyCon
 // If called multiple times, the Drain field is set to the value of the last call.
 func (b *SeverOrderApplyConfiguration) WithDrain(value *DrainOrderApplyConfiguration) *SeverOrderApplyConfiguration {
 	b.Drain = value
+	return b
+}
+
+// WithInterchangeable sets the Interchangeable field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Interchangeable field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithInterchangeable(value bool) *SeverOrderApplyConfiguration {
+	b.Interchangeable = &value
+	return b
+}
+
+// WithRoutedServices adds the given value to the RoutedServices field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the RoutedServices field.
+func (b *SeverOrderApplyConfiguration) WithRoutedServices(values ...string) *SeverOrderApplyConfiguration {
+	for i := range values {
+		b.RoutedServices = append(b.RoutedServices, values[i])
+	}
 	return b
 }
 

@@ -17,10 +17,12 @@ type SweepOrderApplyConfiguration struct {
 	Round *int32 `json:"round,omitempty"`
 	// The pods' IP addresses. For pods with hostNetwork: address:port.
 	Addresses []string `json:"addresses,omitempty"`
-	// Those of the addresses whose connections stay open if a client waits on them.
+	// A part of addresses. A connection to these pods stays open if its client waits for an answer.
 	SparesWaiting []string `json:"sparesWaiting,omitempty"`
-	// Those of the addresses whose connections stay open if the pod has received a request, and not answered it.
+	// A part of addresses. A connection to these pods stays open if the pod has received a request, and not answered it.
 	SparesDelivered []string `json:"sparesDelivered,omitempty"`
+	// A part of addresses. A connection to these pods stays open if its client has picked the pod by its address.
+	SparesDirect []string `json:"sparesDirect,omitempty"`
 	// The cluster IPs of Services that still route to these pods. Connections through them
 	// stay open.
 	Except []string `json:"except,omitempty"`
@@ -82,6 +84,16 @@ func (b *SweepOrderApplyConfiguration) WithSparesWaiting(values ...string) *Swee
 func (b *SweepOrderApplyConfiguration) WithSparesDelivered(values ...string) *SweepOrderApplyConfiguration {
 	for i := range values {
 		b.SparesDelivered = append(b.SparesDelivered, values[i])
+	}
+	return b
+}
+
+// WithSparesDirect adds the given value to the SparesDirect field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the SparesDirect field.
+func (b *SweepOrderApplyConfiguration) WithSparesDirect(values ...string) *SweepOrderApplyConfiguration {
+	for i := range values {
+		b.SparesDirect = append(b.SparesDirect, values[i])
 	}
 	return b
 }

@@ -631,8 +631,8 @@ spec:
                           its connections stay open.
                         type: string
                       sparesDelivered:
-                        description: Those of the addresses whose connections stay
-                          open if the pod has received a request, and not answered
+                        description: A part of addresses. A connection to these pods
+                          stays open if the pod has received a request, and not answered
                           it.
                         items:
                           maxLength: 64
@@ -640,9 +640,18 @@ spec:
                         maxItems: 4096
                         type: array
                         x-kubernetes-list-type: atomic
+                      sparesDirect:
+                        description: A part of addresses. A connection to these pods
+                          stays open if its client has picked the pod by its address.
+                        items:
+                          maxLength: 64
+                          type: string
+                        maxItems: 4096
+                        type: array
+                        x-kubernetes-list-type: atomic
                       sparesWaiting:
-                        description: Those of the addresses whose connections stay
-                          open if a client waits on them.
+                        description: A part of addresses. A connection to these pods
+                          stays open if its client waits for an answer.
                         items:
                           maxLength: 64
                           type: string
@@ -730,8 +739,8 @@ spec:
                     properties:
                       inService:
                         description: |-
-                          True while the pod stays in its Services, because a request may have blocked it. The severer then closes no
-                          connection, and only hands the other requests over.
+                          True while the pod stays in its Services, because a request may have blocked it, or a caller has picked it by its
+                          address. The severer then closes no connection, and only hands the other requests over.
                         type: boolean
                       receiverUID:
                         description: The UID of the only pod that may get them.
@@ -760,6 +769,10 @@ spec:
                     description: The namespace of the severer's Rollcall installation.
                     maxLength: 63
                     type: string
+                  interchangeable:
+                    description: 'True if any pod can serve any caller: see servers.interchangeable
+                      of the Presence.'
+                    type: boolean
                   node:
                     description: The node that the pod runs on.
                     maxLength: 253
@@ -786,6 +799,14 @@ spec:
                       valid for 5 s.
                     format: date-time
                     type: string
+                  routedServices:
+                    description: 'The Services that an ingress or a gateway balances:
+                      see status.routedServices of the Presence.'
+                    items:
+                      type: string
+                    maxItems: 128
+                    type: array
+                    x-kubernetes-list-type: atomic
                   runningRequestsAfter:
                     description: 'The same for a request that the server has read.
                       Absent: 60s for a GET or a HEAD. The others stay open.'

@@ -61,6 +61,7 @@ spec:
             - --namespace=$(POD_NAMESPACE)
             - --default-installation={{ .Values.installation.default }}
             - --netns=/run/netns
+            - --controller=http://{{ include "rollcall.host" (list . "controller") }}:8080
             {{- with .Values.agent.sever.proxyDelay }}
             - --proxy-delay={{ . }}
             {{- end }}
@@ -89,12 +90,14 @@ spec:
             {{- include "rollcall.identity" . | nindent 12 }}
           ports:
             - {name: http, containerPort: 8080}
+            - {name: severers, containerPort: 8081}
           {{- include "rollcall.httpProbes" . | nindent 10 }}
           resources:
             {{- include "rollcall.sever.resources" . | nindent 12 }}
           volumeMounts:
             # HostToContainer: also see the namespaces of pods that start later.
             - {name: netns, mountPath: /run/netns, readOnly: true, mountPropagation: HostToContainer}
+            - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
             {{- if .Values.agent.sever.nodeNamespaces }}
             - {name: node-ns, mountPath: /host/ns, readOnly: true}
             {{- end }}
@@ -107,11 +110,17 @@ spec:
             # mount, so this needs no propagation, which a node with private mounts would refuse.
             - {name: cgroups, mountPath: /host/cgroup, readOnly: true}
             {{- end }}
-            - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
             - {name: tls, mountPath: /etc/rollcall/tls, readOnly: true}
             {{- end }}
       volumes:
-        {{- if .Values.agent.sever.askKernel }}
+        {{- if not .Values.agent.sever.askKernel }}
+        # Only the token for other severers, because this one reports nothing to the heartbeat servers.
+        - name: token
+          projected:
+            defaultMode: 0440
+            sources:
+              - serviceAccountToken: {audience: rollcall-routes, expirationSeconds: 3600, path: relay-token}
+        {{- else }}
         {{- include "rollcall.tokenVolume" . | nindent 8 }}
         {{- include "rollcall.secretVolume" (list "tls" (include "rollcall.name" (list . "agent-tls"))) | nindent 8 }}
         {{- with .Values.agent.sever.cgroups }}
@@ -146,6 +155,11 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+    - ports: [{port: 8081}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "rollcall.selector" $part | nindent 14 }}
 {{- end }}
 {{- if .Values.admissionPolicy.enabled }}
 ---

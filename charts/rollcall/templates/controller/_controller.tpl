@@ -111,3 +111,12 @@ the same pod already has a port called "http". */}}
 {{- include "rollcall.secretVolume" (list "webhook-tls" (include "rollcall.name" (list . "webhook-tls"))) | nindent 0 -}}
 {{- end -}}
 {{- end -}}
+
+{{/* The selector of the controllers' Services. In the small profile, Rollcall removes a pod on a dead node
+within seconds. Kubernetes takes most of a minute. */}}
+{{- define "rollcall.controller.serviceSelector" -}}
+{{ include "rollcall.podSelector" (list . "controller") }}
+{{- if include "rollcall.small" . }}
+rollcall.dev/accepting: "true"
+{{- end }}
+{{- end -}}

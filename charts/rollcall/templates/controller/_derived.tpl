@@ -30,7 +30,7 @@ when a Service gets its label, and that Service would stay without protection. *
 {{- $settings := .Values.controller.derivedSettings -}}
 {{- $crd := .Files.Get "files/crds/rollcall.dev_presences.yaml" | fromYaml -}}
 {{- $servers := (first $crd.spec.versions).schema.openAPIV3Schema.properties.spec.properties.servers -}}
-{{- $schema := dict "properties" (pick $servers.properties "failover" "followEndpoints" "overload" "rebalance") -}}
+{{- $schema := dict "properties" (pick $servers.properties "failover" "followEndpoints" "interchangeable" "overload" "rebalance") -}}
 {{- $failover := $settings.failover | default dict -}}
 {{- if and (kindIs "map" $failover) (not (kindIs "invalid" $failover.mode)) -}}
 {{- fail "controller.derivedSettings can't set failover.mode: the label rollcall.dev/mode of a Service or namespace does that" -}}

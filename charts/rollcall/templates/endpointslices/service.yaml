@@ -6,11 +6,7 @@ metadata:
   {{- include "rollcall.metadata" (list . "webhook") | nindent 2 }}
 spec:
   selector:
-    {{- include "rollcall.podSelector" (list . "controller") | nindent 4 }}
-    {{- if include "rollcall.small" . }}
-    # Rollcall removes a pod on a dead node within seconds. Kubernetes takes most of a minute.
-    rollcall.dev/accepting: "true"
-    {{- end }}
+    {{- include "rollcall.controller.serviceSelector" . | nindent 4 }}
   ports:
     - {name: https, port: 443, targetPort: webhook}
 {{- end }}

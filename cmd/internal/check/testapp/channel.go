@@ -24,6 +24,8 @@ type httpChannel struct {
 	asksForUpgrade bool
 	// wasHandedOver is true if the last answer has ended its connection, which the server never does.
 	wasHandedOver bool
+	// seenAs is the client's address according to the last answer.
+	seenAs string
 }
 
 func newHTTPChannel(dial DialFunc) *httpChannel {
@@ -50,7 +52,7 @@ func (c *httpChannel) post(ctx context.Context, path string) (string, error) {
 		return "", err
 	}
 	defer response.Body.Close()
-	c.wasHandedOver = response.Close
+	c.wasHandedOver, c.seenAs = response.Close, response.Header.Get(clientAddressHeader)
 	name, err := io.ReadAll(response.Body)
 	return string(name), err
 }

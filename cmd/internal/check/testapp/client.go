@@ -37,6 +37,10 @@ type Result struct {
 	// IsHandedOver and IsCallRepeated are true if another server has answered the POST or the gRPC call to the hung one.
 	IsHandedOver   bool `json:"isHandedOver,omitempty"`
 	IsCallRepeated bool `json:"isCallRepeated,omitempty"`
+	// AddressAtHungPod and AddressAtReceiver are the client's address as these servers saw it. Both are empty without
+	// a handover.
+	AddressAtHungPod  string `json:"addressAtHungPod,omitempty"`
+	AddressAtReceiver string `json:"addressAtReceiver,omitempty"`
 	// Error is why the client has stopped early.
 	Error string `json:"error,omitempty"`
 }
@@ -74,7 +78,7 @@ func (c *client) run(ctx context.Context, openGRPC func(DialFunc) (Channel, erro
 	if _, err := within(ctx, answerLimit, func(ctx context.Context) (string, error) { return posts.post(ctx, hangPath) }); err != nil {
 		return err
 	}
-	hungAt := time.Now()
+	hungAt, seenAs := time.Now(), posts.seenAs
 	r.HasHung = true
 	if err := timing.Sleep(ctx, stopDelay); err != nil {
 		return err
@@ -82,6 +86,9 @@ func (c *client) run(ctx context.Context, openGRPC func(DialFunc) (Channel, erro
 	ends := c.askVictim(ctx)
 	post, upgrade, call := ends[0], ends[1], ends[2]
 	r.IsHandedOver, r.IsCallRepeated = post.err == nil, call.err == nil
+	if r.IsHandedOver {
+		r.AddressAtHungPod, r.AddressAtReceiver = seenAs, posts.seenAs
+	}
 	switch {
 	case post.server == c.victim, upgrade.err == nil:
 		return errors.New("the server hasn't stopped")

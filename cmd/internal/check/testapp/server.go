@@ -23,10 +23,16 @@ const GRPCMethod = "/rollcall.check.Web/Name"
 
 const hangPath = "/hang"
 
+// clientAddressHeader has the IP address from which the server got a request.
+const clientAddressHeader = "Client-Address"
+
 // Serve answers each request with name, until ctx ends. After it has answered a POST to /hang, it calls hang.
 func Serve(ctx context.Context, l net.Listener, name string, hang func()) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if host, _, err := net.SplitHostPort(r.RemoteAddr); err == nil {
+			w.Header().Set(clientAddressHeader, host)
+		}
 		w.Header().Set("Content-Length", strconv.Itoa(len(name)))
 		_, _ = io.WriteString(w, name) // the client notices a missing answer
 		if r.Method == http.MethodPost && r.URL.Path == hangPath && http.NewResponseController(w).Flush() == nil {

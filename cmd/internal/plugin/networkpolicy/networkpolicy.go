@@ -1,9 +1,9 @@
 // Package networkpolicy computes the NetworkPolicies that the pods of a Presence need: Rollcall's agents must probe
-// them, and a handover must get from one to another. Objects go in, and policies and notes come out.
+// them. Objects go in, and policies and notes come out.
 //
-// A pod allows all connections in a direction until a policy for that direction selects it. From then on it is
-// isolated, and only allows what some policy allows. A first policy would therefore cut the pod off from its clients or
-// its dependencies. So each policy here only selects pods that are already isolated in its direction.
+// A pod accepts all connections until an ingress policy selects it. From then on it is isolated, and only accepts what
+// some policy allows. A first policy would therefore cut the pod off from its clients. So each policy here only selects
+// pods that are already isolated.
 package networkpolicy
 
 import (
@@ -26,7 +26,7 @@ import (
 )
 
 // These labels mark the policies that this package has computed. They allow no clients, so they don't make
-// another such policy safe.
+// another such policy safe. Only the policies from releases up to 0.7 have peersLabel.
 const (
 	agentsLabel = "rollcall.dev/allows-agents"
 	peersLabel  = "rollcall.dev/allows-peers"
@@ -54,7 +54,7 @@ type Plan struct {
 	Notes []string
 }
 
-// NewPlan computes the policies for the probes and the handovers of a Presence.
+// NewPlan computes the policies for the probes of a Presence.
 func NewPlan(state State) (Plan, error) {
 	s, err := newServers(state)
 	if err != nil {
@@ -64,17 +64,12 @@ func NewPlan(state State) (Plan, error) {
 	if s.Presence.Spec.Servers.Probe.Kernel == nil {
 		p.admitAgents(s)
 	}
-	if HandsOver(s.Presence) {
-		p.admitPeers(s)
-	} else if s.Presence.IsDerived() && s.Presence.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
-		p.Notes = append(p.Notes, "Run this again after you set the label rollcall.dev/mode=Automatic. It can turn handover on, which needs more policies.")
-	}
 	return p, nil
 }
 
 func (p *Plan) admitAgents(s servers) {
 	ports := probedPorts(s.Presence.Spec.Servers)
-	policy := s.newPolicy("rollcall-agents-", agentsLabel, networkingv1.PolicyTypeIngress)
+	policy := s.newPolicy()
 	policy.Spec.Ingress = []networkingv1.NetworkPolicyIngressRule{{From: p.agentPeers(s.State), Ports: append(ports, sidecarPortNumbers(ports, s.members)...)}}
 	safe, open := s.narrowToIsolatedPods(policy)
 	p.Policies = append(p.Policies, safe...)
@@ -106,7 +101,7 @@ func newServers(s State) (servers, error) {
 // narrowToIsolatedPods turns a policy for all servers into policies that isolate no further pod, now or later. open has
 // the servers that they leave out.
 func (s servers) narrowToIsolatedPods(policy networkingv1.NetworkPolicy) (safe []networkingv1.NetworkPolicy, open []corev1.Pod) {
-	existing := isolatingPolicies(s.Policies, policy.Spec.PolicyTypes[0])
+	existing := isolatingPolicies(s.Policies)
 	if slices.ContainsFunc(existing, func(e isolatingPolicy) bool { return implies(s.selector, e.selector) }) {
 		return []networkingv1.NetworkPolicy{policy}, nil
 	}
@@ -123,29 +118,26 @@ func (s servers) narrowToIsolatedPods(policy networkingv1.NetworkPolicy) (safe [
 	return safe, open
 }
 
-// isolatingPolicy is a user's policy that restricts one direction of the pods that it selects.
+// isolatingPolicy is a user's policy that restricts the connections to the pods that it selects.
 type isolatingPolicy struct {
 	*networkingv1.NetworkPolicy
 	selector labels.Selector
 }
 
-func isolatingPolicies(all []networkingv1.NetworkPolicy, direction networkingv1.PolicyType) (found []isolatingPolicy) {
+func isolatingPolicies(all []networkingv1.NetworkPolicy) (found []isolatingPolicy) {
 	for i := range all {
 		p := &all[i]
 		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
 		isComputed := p.Labels[agentsLabel] != "" || p.Labels[peersLabel] != ""
-		if err == nil && restricts(&p.Spec, direction) && !isComputed && p.DeletionTimestamp == nil {
+		if err == nil && restrictsIngress(&p.Spec) && !isComputed && p.DeletionTimestamp == nil {
 			found = append(found, isolatingPolicy{p, selector})
 		}
 	}
 	return found
 }
 
-func restricts(spec *networkingv1.NetworkPolicySpec, direction networkingv1.PolicyType) bool {
-	if len(spec.PolicyTypes) == 0 {
-		return direction == networkingv1.PolicyTypeIngress || len(spec.Egress) > 0
-	}
-	return slices.Contains(spec.PolicyTypes, direction)
+func restrictsIngress(spec *networkingv1.NetworkPolicySpec) bool {
+	return len(spec.PolicyTypes) == 0 || slices.Contains(spec.PolicyTypes, networkingv1.PolicyTypeIngress)
 }
 
 // implies reports whether narrow has all requirements of wide. Then wide also selects each future pod that
@@ -166,11 +158,11 @@ func intersect(a, b *metav1.LabelSelector) metav1.LabelSelector {
 }
 
 // newPolicy returns a policy without rules for all servers.
-func (s servers) newPolicy(namePrefix, label string, direction networkingv1.PolicyType) networkingv1.NetworkPolicy {
+func (s servers) newPolicy() networkingv1.NetworkPolicy {
 	return networkingv1.NetworkPolicy{
 		TypeMeta:   metav1.TypeMeta{APIVersion: networkingv1.SchemeGroupVersion.String(), Kind: "NetworkPolicy"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: s.Presence.Namespace, Name: truncateName(namePrefix + s.Presence.Name), Labels: map[string]string{label: "true"}},
-		Spec:       networkingv1.NetworkPolicySpec{PodSelector: s.Presence.Spec.Servers.Selector, PolicyTypes: []networkingv1.PolicyType{direction}},
+		ObjectMeta: metav1.ObjectMeta{Namespace: s.Presence.Namespace, Name: truncateName("rollcall-agents-" + s.Presence.Name), Labels: map[string]string{agentsLabel: "true"}},
+		Spec:       networkingv1.NetworkPolicySpec{PodSelector: s.Presence.Spec.Servers.Selector, PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}},
 	}
 }
 

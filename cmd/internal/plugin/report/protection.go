@@ -1,14 +1,11 @@
 package report
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/labels"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -16,7 +13,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/networkpolicy"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/internal/optout"
 	"github.com/rollcall-dev/rollcall/internal/pods"
@@ -45,7 +41,6 @@ type namespaceObjects struct {
 	presences v1alpha1.PresenceList
 	services  corev1.ServiceList
 	pods      corev1.PodList
-	policies  networkingv1.NetworkPolicyList
 }
 
 // ForProtections says what holds for each Service in the client's namespace, or only for the one with this name.
@@ -65,10 +60,8 @@ func ForProtections(ctx context.Context, c *cluster.Client, in cluster.Installat
 	}
 	r := &Protections{Namespace: c.Namespace}
 	if len(o.services.Items) > 0 {
-		err := cmp.Or(c.Get(ctx, client.ObjectKey{Name: c.Namespace}, &o.namespace), c.List(ctx, &o.policies, client.InNamespace(c.Namespace)))
-		if err != nil {
-			o.policies.Items = nil // without the namespace's labels, a policy could seem to block the pods
-			r.Warnings = append(r.Warnings, "Can't tell whether NetworkPolicies allow a handover: "+err.Error())
+		if err := c.Get(ctx, client.ObjectKey{Name: c.Namespace}, &o.namespace); err != nil {
+			r.Warnings = append(r.Warnings, "Can't tell whether the namespace has the label "+v1alpha1.ModeLabel+": "+err.Error())
 		}
 	}
 	if len(o.presences.Items) > 0 && in.ForPresence(&o.presences.Items[0]).LacksController(ctx, c) {
@@ -103,7 +96,7 @@ func (r *Protections) describe(o *namespaceObjects, only string) {
 		default:
 			row.Presence, row.WhyUnknown = p.Name, whyNoProtection(p, s)
 			if row.WhyUnknown == "" {
-				row.Protection = o.withPolicies(p)
+				row.Protection = p.Status.Protection
 			}
 			if row.Protection != nil && p.IsDerived() && mode == v1alpha1.ModeAutomatic && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
 				r.Warnings = append(r.Warnings, "Service "+s.Name+" has the label, but its Presence only advises. If this lasts, the Service's Events say why.")
@@ -171,22 +164,3 @@ func whyNoProtection(p *v1alpha1.Presence, s *corev1.Service) string {
 }
 
 const whyNoStatus = "no status yet"
-
-// withPolicies corrects the status of a Presence by the NetworkPolicies, which the controller doesn't read.
-func (o *namespaceObjects) withPolicies(p *v1alpha1.Presence) *v1alpha1.Protection {
-	line := *p.Status.Protection
-	if !line.HandsOver {
-		return &line
-	}
-	state := networkpolicy.State{Presence: p, Pods: o.pods.Items, Policies: o.policies.Items}
-	if _, _, isBlocked := networkpolicy.FindBlockedHandover(state, o.namespace.Labels); isBlocked {
-		line.HandsOver, line.Hang, line.NextStep = false, "reset (blocked)", "allow peers"
-		line.Instructions = fmt.Sprintf("In the mode Automatic, apply what this prints: kubectl presence network-policy %s -n %s", p.Name, p.Namespace)
-		line.Message = "In a hang, NetworkPolicies allow no handover between the pods, so open connections get a reset at the deadline. " +
-			"In a rollout: " + line.Rollout + ". To improve that: " + line.Instructions
-		if line.OnlyWith != "" {
-			line.Message = "With " + line.OnlyWith + ": " + line.Message
-		}
-	}
-	return &line
-}

@@ -91,7 +91,7 @@ func (r *Protections) hints(isWide bool) (hints []string) {
 		if len(r.Services) == 1 {
 			service = r.Services[0].Service
 		}
-		hints = append(hints, "Label a Service only if each of its pods can serve each client:",
+		hints = append(hints, "To label a Service:",
 			"  kubectl label service "+service+" "+v1alpha1.ModeLabel+"=Automatic --overwrite -n "+r.Namespace)
 	}
 	return append(hints, installationHint)

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -185,6 +186,21 @@ func TestWhyRepeatsTheSeverersReasonForOpenRequests(t *testing.T) {
 	fo := plugintest.NewFailover("web-1-x", v1alpha1.FailoverOverloaded, plugintest.Now, v1alpha1.FailoverStatus{Moved: 3, Pending: 4, Conditions: conditions})
 	if got := describeFailoverProgress(&fo); !strings.HasSuffix(got, "4 are left. "+advice) {
 		t.Error(got)
+	}
+}
+
+func TestWhySaysWhyAFailedPodStaysInService(t *testing.T) {
+	r := &Server{ControllerJudgement: &explain.Judgement{Obstacle: "shop/web-1 stays in service", ObstacleFix: "Set servers.interchangeable."}}
+	if got := r.DescribeActions(plugintest.Now); !slices.Contains(got, "Rollcall holds back: shop/web-1 stays in service. Set servers.interchangeable.") {
+		t.Errorf("before a Failover, got %q", got)
+	}
+	const message = "Callers pick the pod by its address."
+	r = &Server{Failovers: []v1alpha1.Failover{plugintest.NewFailover("web-1-x", v1alpha1.FailoverOverloaded, plugintest.Now, v1alpha1.FailoverStatus{
+		Conditions: plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, message),
+		Sever:      &v1alpha1.SeverOrder{Handover: v1alpha1.HandoverOrder{InService: true}},
+	})}}
+	if got := r.DescribeActions(plugintest.Now); !slices.Contains(got, message) {
+		t.Errorf("without a controller, got %q", got)
 	}
 }
 

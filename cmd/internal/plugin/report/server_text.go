@@ -2,6 +2,7 @@ package report
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -175,6 +176,9 @@ func (r *Server) DescribeActions(now time.Time) []string {
 	if j := r.ControllerJudgement; j != nil && j.Exempt != "" && (j.Exempt != "Paused" || len(r.PausedObjects) == 0) {
 		sentences = append(sentences, fmt.Sprintf("The server is %s. Rollcall takes no action on such servers.", strings.ToLower(j.Exempt)))
 	}
+	if s := r.describeObstacle(); s != "" {
+		sentences = append(sentences, s)
+	}
 	moving := false
 	for i := range r.Failovers {
 		fo := &r.Failovers[i]
@@ -228,6 +232,21 @@ func (r *Server) describeFailoverPolicy() string {
 	return fmt.Sprintf("The mode of Presence %s is unknown.", presence)
 }
 
+// describeObstacle says why Rollcall holds back for this pod, or returns "". It prefers the message of a Failover that
+// leaves the pod in service, because that needs no controller.
+func (r *Server) describeObstacle() string {
+	for i := range r.Failovers {
+		s := &r.Failovers[i].Status
+		if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionProcessing); c != nil && s.Sever != nil && s.Sever.Handover.InService {
+			return output.Sentence(c.Message)
+		}
+	}
+	if j := r.ControllerJudgement; j != nil && j.Obstacle != "" {
+		return strings.TrimSpace(output.Sentence("Rollcall holds back: "+j.Obstacle) + " " + output.SingleLine(j.ObstacleFix))
+	}
+	return ""
+}
+
 // describeUndo returns a sentence if the server's last Failover was undone, and otherwise "".
 func (r *Server) describeUndo(now time.Time) string {
 	fo := status.LastMoveIfUndone(r.Failovers, func(*v1alpha1.Failover) bool { return true })
@@ -264,7 +283,7 @@ func (r *Server) describeOutOfService() string {
 // describeFailoverProgress says how far a running Failover has come, and why connections stay beyond the deadline.
 func describeFailoverProgress(fo *v1alpha1.Failover) string {
 	severing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering)
-	if severing != nil && (severing.Reason == v1alpha1.ReasonRequestsRunning || severing.Reason == v1alpha1.ReasonNotDiverted) {
+	if severing != nil && slices.Contains([]string{v1alpha1.ReasonRequestsRunning, v1alpha1.ReasonNotDiverted, v1alpha1.ReasonCallersPickedPod}, severing.Reason) {
 		return describeClientCounts(fo) + " " + severing.Message
 	}
 	return describeClientCounts(fo)

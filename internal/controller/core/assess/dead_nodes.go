@@ -54,6 +54,9 @@ func (g *MemberGroup) isLostWithNode(r *Result, before *MemberGroup, i int) bool
 		!v.FailureProven || v.Reason != verdict.ReasonUnreachable || g.Evidence[p.Name].Kernel.ObserverOnline {
 		return false
 	}
+	if r.Controller.Now.Before(g.PlanServerStates[i].KeepsSessionsUntil) { // that time depends on the node's outage
+		return false
+	}
 	if last := before.Judgement.Verdicts[p.Name]; v.State != last.State || v.Reason != last.Reason {
 		return false
 	}

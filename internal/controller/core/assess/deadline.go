@@ -3,8 +3,10 @@ package assess
 import (
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 // SeverAfter returns how long a server may answer no client before its connections are closed.
@@ -18,16 +20,18 @@ func (g *MemberGroup) SeverAfter() time.Duration {
 	return policy.DefaultDeadline
 }
 
-// keepsSessionsUntil returns until when a failed pod stays in its Service with session affinity. Once the pod
-// leaves, the Service binds its clients to other pods, which lack their sessions.
-//
-// It returns zero if there is nothing to wait for: the pod has no such Service, hasn't failed, or has already lost
-// the sessions together with its process or its node.
-func (g *MemberGroup) keepsSessionsUntil(v *verdict.Verdict, e *verdict.ServerEvidence) time.Time {
-	isGone := v.State == verdict.Dead && (v.Reason == verdict.ReasonRefused || e.NodeFailed)
-	if g.Diversion.AffinityService == "" || !v.State.IsFailed() || isGone {
+// keepsSessionsUntil returns until when a failed pod stays in its Services, because of session affinity or pinned callers.
+// Once the pod leaves, these clients are bound to other pods, which lack their sessions. It returns zero if there is
+// nothing to wait for. outage is that of the pod's node, or the zero value.
+func (g *MemberGroup) keepsSessionsUntil(s *plan.ServerState, outage verdict.Outage) time.Time {
+	v := &s.Verdict
+	if !s.HasAffinity && !s.PinnedCallers.Exist || !v.State.IsFailed() || hasProcessEnded(v) {
 		return time.Time{}
 	}
 	pod := policy.FailedPod{Limits: policy.Limits{Deadline: g.SeverAfter()}, FailedAt: v.FailedAt, StalledSince: v.StalledSince}
-	return pod.LosesSessionsAt()
+	return timing.Earliest(pod.LosesSessionsAt(), outage.LosesSessionsAt(pod.Deadline))
+}
+
+func hasProcessEnded(v *verdict.Verdict) bool {
+	return v.State == verdict.Dead && v.Reason == verdict.ReasonRefused
 }

@@ -39,7 +39,7 @@ func (a *heartbeatAssessor) gatherAllEvidence() []verdict.ServerEvidence {
 	for i := range pods {
 		e := a.gatherEvidence(&pods[i], a.assignObservers(&pods[i], false))
 		e.LacksProbe = lacksProbe && !e.Starting
-		e.ClientsMoved = a.wereClientsMoved(e.Name, e.Incarnation)
+		e.ClientsMoved = a.wereClientsMoved(&pods[i], e.Incarnation)
 		all[i] = e
 	}
 	return all

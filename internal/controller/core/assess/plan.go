@@ -112,13 +112,17 @@ func (s *groupSteps) describeForPlan(p *cluster.Pod, instance failover.Instance,
 	return server
 }
 
-// wereClientsMoved reports whether a Failover has taken a server out of service and has finished. In Advise
-// mode, a Failover that only reported what it would do also counts.
-func (s *groupSteps) wereClientsMoved(server, incarnation string) bool {
-	if !s.cfg.Evidence.Directives()[server].Drain {
-		return s.lastFailoverOnlyAdvised(server, incarnation)
+// wereClientsMoved reports whether a Failover has taken a server out of service, and has moved all clients that it may
+// move. In Advise mode, a Failover that only reported what it would do also counts.
+func (s *groupSteps) wereClientsMoved(p *cluster.Pod, incarnation string) bool {
+	if !s.cfg.Evidence.Directives()[p.Name].Drain {
+		return s.lastFailoverOnlyAdvised(p.Name, incarnation)
 	}
-	return !slices.ContainsFunc(s.failoversByServer[server], func(fo *v1alpha1.Failover) bool { return !failover.IsFinished(fo) })
+	return !slices.ContainsFunc(s.failoversByServer[p.Name], func(fo *v1alpha1.Failover) bool {
+		// A Failover that spares connections lasts as long as the hang.
+		isDone := failover.IsFinished(fo) || failover.SparesAllRemaining(failover.SeveringReason(fo)) && s.group.Diversion.IsOutOfService(*p, s.cfg.Endpoints)
+		return !isDone
+	})
 }
 
 // NotePutBack records in the last Result that the pods are back in service for lack of etcd and a leader.
@@ -175,7 +179,7 @@ func toActiveFailover(fo *v1alpha1.Failover, firstSeenAt time.Time) plan.ActiveF
 	a := plan.ActiveFailover{
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server,
 		Reason: string(fo.Spec.Reason), StartedAt: firstSeenAt,
-		PendingClients: int(fo.Status.Pending), HasOnlyBegunRequests: failover.SeveringReason(fo) == v1alpha1.ReasonRequestsRunning,
+		PendingClients: int(fo.Status.Pending), HasOnlyBegunRequests: failover.SparesAllRemaining(failover.SeveringReason(fo)),
 	}
 	switch failover.ProcessingReason(fo) {
 	case "":

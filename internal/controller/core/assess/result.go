@@ -98,6 +98,9 @@ type MemberGroup struct {
 	StuckServers       []StuckServer
 	StuckBlockedReason string
 
+	// PinnedPods are the pods that callers pick by their addresses. It is empty if the servers are interchangeable.
+	PinnedPods map[types.UID]bool `json:",omitempty"`
+
 	// Hangs has the servers that are Overloaded or have a hung process.
 	Hangs map[string]Hang
 	// TroubledPods is status.troubledPods.

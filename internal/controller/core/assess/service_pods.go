@@ -23,6 +23,7 @@ func (a *podAssessor) assess(allFailovers []*v1alpha1.Failover) {
 	a.reachVerdicts(verdict.JudgeServicePods, all)
 	a.group.findHangs(a.explainHang)
 	a.trackTurnover(all)
+	a.findPinnedPods(all)
 
 	a.inheritNodeFailoverDelay(all)
 	a.group.PlanServerStates = a.describeAllForPlan(all)
@@ -52,7 +53,7 @@ func (a *podAssessor) gatherAllEvidence() []verdict.ServerEvidence {
 		e.IsNodeCutOff = r.NodeJudgement.Verdicts[e.Node].Reason == verdict.ReasonCutOff
 		e.IsOutOfService = a.cfg.Evidence.Directives()[p.Name].Drain || !a.group.Diversion.IsRoutable(*p)
 		e.Callee = a.lastResult.calleeEvidence(e.Name)
-		e.ClientsMoved = a.wereClientsMoved(e.Name, e.Incarnation)
+		e.ClientsMoved = a.wereClientsMoved(p, e.Incarnation)
 		// An agent with an outdated list may still report on an earlier pod of this name.
 		e.Observations = slices.DeleteFunc(e.Observations, func(o verdict.Observation) bool {
 			return o.Incarnation != "" && o.Incarnation != e.Incarnation
@@ -94,7 +95,8 @@ func (a *podAssessor) describeAllForPlan(all []verdict.ServerEvidence) (servers 
 	for i := range all {
 		p, e := &group.Pods[i], &all[i]
 		server := a.describeForPlan(p, instanceOfPod(p, &e.Kernel), e)
-		server.KeepsSessionsUntil = group.keepsSessionsUntil(&server.Verdict, e)
+		server.PinnedCallers, server.HasAffinity = group.describePinnedCallers(p, isOutOfService), diversion.AffinityService != ""
+		server.KeepsSessionsUntil = group.keepsSessionsUntil(&server, a.lastResult.OutagesByNode[e.Node])
 		hang := group.Hangs[p.Name]
 		server.IsDependencyShared, server.IsDependencyUndecided = hang.IsDependencyShared, hang.IsUndecided
 

@@ -105,7 +105,8 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		}
 		in.Sever.Handover, in.Sever.DrainsConnections = group.handoverStatus(fo), group.mayDrain(fo)
 		in.Sever.HandsOverToLastPod = group.HandsOverToLastPod()
-		in.Sever.StaysForRepeats = group.PlanDecision.Rulings[server].Rule == plan.RuleBlockedByRequest
+		in.Sever.Rule = group.PlanDecision.Rulings[server].Rule
+		in.Sever.IsInterchangeable, in.Sever.RoutedServices = group.IsInterchangeable(), group.RoutedServices()
 		in.Sever.AnswersWithErrors = v.Reason == verdict.ReasonRequestsFail && policy.AreMostFailuresErrors(v.Outlier.Proof.Own)
 		in.Sever.FailsNearlyAll = verdict.FailsNearlyAll(&v)
 		in.Sever.IsPodWithdrawing = (pod.Terminating || !pod.Ready) && !v.State.IsFailed() && !readsNothing(group.Evidence[server].Kernel)
@@ -142,7 +143,10 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		_, undiverted := group.Diversion.DivertedCondition()
 		in.CancelReason = "Rollcall moves no clients. " + undiverted.Message()
 	case failover.DrainsServer(fo) && !isMoving:
-		if o := earlierDrainName(s.runningDrainsOf(server), fo); o != "" {
+		// A user's drain replaces a Failover that leaves its pod in service.
+		hasOwnDirective := in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
+		takesOver := group.isManualDrain(fo) && (group.PlanDecision.Rulings[server].HasNotLeft || hasOwnDirective)
+		if o := earlierDrainName(s.runningDrainsOf(server), fo, takesOver); o != "" {
 			in.CancelReason = "Failover " + o + " is moving the clients of this server already."
 		}
 	}
@@ -223,10 +227,11 @@ func (s *StepInputs) runningDrainsOf(server string) []*v1alpha1.Failover {
 	return s.drainsByServer[server]
 }
 
-// earlierDrainName returns the name of one of a server's running drains that comes before a Failover, or "".
-func earlierDrainName(drains []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
+// earlierDrainName returns the name of one of a server's running drains that comes before a Failover, or "". With
+// onlyOfUsers, it ignores the Failovers that the controller has created.
+func earlierDrainName(drains []*v1alpha1.Failover, fo *v1alpha1.Failover, onlyOfUsers bool) string {
 	for _, o := range drains {
-		if o.UID == fo.UID {
+		if o.UID == fo.UID || onlyOfUsers && o.Spec.Reason != v1alpha1.FailoverDrain {
 			continue
 		}
 		before := o.CreationTimestamp.Compare(fo.CreationTimestamp.Time)

@@ -12,50 +12,121 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// SetIngress puts an Ingress into the ObjectCache. nil deletes it.
-func (b *InventoryBuilder) SetIngress(namespace, name string, in *affinity.Ingress) {
+// SetIngress puts an Ingress into the ObjectCache. nil deletes it. It reports whether the inventory may change.
+func (b *InventoryBuilder) SetIngress(namespace, name string, in *affinity.Ingress) (isWatched bool) {
+	var services []affinity.Ref
+	for _, version := range []*affinity.Ingress{b.objects.ingresses[namespace][name], in} {
+		switch {
+		case version == nil:
+		case version.Effect() == affinity.Balances:
+			for _, backend := range version.Backends {
+				services = append(services, affinity.ServiceRef(namespace, backend.Service))
+			}
+		default: // its canaries lead to other Services
+			services = append(services, affinity.ServiceRef(namespace, ""))
+		}
+	}
 	if in == nil {
 		delete(b.objects.ingresses[namespace], name)
 	} else {
 		putNamespaced(b.objects.ingresses, namespace, name, in)
 	}
-	b.index.forgetServices(namespace)
-	for _, e := range b.entries[namespace] {
-		b.markOutdated(e)
-	}
+	b.index.forNamespace(namespace).ingressFindings = nil
+	return b.noteRouting(services...)
 }
 
 // SetIngressesDenied records whether the API server refuses to list Ingresses.
 func (b *InventoryBuilder) SetIngressesDenied(areDenied bool) {
 	b.objects.areIngressesDenied = areDenied
-	for _, byName := range b.entries {
-		for _, e := range byName {
+	b.noteRouting(affinity.ServiceRef("", ""))
+}
+
+// SetGatewayObject is SetIngress for an object of affinity.Kinds.
+func (b *InventoryBuilder) SetGatewayObject(ref affinity.Ref, object *affinity.Object) (isWatched bool) {
+	return b.noteRouting(b.objects.gatewayObjects.Set(ref, object)...)
+}
+
+// SetGatewayKindDenied is SetIngressesDenied for one of affinity.Kinds.
+func (b *InventoryBuilder) SetGatewayKindDenied(kind string, isDenied bool) {
+	b.objects.gatewayObjects.SetDenied(kind, isDenied)
+	b.noteRouting(affinity.ServiceRef("", ""))
+}
+
+// noteRouting marks the Presences of some Services as outdated. It reports whether it has marked any.
+func (b *InventoryBuilder) noteRouting(services ...affinity.Ref) (isWatched bool) {
+	markAll := func(entries map[string]*presenceEntry) {
+		for _, e := range entries {
 			b.markOutdated(e)
+			isWatched = true
 		}
 	}
-}
-
-// ingressAffinities returns the affinities that the Ingresses of a namespace give its Services.
-func (idx *labelIndex) ingressAffinities(namespace string) map[string]v1alpha1.SessionAffinity {
-	n := idx.forNamespace(namespace)
-	if n.ingressAffinities == nil {
-		n.ingressAffinities = affinity.ByService(idx.objects.ingresses[namespace])
+	seen := map[affinity.Ref]bool{}
+	for _, ref := range services {
+		switch service := b.objects.services[ref.Namespace][ref.Name]; {
+		case seen[ref]:
+		case ref.Namespace == "":
+			for _, entries := range b.entries {
+				markAll(entries)
+			}
+		case ref.Name == "":
+			markAll(b.entries[ref.Namespace])
+		case service != nil:
+			isWatched = b.markPresencesOf(ref.Namespace, service) || isWatched
+		}
+		seen[ref] = true
 	}
-	return n.ingressAffinities
+	return isWatched
 }
 
-// detectAffinities records the Services that bind each client to one pod. It needs the result of diversionForMode.
-func (d *Diversion) detectAffinities(servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString, ofIngresses map[string]v1alpha1.SessionAffinity) {
+// ServicesWithAffinity returns the names of those Services of a namespace that bind each client to one pod.
+func (o *ObjectCache) ServicesWithAffinity(namespace string) map[string]bool {
+	names, ofIngresses := map[string]bool{}, affinity.ByService(o.ingresses[namespace])
+	for name, s := range o.services[namespace] {
+		if o.findAffinity(s, ofIngresses[name]).Effect == affinity.Binds {
+			names[name] = true
+		}
+	}
+	return names
+}
+
+func (idx *labelIndex) findAffinity(s *corev1.Service) affinity.Finding {
+	n := idx.forNamespace(s.Namespace)
+	if n.ingressFindings == nil {
+		n.ingressFindings = affinity.ByService(idx.objects.ingresses[s.Namespace])
+	}
+	return idx.objects.findAffinity(s, n.ingressFindings[s.Name])
+}
+
+// findAffinity returns what a Service, its Ingresses, its routes and their policies do to its clients.
+func (o *ObjectCache) findAffinity(s *corev1.Service, ofIngresses affinity.Finding) affinity.Finding {
+	if own, exists := affinity.OfService(s); exists {
+		return affinity.Finding{Effect: affinity.Binds, Affinity: own}
+	}
+	found := o.gatewayObjects.Find(affinity.ServiceRef(s.Namespace, s.Name), ofIngresses)
+	if found.Effect == affinity.Balances && (o.areIngressesDenied || affinity.FindHint(s.Annotations) != "") {
+		found.Effect = affinity.MayBind
+	}
+	return found
+}
+
+// detectAffinities records the Services that bind each client to one pod, and those that a gateway balances. It needs
+// the result of diversionForMode.
+func (d *Diversion) detectAffinities(servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString, find func(*corev1.Service) affinity.Finding) {
+	mayBind := false
 	for _, s := range services {
-		a, exists := affinity.OfService(s)
-		if !exists {
-			a, exists = ofIngresses[s.Name]
-		}
 		isSelected := func(pod *corev1.Pod) bool { return selectorMatches(s.Spec.Selector, pod.Labels, true) }
-		if !exists || !slices.ContainsFunc(servers, isSelected) {
+		if !slices.ContainsFunc(servers, isSelected) {
 			continue
 		}
-		d.Affinities = append(d.Affinities, a)
+		found := find(s)
+		mayBind = mayBind || found.Effect >= affinity.MayBind
+		if found.Effect == affinity.Balances {
+			d.RoutedServices = append(d.RoutedServices, s.Name)
+		}
+		if found.Effect != affinity.Binds {
+			continue
+		}
+		d.Affinities = append(d.Affinities, found.Affinity)
 		if slices.ContainsFunc(servers, func(pod *corev1.Pod) bool { return isSelected(pod) && pods.ServiceRoutesTo(s, pod, port) }) {
 			d.SessionAffinityServices = append(d.SessionAffinityServices, s.Name)
 		}
@@ -63,7 +134,11 @@ func (d *Diversion) detectAffinities(servers []*corev1.Pod, services []*corev1.S
 			d.AffinityService = min(cmp.Or(d.AffinityService, s.Name), s.Name)
 		}
 	}
+	if mayBind {
+		d.RoutedServices = nil // a gateway's connection doesn't show which of the pod's Services it is for
+	}
 	slices.Sort(d.SessionAffinityServices)
+	slices.Sort(d.RoutedServices)
 	slices.SortFunc(d.Affinities, func(a, b v1alpha1.SessionAffinity) int { return cmp.Compare(a.Service, b.Service) })
 }
 
@@ -82,7 +157,7 @@ func (d *Diversion) affinityNote() string {
 	case d.AffinityService != "":
 		return " Service " + d.Namespace + "/" + d.DescribeAffinity(d.AffinityService) + ", so a failed pod stays until its deadline (servers.failover.sever.after)."
 	case d.AreIngressesDenied:
-		return " The controller can't read Ingresses, so clients with sticky sessions may lose them. Allow it to list and watch ingresses.networking.k8s.io."
+		return " The controller can't read Ingresses, so it doesn't know which clients have sticky sessions, and moves no gateway's requests. Allow it to list and watch ingresses.networking.k8s.io."
 	}
 	return ""
 }

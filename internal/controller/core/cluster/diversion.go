@@ -54,6 +54,9 @@ type Diversion struct {
 	// AffinityService is the first Service with affinity that a failed pod would leave, or empty. Unlike
 	// SessionAffinityServices, it may be a Service for another port than servers.port.
 	AffinityService string
+	// RoutedServices are the pods' Services that an Ingress or a route of the Gateway API leads to, sorted. Nothing shows
+	// or may hide affinity for any Service of the pods, so a gateway sends each request to any pod.
+	RoutedServices []string
 	// TopologyAwareService is the first Service that keeps clients in their zone, or empty. PrefersSameNode is
 	// true if a Service keeps them on their node, too.
 	TopologyAwareService string

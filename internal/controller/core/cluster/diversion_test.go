@@ -95,7 +95,7 @@ func TestServicesWithSessionAffinityAreFound(t *testing.T) {
 	}
 	for _, mode := range []v1alpha1.DivertMode{v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate, v1alpha1.DivertNone} {
 		d := diversionForMode(mode, []*corev1.Pod{&pod}, pointersTo(all), intstr.FromInt32(8080))
-		d.detectAffinities([]*corev1.Pod{&pod}, pointersTo(all), intstr.FromInt32(8080), nil)
+		d.detectAffinities([]*corev1.Pod{&pod}, pointersTo(all), intstr.FromInt32(8080), newLabelIndex(NewObjectCache()).findAffinity)
 		if !slices.Equal(d.SessionAffinityServices, []string{"web"}) {
 			t.Errorf("%s: %v", mode, d.SessionAffinityServices)
 		}

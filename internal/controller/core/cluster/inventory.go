@@ -141,7 +141,7 @@ func (b *InventoryBuilder) selectServers(e *presenceEntry) PresenceSelection {
 		admission.InjectsReadinessGate = admission.InjectsReadinessGate && !p.IsDerived() // the policy ignores derived Presences
 		services := b.index.candidateServices(p.Namespace, found)
 		s.Diversion = chooseOutOfServiceMethod(p.Spec.Servers, admission, found, services)
-		s.Diversion.detectAffinities(found, services, p.Spec.Servers.Port, b.index.ingressAffinities(p.Namespace))
+		s.Diversion.detectAffinities(found, services, p.Spec.Servers.Port, b.index.findAffinity)
 		s.Diversion.Traffic = trafficOf(p.Spec.Servers, found, services)
 		s.Diversion.AreIngressesDenied = b.objects.areIngressesDenied
 	}

@@ -111,6 +111,10 @@ func isOwnPod(p *corev1.Pod) bool { return p != nil && pods.IsAgent(p) || spread
 // before and after the change, and either can be nil. It reports whether it has marked any Presence.
 func (b *InventoryBuilder) noteService(namespace string, versions ...*corev1.Service) (isWatched bool) {
 	b.index.forgetServices(namespace)
+	return b.markPresencesOf(namespace, versions...)
+}
+
+func (b *InventoryBuilder) markPresencesOf(namespace string, versions ...*corev1.Service) (isWatched bool) {
 	for _, e := range b.entries[namespace] {
 		for pod := range b.matchingPods(e) {
 			if slices.ContainsFunc(versions, func(s *corev1.Service) bool {

@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/affinity"
 )
 
 // maxUnindexedLookups is the number of selector lookups in a namespace that scan all of its pods. After that
@@ -14,7 +15,7 @@ import (
 const maxUnindexedLookups = 8
 
 // labelIndex finds pods and Services by their labels. Its owner must call forgetPods after pods have
-// changed, and forgetServices after Services or Ingresses have.
+// changed, and forgetServices after Services have.
 type labelIndex struct {
 	objects    *ObjectCache
 	namespaces map[string]*namespaceIndex
@@ -30,8 +31,8 @@ type namespaceIndex struct {
 	// AcceptingLabel is stored under the empty labelPair, because AcceptingLabel doesn't narrow down the
 	// pods.
 	servicesByLabel map[labelPair][]*corev1.Service
-	// ingressAffinities is nil until it is needed. Its keys are the names of Services.
-	ingressAffinities map[string]v1alpha1.SessionAffinity
+	// ingressFindings is nil until it is needed, and after an Ingress has changed. Its keys are the names of Services.
+	ingressFindings map[string]affinity.Finding
 }
 
 type labelPair struct{ key, value string }

@@ -27,6 +27,7 @@ type ObjectCache struct {
 	services           map[string]map[string]*corev1.Service
 	ingresses          map[string]map[string]*affinity.Ingress
 	areIngressesDenied bool
+	gatewayObjects     affinity.Graph
 	optedOutNamespaces map[string]bool                  // namespaces that have opted out of node failover with a label
 	namespaceModes     map[string]v1alpha1.FailoverMode // those that have a mode
 	podIndex           *podIndex                        `snapshot:"-"` // see indexedPods

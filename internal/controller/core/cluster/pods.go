@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -61,6 +62,11 @@ type Pod struct {
 	RuntimeClass string
 	// HasPreStop is true if a container has a preStop hook.
 	HasPreStop bool
+	// HasIdentity is true if the pod may have data or a role of its own: see pods.HasIdentity.
+	HasIdentity bool
+	// PolicyKey is a checksum of pods.OwnLabels and the ServiceAccount. Pods with the same key have the same
+	// NetworkPolicies. It is zero in the snapshots of older recordings.
+	PolicyKey uint64
 }
 
 // OwnerRef is a workload that controls pods, such as a ReplicaSet.
@@ -76,6 +82,7 @@ func PodOf(p *corev1.Pod) Pod {
 	s := Pod{
 		Name: p.Namespace + "/" + p.Name, UID: p.UID, Node: p.Spec.NodeName, IP: p.Status.PodIP,
 		Terminating: p.DeletionTimestamp != nil, CreatedUnix: p.CreationTimestamp.Unix(),
+		HasIdentity: pods.HasIdentity(p), PolicyKey: policyKeyOf(p),
 	}
 	if grace := p.DeletionGracePeriodSeconds; s.Terminating && grace != nil {
 		s.HasLongGracePeriod = time.Duration(*grace)*time.Second > longGracePeriodThreshold
@@ -116,6 +123,20 @@ func PodOf(p *corev1.Pod) Pod {
 		s.Owner = OwnerRef{owner.APIVersion, owner.Kind, owner.Name, owner.UID}
 	}
 	return s
+}
+
+// policyKeyOf adds up one hash for each label, so the order of the map doesn't matter.
+func policyKeyOf(p *corev1.Pod) uint64 {
+	sum := xxhash.Sum64String(p.Spec.ServiceAccountName)
+	for key, value := range p.Labels {
+		if !pods.IsGeneratedLabel(key) {
+			var label xxhash.Digest
+			label.ResetWithSeed(xxhash.Sum64String(key))
+			_, _ = label.WriteString(value) // a hash never fails
+			sum += label.Sum64()
+		}
+	}
+	return sum
 }
 
 func hasPreStop(c corev1.Container) bool { return c.Lifecycle != nil && c.Lifecycle.PreStop != nil }

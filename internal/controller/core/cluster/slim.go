@@ -117,6 +117,9 @@ func slimService(s *corev1.Service) *corev1.Service {
 	slim := &corev1.Service{TypeMeta: s.TypeMeta, ObjectMeta: s.ObjectMeta}
 	slim.ManagedFields, slim.Annotations = nil, pickWithOptOuts(s.Annotations, affinity.FindAnnotation(s.Annotations),
 		nlbTargetTypeAnnotation, albTargetTypeAnnotation, negStatusAnnotation, corev1.AnnotationTopologyMode, corev1.DeprecatedAnnotationTopologyAwareHints)
+	if key := affinity.FindHint(s.Annotations); key != "" && slim.Annotations[key] == "" {
+		slim.Annotations = setEntry(slim.Annotations, key, affinity.HintValue)
+	}
 	slim.Spec.Selector, slim.Spec.Ports, slim.Spec.ClusterIP = s.Spec.Selector, s.Spec.Ports, s.Spec.ClusterIP
 	slim.Spec.PublishNotReadyAddresses, slim.Spec.SessionAffinity = s.Spec.PublishNotReadyAddresses, s.Spec.SessionAffinity
 	slim.Spec.InternalTrafficPolicy, slim.Spec.ClusterIPs = s.Spec.InternalTrafficPolicy, s.Spec.ClusterIPs
@@ -162,6 +165,7 @@ func slimPod(p *corev1.Pod) *corev1.Pod {
 	slim := &corev1.Pod{TypeMeta: p.TypeMeta, ObjectMeta: p.ObjectMeta}
 	slim.ManagedFields, slim.Annotations = nil, pickWithOptOuts(p.Annotations, v1alpha1.PausedAnnotation, istioAmbientAnnotation)
 	slim.Spec.NodeName, slim.Spec.Hostname, slim.Spec.Subdomain = p.Spec.NodeName, p.Spec.Hostname, p.Spec.Subdomain
+	slim.Spec.ServiceAccountName = p.Spec.ServiceAccountName
 	slim.Spec.Containers, slim.Spec.InitContainers = slimContainers(p.Spec.Containers), slimContainers(p.Spec.InitContainers)
 	if slices.ContainsFunc(p.Spec.Containers, hasPreStop) {
 		if len(slim.Spec.Containers) == 0 {

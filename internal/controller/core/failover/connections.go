@@ -79,7 +79,7 @@ func (s *podStep) trackLastConnections(in StepInput, left int) {
 		c.NoConnectionsSince, c.EndedWithPod = time.Time{}, false
 		return
 	}
-	if in.Sever.StaysForRepeats { // new connections still arrive
+	if in.Sever.isHeld() { // new connections still arrive
 		c.NoConnectionsSince = in.Now
 	}
 	c.NoConnectionsSince = timing.Earliest(c.NoConnectionsSince, in.Now)
@@ -161,7 +161,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	// The order to close connections expires while the API server is down, because it can't be renewed. That
 	// time must not count toward the Failover's timeout.
 	orderExpired := s.Status.Sever != nil && in.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if orderExpired || in.Sever.StaysForRepeats || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
+	if orderExpired || in.Sever.isHeld() || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
 		c.LastProgressAt = in.Now
 	}
 	s.trackLastConnections(in, left)
@@ -314,6 +314,8 @@ func (s podStep) unreadableMessage() string {
 // empty if the reason isn't known.
 func (in StepInput) notSeveringReason() string {
 	switch {
+	case in.Sever.SeveringReason == v1alpha1.ReasonCallersPickedPod:
+		return ": their callers have picked the pod by its address. If the pods hold no sessions or shards, set servers.interchangeable"
 	case !in.ServerState.IsFailed():
 		return ", and Rollcall closes none while the server answers"
 	case in.Sever.Node == "":

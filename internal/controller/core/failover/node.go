@@ -63,6 +63,10 @@ type NodePod struct {
 	// pod. The others also wait for RequestDeadlines.
 	SeverAfter       time.Duration
 	RequestDeadlines policy.RequestDeadlines
+	// DirectDeadline also applies to all connections that were made to the pod's own address.
+	DirectDeadline time.Duration
+	// KeepsSessions is true while the pod stays in its Services, because clients are bound to it. Its connections stay too.
+	KeepsSessions bool
 	// NoClientCanMove is true if every client of the pod would reconnect to the same pod, or find no pod at
 	// all. SomeClientsCannotMove is true if this applies to the clients of at least one Service.
 	NoClientCanMove, SomeClientsCannotMove bool
@@ -197,10 +201,13 @@ func (s *nodeStep) moveClients() {
 		s.suspendSweep("Rollcall closes no connections, because the node may be back.")
 	case s.runSweep(severable, spared):
 		s.setState(v1alpha1.ReasonMoving, "The severers close the connections to the node's pods.")
+	case slices.ContainsFunc(s.Pods, func(p NodePod) bool { return p.KeepsSessions }):
+		s.suspendSweep(s.summary() + " Pods with session affinity or pinned callers stay in their Services until the node is known to be dead, " +
+			"or until their deadline (servers.failover.sever.after).")
 	case wait > 0:
 		s.suspendSweep(fmt.Sprintf("The node's pods leave their Services. Rollcall closes their connections if the node stays silent for %v.", wait))
 	case !spared.isEmpty():
-		s.suspendSweep(s.summary() + " " + s.describeSparedRequests())
+		s.suspendSweep(s.summary() + " " + s.describeSparedRequests(spared))
 	case len(s.ServicesUnableToReroute) > 0:
 		s.suspendSweep(fmt.Sprintf("%s Connections to %s stay open until another pod takes over.", s.summary(), abbreviateList(s.ServicesUnableToReroute)))
 	case len(s.sweep.SweptPods) == 0:
@@ -217,7 +224,7 @@ func (s *nodeStep) moveClients() {
 func (s *nodeStep) severablePods() (severable []NodePod, wait time.Duration) {
 	for _, p := range s.Pods {
 		switch at := s.Outage.Since.Add(p.SeverAfter); {
-		case len(p.Addresses) == 0:
+		case len(p.Addresses) == 0, p.KeepsSessions:
 		case s.Now.Before(at):
 			s.requeueAt, wait = timing.Earliest(s.requeueAt, at), min(cmp.Or(wait, p.SeverAfter), p.SeverAfter)
 		case !p.NoClientCanMove:

@@ -8,14 +8,12 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 // proxyPropagationDelay is how long Rollcall waits for proxies to stop routing to a pod before it closes the pod's
 // connections.
 const proxyPropagationDelay = 250 * time.Millisecond
-
-const repeatsMessage = "A request may have blocked the pod, and its repeats would block the others. " +
-	"So the pod stays in service until its deadline. Its other requests are handed over while a receiver works."
 
 // Pod is a pod behind a Service. It never reads its directive, which only records that the pod is out of service. The
 // severer moves its clients, and counts its connections.
@@ -53,7 +51,8 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 	if IsTrial(fo) && rate > 0 {
 		s.setState(fo, in, v1alpha1.ReasonMoving, trialMessage)
 	}
-	if in.Sever.StaysForRepeats {
+	s.trackHold(in)
+	if in.Sever.isHeld() {
 		return s.orderHandoverInService(fo, in, rate)
 	}
 	hasFailed := in.hasProvenFailure() && !IsTrial(fo)
@@ -61,7 +60,7 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 	if rate <= 0 || !in.allowsSevering(fo) || !hasFailed && !onlyDrains || !s.isSameInstance(in) {
 		return s.withdrawSeverOrder()
 	}
-	if wait := s.Progress.DirectiveWrittenAt.Add(proxyPropagationDelay).Sub(in.Now); wait > 0 {
+	if wait := timing.Latest(s.Progress.DirectiveWrittenAt, s.Progress.HoldEndedAt).Add(proxyPropagationDelay).Sub(in.Now); wait > 0 {
 		return s.postponeSeverOrder(wait)
 	}
 	order := in.newSeverOrder(rate)
@@ -70,20 +69,6 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.setSeverOrder(in, v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Drain: drain})
 	}
 	return s.limitSeverOrder(fo, in, order)
-}
-
-// orderHandoverInService has the severer hand over the requests of a hung pod that still gets new connections.
-func (s Step) orderHandoverInService(fo *v1alpha1.Failover, in StepInput, rate float64) Step {
-	s.setState(fo, in, v1alpha1.ReasonMoving, repeatsMessage)
-	if rate <= 0 || !in.allowsOrder(fo) || !in.hasProvenFailure() || !s.isSameInstance(in) {
-		return s.withdrawSeverOrder()
-	}
-	order := v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Handover: in.Sever.handoverOrder(in.newSeverOrder(rate).ClientsPerSecond)}
-	if order.Handover.ReceiverUID == "" {
-		return s.withdrawSeverOrder()
-	}
-	order.Handover.InService = true
-	return s.setSeverOrder(in, order)
 }
 
 // limitSeverOrder restricts the order to close the connections of a pod behind a Service, because closing a
@@ -114,6 +99,10 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	if order.ClientsPerSecond == 0 || in.Sever.SeveringReason == v1alpha1.ReasonServerProgresses {
 		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it answers no client for %v.", in.Sever.SeverAfter)
 	}
+	if in.Sever.SeveringReason == v1alpha1.ReasonCallersPickedPod {
+		message = "The server is out of service. Its remaining callers have picked it by its address, so their connections stay open. " +
+			"If the pods hold no sessions or shards, set servers.interchangeable."
+	}
 	s.setState(fo, in, v1alpha1.ReasonMoving, message)
 	return s.setSeverOrder(in, order)
 }
@@ -128,6 +117,6 @@ func (s Step) keepsConnectionsOpen(in StepInput) bool {
 	case reason == v1alpha1.ReasonServerProgresses, reason == v1alpha1.ReasonWaiting && in.Sever.StalledSince.IsZero():
 		return !in.Sever.PodRestartEnabled
 	default:
-		return reason == v1alpha1.ReasonWaiting || reason == v1alpha1.ReasonRequestsRunning || in.Sever.pod().TimeToRecover(in.Now) > 0
+		return reason == v1alpha1.ReasonWaiting || SparesAllRemaining(reason) || in.Sever.pod().TimeToRecover(in.Now) > 0
 	}
 }

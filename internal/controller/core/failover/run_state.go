@@ -282,6 +282,9 @@ func compareStatus(old, updated v1alpha1.FailoverStatus) (same, urgent bool) {
 	if old.Sever != nil && old.Sever.ClientsPerSecond == 0 && updated.Sever.ClientsPerSecond > 0 {
 		return false, true // write at once, because clients are waiting for their connections to be closed
 	}
+	if old.Sever != nil && (old.Sever.Interchangeable != updated.Sever.Interchangeable || !slices.Equal(old.Sever.RoutedServices, updated.Sever.RoutedServices)) {
+		return false, true // write at once, because the severer may be moving callers that must now stay
+	}
 	if updated.Node != nil && (old.Node == nil || !equality.Semantic.DeepEqual(old.Node.Sweep, updated.Node.Sweep) || old.Node.ReturnedAt == nil && updated.Node.ReturnedAt != nil) {
 		return false, true // write at once, because the severers only close connections when the order in the status changes
 	}

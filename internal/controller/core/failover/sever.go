@@ -11,6 +11,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
@@ -58,8 +59,11 @@ type SeverInput struct {
 	Handover v1alpha1.HandoverStatus
 	// HandsOverToLastPod is true if the receiver may be the last ready pod of a Service.
 	HandsOverToLastPod bool
-	// StaysForRepeats is true while the pod stays in its Services, because a request may have blocked it.
-	StaysForRepeats bool
+	// Rule is the rule that says whether the pod gets clients. Some keep it in its Services: see isHeld.
+	Rule plan.Rule
+	// IsInterchangeable and RoutedServices tell the severer which callers may move, although they have picked the pod.
+	IsInterchangeable bool
+	RoutedServices    []string
 	// DrainsConnections is true if the severer may tell HTTP clients to send their next requests elsewhere. Like a
 	// handover, this fails no request.
 	DrainsConnections bool
@@ -77,6 +81,12 @@ func SeveringReason(fo *v1alpha1.Failover) string {
 		return c.Reason
 	}
 	return ""
+}
+
+// SparesAllRemaining reports whether a reason of the condition Severing says that the severer leaves all remaining
+// connections open on purpose.
+func SparesAllRemaining(severingReason string) bool {
+	return severingReason == v1alpha1.ReasonRequestsRunning || severingReason == v1alpha1.ReasonCallersPickedPod
 }
 
 // SevererMessage returns the severer's explanation of why it closes no connections for a Failover, or "".
@@ -168,6 +178,7 @@ func (s Step) postponeSeverOrder(wait time.Duration) Step {
 func (s Step) setSeverOrder(in StepInput, order v1alpha1.SeverOrder) Step {
 	order.Installation, order.Node, order.PodUID = in.Sever.InstallationNamespace, in.Sever.Node, in.Sever.PodUID
 	order.Port, order.OtherPorts, order.Divert = in.Sever.Port, in.Sever.OtherPorts, in.Sever.DivertMode
+	order.Interchangeable, order.RoutedServices = in.Sever.IsInterchangeable, in.Sever.RoutedServices
 	if limit := int32(in.Check.DrainsPerSecond); limit > 0 {
 		order.Drain.ConnectionsPerSecond = min(order.Drain.ConnectionsPerSecond, limit)
 	}

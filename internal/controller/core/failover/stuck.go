@@ -34,8 +34,8 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	c := &s.Progress.Connections
 	// Restart the timeout if the severer has closed more connections. Also restart it while Rollcall waits on
-	// purpose: closing is blocked, or the severer lets running requests finish.
-	if !c.Initialized || closed > int(s.Status.Moved) || in.Stuck.BlockedReason != "" || in.Stuck.Count >= 0 && left > 0 && in.Sever.SeveringReason == v1alpha1.ReasonRequestsRunning {
+	// purpose: closing is blocked, or the severer spares the remaining connections.
+	if !c.Initialized || closed > int(s.Status.Moved) || in.Stuck.BlockedReason != "" || in.Stuck.Count >= 0 && left > 0 && SparesAllRemaining(in.Sever.SeveringReason) {
 		c.Initialized, c.LastProgressAt = true, in.Now
 	}
 	isCounted := in.Stuck.Count >= 0

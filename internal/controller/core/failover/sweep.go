@@ -122,7 +122,7 @@ func (s *nodeStep) updateOrder(addresses []string, fullSilence time.Duration) {
 	status, silence := s.failover.Status.Node, min(s.Now.Sub(s.Outage.Since), fullSilence)
 	last, order := status.Sweep, &v1alpha1.SweepOrder{
 		Round: s.sweep.Round, Addresses: addresses, Except: truncateAddresses(s.ExemptClusterIPs), Services: truncateAddresses(s.ReroutedClusterIPs),
-		SparesWaiting: s.sweep.Spared.Waiting, SparesDelivered: s.sweep.Spared.Delivered,
+		SparesWaiting: s.sweep.Spared.Waiting, SparesDelivered: s.sweep.Spared.Delivered, SparesDirect: s.sweep.Spared.Direct,
 		Frozen: s.Outage.Cause == verdict.OutageFrozen, Batched: s.sweep.IsBatched,
 		SilentFor: metav1.Duration{Duration: silence.Truncate(time.Millisecond)}, RenewedAt: cluster.APIMicroTime(s.Now),
 	}

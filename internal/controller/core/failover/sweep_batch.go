@@ -143,7 +143,7 @@ func (s *nodeStep) allows(order *v1alpha1.SweepOrder) bool {
 // hasSameTerms ignores SilentFor, which grows with time.
 func hasSameTerms(a, b *v1alpha1.SweepOrder) bool {
 	return slices.Equal(a.Addresses, b.Addresses) && slices.Equal(a.Except, b.Except) && slices.Equal(a.Services, b.Services) && a.Frozen == b.Frozen &&
-		slices.Equal(a.SparesWaiting, b.SparesWaiting) && slices.Equal(a.SparesDelivered, b.SparesDelivered)
+		slices.Equal(a.SparesWaiting, b.SparesWaiting) && slices.Equal(a.SparesDelivered, b.SparesDelivered) && slices.Equal(a.SparesDirect, b.SparesDirect)
 }
 
 // RenewBatch renews all batched orders with one write, if that is due. It renews none while the withdrawal of a stale

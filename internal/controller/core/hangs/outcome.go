@@ -57,7 +57,7 @@ func finalOutcome(in Input, h *v1alpha1.Hang) string {
 		return v1alpha1.ReasonUndone
 	case h.Outcome != v1alpha1.ReasonPending:
 		return h.Outcome
-	case wereStuckConnectionsClosed(in, h):
+	case wereStuckConnectionsClosed(in, h), wereRequestsHandedOver(in, h):
 		return v1alpha1.ReasonMoved
 	}
 	return v1alpha1.ReasonRecovered
@@ -96,6 +96,14 @@ func wereStuckConnectionsClosed(in Input, h *v1alpha1.Hang) bool {
 	})
 }
 
+// wereRequestsHandedOver reports whether a severer has handed over requests of a pod during a hang.
+func wereRequestsHandedOver(in Input, h *v1alpha1.Hang) bool {
+	return slices.ContainsFunc(failoversOfNamespace(in.Result.Failovers, in.Presence.Namespace), func(fo *v1alpha1.Failover) bool {
+		s := &fo.Status
+		return fo.Spec.Server == h.Server && (s.CompletedAt == nil || s.CompletedAt.After(h.StartedAt.Time)) && s.Severed != nil && s.Severed.HandedOver > 0
+	})
+}
+
 // outcome returns what Rollcall does now about a server that hangs, or why it does nothing.
 func (s server) outcome(h *v1alpha1.Hang) string {
 	switch {
@@ -110,20 +118,22 @@ func (s server) outcome(h *v1alpha1.Hang) string {
 	case s.stuck != nil:
 		return s.stuckOutcome(h)
 	}
-	return s.overloadOutcome()
+	return s.overloadOutcome(h)
 }
 
 // overloadOutcome returns the outcome for a server that hangs as a whole. If both a lasting obstacle and the brake
 // apply, it returns the obstacle. For example, a hang of a Service's only pod always sets off the brake, but the
 // user needs to know that a second pod is missing.
-func (s server) overloadOutcome() string {
+func (s server) overloadOutcome(h *v1alpha1.Hang) string {
 	g := s.Group
 	isPlanned := slices.ContainsFunc(g.PlanDecision.Moves, func(m plan.ClientMove) bool { return m.Server == s.pod.Name })
 	hasFailover := slices.ContainsFunc(g.ActiveFailovers, func(a plan.ActiveFailover) bool { return a.Server == s.pod.Name })
 	diverted := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionDiverted)
 	switch {
-	case s.state.OutOfService:
+	case g.IsOutOfService(s.state), s.state.OutOfService && wereRequestsHandedOver(s.Input, h):
 		return v1alpha1.ReasonMoved
+	case s.state.OutOfService: // its Failover leaves it in its Services for now
+		return v1alpha1.ReasonPending
 	case s.mode() == v1alpha1.ModeAdvise && (isPlanned || s.state.HasAdvisoryFailover):
 		return v1alpha1.ReasonAdvised
 	case isPlanned:

@@ -13,7 +13,7 @@ import (
 // Until the Failover exists, the slice's annotation is the only record. That is enough, because each leader removes
 // from it all pods that have no reason to be out: see package serving.
 
-// takeOut adds all pods of a survey to the pods that must be out of service.
+// takeOut adds the pods of a survey, except the held ones, to the pods that must be out of service.
 func (d *Decision) takeOut(survey failedNodeSurvey) {
 	d.takeOutIf(survey, func(types.UID) bool { return true })
 }
@@ -26,7 +26,7 @@ func (d *Decision) keepOut(survey failedNodeSurvey, listed listedPods) {
 
 func (d *Decision) takeOutIf(survey failedNodeSurvey, mustLeave func(types.UID) bool) {
 	for _, pod := range survey.Pods {
-		if mustLeave(pod.UID) {
+		if mustLeave(pod.UID) && !pod.KeepsSessions {
 			d.LeavingPods[pod.UID] = true
 		}
 	}

@@ -162,11 +162,15 @@ func (w *testCluster) powerOn() {
 }
 
 func (w *testCluster) createPresence(namespace, app string, probe v1alpha1.ProbeSpec, policy v1alpha1.FailoverPolicy) {
+	w.apply(core.ObjectUpdate{Presence: newPresence(namespace, app, probe, policy)})
+}
+
+func newPresence(namespace, app string, probe v1alpha1.ProbeSpec, policy v1alpha1.FailoverPolicy) *v1alpha1.Presence {
 	policy.ClientsPerSecond, policy.MinHealthy, policy.MaxServers = 500, intstr.FromString("50%"), intstr.FromString("10%")
-	w.apply(core.ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: objectMeta(namespace, app), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+	return &v1alpha1.Presence{ObjectMeta: objectMeta(namespace, app), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 		Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": app}}, Port: intstr.FromInt32(8080), Probe: probe,
 		Overload: v1alpha1.OverloadSpec{Observers: 2}, Failover: policy,
-	}}}})
+	}}}
 }
 
 // createAppPresence creates a Presence for an app in namespace shop.

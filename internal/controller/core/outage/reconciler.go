@@ -86,6 +86,7 @@ func (rec *Reconciler) Decide(in Input) Decision {
 			continue
 		}
 		survey := rec.surveyNode(in, node, services)
+		d.RequeueAt = timing.Earliest(d.RequeueAt, survey.nextReleaseAt)
 		survey.ExpectedSeverers, survey.FailedNodeCount, survey.Batch = expectedSeverers, len(r.OutagesByNode), batch
 		if node == r.LoneFailedNode {
 			survey.FailedNodeCount = 1

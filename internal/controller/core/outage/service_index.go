@@ -23,6 +23,7 @@ type podEndpoint struct {
 type countedService struct {
 	*corev1.Service
 	readyEndpoints int
+	hasAffinity    bool
 }
 
 type countedSlice struct {
@@ -39,9 +40,9 @@ func (idx serviceIndex) of(in Input, pod *corev1.Pod) []podEndpoint {
 }
 
 func indexEndpoints(in Input, namespace string) map[types.UID][]podEndpoint {
-	byPod := map[types.UID][]podEndpoint{}
+	byPod, withAffinity := map[types.UID][]podEndpoint{}, in.Objects.ServicesWithAffinity(namespace)
 	for s := range in.Objects.Services(namespace) {
-		service := &countedService{Service: s}
+		service := &countedService{Service: s, hasAffinity: withAffinity[s.Name]}
 		for _, s := range in.Endpoints.ForService(namespace, service.Name) {
 			slice := &countedSlice{EndpointSlice: s, outOfService: cluster.OutOfServicePods(s, in.InstallationNamespace)}
 			for i := range slice.Endpoints {

@@ -28,6 +28,9 @@ type failedNodeSurvey struct {
 	presence *v1alpha1.Presence
 	// podsBySlice are the pods to take out of service in each EndpointSlice.
 	podsBySlice map[*discoveryv1.EndpointSlice][]types.UID
+	// heldPods stay in their Services for now: see holdForSessions. nextReleaseAt is when the first may leave, or zero.
+	heldPods      map[types.UID]bool
+	nextReleaseAt time.Time
 	// hasWorkload is false if the node has only static pods and pods of DaemonSets, and none of them is an endpoint
 	// of a Service. Such pods remain after a node was drained.
 	hasWorkload bool
@@ -49,6 +52,7 @@ func (rec *Reconciler) surveyNode(in Input, node string, services serviceIndex) 
 		return survey
 	}
 	survey.presence, survey.podsBySlice = all.presence, map[*discoveryv1.EndpointSlice][]types.UID{}
+	survey.heldPods = map[types.UID]bool{}
 	survey.IsObservedOnly = cluster.IsObservedOnly(all.presence)
 	switch {
 	case r.FailoverPause != nil:
@@ -64,6 +68,7 @@ func (rec *Reconciler) surveyNode(in Input, node string, services serviceIndex) 
 		switch failoverModeOf(in, entry, all.presence) {
 		case v1alpha1.ModeAutomatic:
 			chosen[uid] = entry
+			survey.holdForSessions(in, entry, services.of(in, entry.pod))
 			for _, e := range services.of(in, entry.pod) {
 				affected[e.service] = append(affected[e.service], e)
 			}
@@ -164,7 +169,9 @@ func (n *failedNodeSurvey) addService(endpoints []podEndpoint, chosen map[types.
 		default:
 			sliceHasOthers := e.slice.readyEndpoints > readyBySlice[e.slice]
 			members, stillRoutes = append(members, e.pod), stillRoutes || e.isReady && sliceHasOthers || entry.isRoutedByPodReadiness()
-			n.addEndpoint(e)
+			if !n.heldPods[e.pod] {
+				n.addEndpoint(e)
+			}
 		}
 	}
 	cannotReroute := stillRoutes || len(members) > 0 && !hasOthers
@@ -197,7 +204,7 @@ func (n *failedNodeSurvey) addEndpoint(e podEndpoint) {
 
 func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
 	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
-	p.RequestDeadlines = n.requestDeadlines(entry)
+	p.RequestDeadlines, p.DirectDeadline, p.KeepsSessions = n.requestDeadlines(entry), n.directDeadline(entry), n.heldPods[p.UID]
 	if pod := cluster.PodOf(entry.pod); !in.HasEndpointSliceAdmission && !entry.deleted && pod.Ready && pod.AcceptingLabelValue != "false" {
 		// The controller doesn't watch EndpointSlices, so assume that Services still route to a ready pod.
 		p.NoClientCanMove = true
@@ -236,6 +243,20 @@ func (n *failedNodeSurvey) requestDeadlines(entry *failedPod) policy.RequestDead
 	}
 	deadline := cmp.Or(sever.After, &metav1.Duration{Duration: policy.DefaultDeadline}).Duration
 	return failover.LimitsOf(deadline, sever).OnFailedNode(n.Outage.Cause != verdict.OutageDead)
+}
+
+// directDeadline returns the same for the callers that have picked the pod by its address. After a reset, such a caller
+// may turn to a pod that lacks its data. So a pod with an identity keeps them for as long as its node may run.
+func (n *failedNodeSurvey) directDeadline(entry *failedPod) time.Duration {
+	switch p := entry.presence; {
+	case !pods.HasIdentity(entry.pod), p != nil && (p.Spec.Servers.Interchangeable || p.Spec.Servers.Probe.Heartbeats()):
+		return 0
+	case n.Outage.Cause != verdict.OutageDead:
+		return policy.Never
+	case n.presence.Spec.Nodes.Failover.SeverAfter != nil:
+		return 0
+	}
+	return policy.KubeletSilence
 }
 
 // sweepAddresses returns the addresses of a pod to which connections should be closed. A pod with hostNetwork

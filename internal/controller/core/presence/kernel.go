@@ -26,6 +26,9 @@ func (s statusEditor) setKernelAskedCondition(group *assess.MemberGroup) {
 	s.Counts.Connections = countConnections(reports)
 	dropJoiningAndLeaving(group, reports)
 	status, found := severersProblem(reports, !isKernelOnly(group.Presence))
+	if origins := originsProblem(group, reports); origins.Exists() && !found.Exists() {
+		status, found = metav1.ConditionFalse, origins
+	}
 	switch handover := handoverProblem(group); {
 	case found.Exists() && handover.Exists():
 		found.Cause += " " + handover.Cause
@@ -37,6 +40,22 @@ func (s statusEditor) setKernelAskedCondition(group *assess.MemberGroup) {
 		found = cmp.Or(requestsProblem(group), unmovableProblem(reports), noProblem)
 	}
 	s.report(v1alpha1.ConditionKernelAsked, status, found)
+}
+
+// originsProblem returns a problem if a severer can't tell which Service some clients came through, and if that matters.
+func originsProblem(group *assess.MemberGroup, reports map[string]verdict.KernelObservation) problem.Problem {
+	example, count := "", 0
+	for name, k := range reports {
+		if isReported(&k) && k.CannotTellOrigins != "" {
+			example, count = min(cmp.Or(example, name), name), count+1
+		}
+	}
+	if count == 0 || group.IsInterchangeable() {
+		return problem.Problem{}
+	}
+	return problem.Newf(v1alpha1.ReasonOriginsUnknown, "For %d of %d servers, the severer can't tell which Service some clients came through. "+
+		"These clients wait until the deadline in a hang, and don't move in a rollout. The cause for %s: %s.",
+		count, len(reports), example, strings.TrimSuffix(reports[example].CannotTellOrigins, "."))
 }
 
 // dropJoiningAndLeaving removes the entries of the pods that a rollout adds or removes.

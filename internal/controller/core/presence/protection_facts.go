@@ -22,7 +22,8 @@ func protectionFacts(in Input, group *assess.MemberGroup, conditions []metav1.Co
 	d := &group.Diversion
 	f := protection.Facts{
 		IsDerived: derivation.IsManaged(group.Presence), IsPaused: group.ControllerState.FailoverPaused, IsProbed: !isKernelOnly(group.Presence),
-		Protocol: d.Traffic.Protocol, KeepsEndingPods: d.Traffic.KeepsEndingPods, HasAffinity: d.AffinityService != "" || len(d.SessionAffinityServices) > 0,
+		Protocol: d.Traffic.Protocol, KeepsEndingPods: d.Traffic.KeepsEndingPods && len(d.DivertableServices) == 0,
+		HasAffinity: d.AffinityService != "" || len(d.SessionAffinityServices) > 0,
 	}
 	f.Settings, f.OnlyWith = automaticSettings(group.Presence, in.LabelSettings)
 	if len(group.BlockedServers()) > 0 {
@@ -67,13 +68,15 @@ func addPodFacts(f *protection.Facts, in Input, group *assess.MemberGroup) {
 	}
 	f.Eligibility = eligibility
 	f.HasReadinessProbe, f.PreStop = true, protection.PreStopPresent
-	podsByNode := map[string]int{}
+	podsByNode, podsByPolicies := map[string]int{}, map[uint64]int{}
 	for i := range group.Pods {
 		p := &group.Pods[i]
 		if !serves(p) {
 			continue
 		}
 		f.Pods++
+		podsByPolicies[p.PolicyKey]++
+		f.HasIdentity, f.HasPinnedCallers = f.HasIdentity || p.HasIdentity, f.HasPinnedCallers || group.PinnedPods[p.UID]
 		f.HasReadinessProbe = f.HasReadinessProbe && p.HasReadinessProbe
 		f.PreStop, f.Replacement = min(f.PreStop, preStopOf(group, p)), max(f.Replacement, replacementOf(p, eligibility))
 		if group.Diversion.LocalPolicyService != "" {
@@ -81,6 +84,7 @@ func addPodFacts(f *protection.Facts, in Input, group *assess.MemberGroup) {
 		}
 	}
 	f.LacksLocalPeer = slices.Contains(slices.Collect(maps.Values(podsByNode)), 1)
+	f.LacksAlikePeer = slices.Contains(slices.Collect(maps.Values(podsByPolicies)), 1)
 	for _, members := range group.Diversion.MembersByService() {
 		f.HasLonePod = f.HasLonePod || len(members) == 1
 	}
@@ -120,6 +124,7 @@ func addSevererFacts(f *protection.Facts, group *assess.MemberGroup) {
 	if status, p := severersProblem(reports, f.IsProbed); status == metav1.ConditionFalse && p.Reason != v1alpha1.ReasonCannotHandOver {
 		f.SevererProblem = p
 	}
+	f.AreOriginsUnknown = originsProblem(group, reports).Exists()
 	f.HasOldConnections = f.OnlyWith == "" && unmovableProblem(reports).Exists()
 }
 

@@ -82,7 +82,7 @@ func containsStatus(actual, written v1alpha1.PresenceStatus) bool {
 		equality.Semantic.DeepEqual(actual.Evacuations, written.Evacuations) && equality.Semantic.DeepEqual(actual.Sever, written.Sever) &&
 		equality.Semantic.DeepEqual(actual.Restarts, written.Restarts) && slices.Equal(actual.OtherPorts, written.OtherPorts) &&
 		equality.Semantic.DeepEqual(actual.Hangs, written.Hangs) && slices.Equal(actual.Problems, written.Problems) &&
-		slices.Equal(actual.SessionAffinities, written.SessionAffinities) &&
+		slices.Equal(actual.SessionAffinities, written.SessionAffinities) && slices.Equal(actual.RoutedServices, written.RoutedServices) &&
 		!slices.ContainsFunc(written.Conditions, func(c metav1.Condition) bool {
 			n := meta.FindStatusCondition(actual.Conditions, c.Type)
 			return n == nil || n.Status != c.Status || n.Reason != c.Reason || n.Message != c.Message ||

@@ -73,6 +73,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *assess.Result, group *assess.M
 	}
 	s.Sever, s.OtherPorts = severStatus(group), group.Diversion.OtherPorts
 	s.SessionAffinities = group.Diversion.Affinities[:min(len(group.Diversion.Affinities), maxSessionAffinities)]
+	s.RoutedServices = group.RoutedServices()
 	// A controller that isn't ready may not know of a pause, so it only ever turns this off.
 	s.FollowsEndpoints = group.MayFollow() && (ready || last.FollowsEndpoints)
 	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {

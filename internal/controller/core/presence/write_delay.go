@@ -33,7 +33,7 @@ func writeDelay(old, updated v1alpha1.PresenceStatus) (after time.Duration, unch
 		return 0, true
 	case hasUrgentChange(old, updated):
 		return 0, false
-	case whyFailoverIsStopped(old) != whyFailoverIsStopped(updated), !slices.EqualFunc(old.TroubledPods, updated.TroubledPods, isSameTrouble):
+	case whyClientsStay(old) != whyClientsStay(updated), !slices.EqualFunc(old.TroubledPods, updated.TroubledPods, isSameTrouble):
 		// Clients may be waiting, and the first message often lacks evidence that arrives a moment later.
 		return fastStatusWriteInterval, false
 	case changedSignificantly(old.Counts.Members, updated.Counts.Members, updated.Counts.Members) ||
@@ -52,7 +52,8 @@ func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 		old.FollowsEndpoints != updated.FollowsEndpoints || len(old.Conditions) != len(updated.Conditions) || len(old.NotAlive) != len(updated.NotAlive) ||
 		!equality.Semantic.DeepEqual(old.Evacuations, updated.Evacuations) || !equality.Semantic.DeepEqual(old.Sever, updated.Sever) ||
 		!equality.Semantic.DeepEqual(old.Restarts, updated.Restarts) || !slices.Equal(old.OtherPorts, updated.OtherPorts) ||
-		!slices.Equal(old.SessionAffinities, updated.SessionAffinities) || !ptr.Equal(old.Protection, updated.Protection) ||
+		!slices.Equal(old.SessionAffinities, updated.SessionAffinities) || !slices.Equal(old.RoutedServices, updated.RoutedServices) ||
+		!ptr.Equal(old.Protection, updated.Protection) ||
 		problem.DueRestart(&old) != problem.DueRestart(&updated) || hangs.NeedsWrite(old.Hangs, updated.Hangs) {
 		return true
 	}
@@ -76,9 +77,9 @@ func isSameTrouble(a, b v1alpha1.TroubledPod) bool {
 	return a.Name == b.Name && a.Symptom == b.Symptom && a.OutOfService == b.OutOfService && ptr.Equal(a.WaitsFor, b.WaitsFor)
 }
 
-// whyFailoverIsStopped returns the message of the condition Frozen, or "" if failover isn't stopped.
-func whyFailoverIsStopped(s v1alpha1.PresenceStatus) string {
-	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue {
+// whyClientsStay returns the message of the condition Frozen, or "" if failover isn't stopped and no pod is in trouble.
+func whyClientsStay(s v1alpha1.PresenceStatus) string {
+	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c != nil && (c.Status == metav1.ConditionTrue || len(s.TroubledPods) > 0) {
 		return c.Message
 	}
 	return ""
