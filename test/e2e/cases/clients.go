@@ -20,6 +20,12 @@ type clients struct {
 	serverName string
 	port       int
 	route      route
+	// node gives the group a pod on that node. The other groups share a pod on clientNode.
+	node string
+	// mustKeepPod is true if no other pod than its own may answer a client.
+	mustKeepPod bool
+	// isScraper is true if the clients aren't users. The score of their side leaves them out.
+	isScraper bool
 	// ownLimit is how soon the clients must be served again, if a timer of their own makes that later than for others.
 	ownLimit time.Duration
 	// keepsConnection is true if each client has one connection for all its requests.
@@ -38,8 +44,9 @@ type clients struct {
 type route int
 
 const (
-	// throughNodePort is from outside the nodes.
+	// These are from outside the nodes, to clientNode and to victimNode.
 	throughNodePort route = iota + 1
+	throughVictimsNodePort
 	// throughNginx leads to the Service. The next three connect straight to the pods.
 	throughNginx
 	throughHAProxy
@@ -53,6 +60,17 @@ const (
 	// These lead through Traefik, which follows an Ingress.
 	throughIngress
 	throughGRPCIngress
+	// throughHTTPRoute leads through Traefik too, which then follows the Gateway API.
+	throughHTTPRoute
+	// These lead through a proxy that chooses the pod by the path. nginx has a fixed list of the pods, and HAProxy
+	// resolves the headless Service again and again.
+	throughHashingNginx
+	throughHashingHAProxy
+	// toHeadlessService is for gRPC clients, which resolve that Service themselves.
+	toHeadlessService
+	// toEachPod gives the clients the addresses of all pods.
+	toEachPod
+	// The last three routes let a case choose the pod that a Service would choose by chance: see standsInForService.
 	straightToVictim
 	// The peers are the pods without a fault.
 	straightToFirstPeer
@@ -66,6 +84,24 @@ func (c clients) of(serverName string) clients        { c.serverName = serverNam
 func (c clients) within(limit time.Duration) clients  { c.ownLimit = limit; return c }
 func (c clients) after(delay time.Duration) clients   { c.delay = delay; return c }
 func (c clients) onPort(port int) clients             { c.port = port; return c }
+
+func (c clients) keepingPods() clients { c.mustKeepPod = true; return c }
+
+func (c clients) on(node string) clients {
+	c.node, c.text = node, c.text+" from "+node
+	return c
+}
+
+// podName is the name of the clients' Deployment.
+func (c clients) podName() string {
+	if c.node == "" {
+		return clientsPodName
+	}
+	return clientsPodName + "-" + c.node
+}
+
+// standsInForService reports whether the clients call a pod by its address only because the case needs their requests there.
+func (c clients) standsInForService() bool { return podAddresses[c.route] != "" }
 
 func (c clients) through(r route, text string) clients {
 	c.route, c.text = r, c.text+" through "+text
@@ -98,6 +134,16 @@ func netHTTP(count int) clients   { return goClients("Go `net/http`", "http", co
 func grpcGo(count int) clients    { return goClients("grpc-go", "grpc", count).keeping() }
 func dns(count int) clients       { return goClients("DNS, a socket for each lookup", "dns", count) }
 func dnsSocket(count int) clients { return goClients("DNS, one socket", "dns-socket", count) }
+
+// keyed clients each have a path of their own, such as a key or a user's name.
+func keyed(count int) clients { return keptAlive(count).withFlags("-path '/keys/{id}'") }
+
+// scrapers call each of three pods by its address, with Prometheus's headers and its default timeout.
+func scrapers() clients {
+	c := goClients("an imitation of Prometheus", "scrape -timeout 10s", 3).keeping().keepingPods()
+	c.route, c.isScraper, c.isSlow = toEachPod, true, true
+	return c
+}
 
 // writers send records that the server doesn't confirm. They need a Node server that serves port 9092.
 func writers(count int) clients {

@@ -27,6 +27,10 @@ const (
 	systemNamespace = "rollcall-system"
 	// clientNode runs the clients, and has no faults.
 	clientNode = "node1"
+	// victimNode has the victim, in the cases that must know its node beforehand.
+	victimNode = "node2"
+	// nameServer is the address of the lab's DNS.
+	nameServer = "10.77.0.1"
 	// startLimit is how long pods may take to start. After a power-off, Kubernetes delays their restarts.
 	startLimit = 4 * time.Minute
 )

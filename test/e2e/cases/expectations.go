@@ -56,6 +56,8 @@ type sideOutcome struct {
 type groupScore struct {
 	clients
 	score
+	// mostMoves is the highest number of times that one of these clients has had its answer from another server.
+	mostMoves int
 }
 
 // expectation is a claim about an outcome.

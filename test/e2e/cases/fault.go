@@ -96,6 +96,13 @@ func kubectl(args string) step {
 	return func(ctx context.Context, s *side) error { return s.kubectl(ctx, "%s", args) }
 }
 
+func applyManifest(manifest string) step {
+	return func(ctx context.Context, s *side) error {
+		_, err := s.shell(ctx, "kubectl apply -f - -n "+s.namespace, manifest)
+		return err
+	}
+}
+
 // chooseVictims chooses the victims, unless a prelude has.
 func chooseVictims(ctx context.Context, s *side) error {
 	if s.node == "" {

@@ -105,6 +105,8 @@ func (s *side) filter(ctx context.Context, node, rule string) error {
 var (
 	stop    = toVictim(sendSignal("STOP"))
 	stopped = ofPod("a pod is stopped", stop)
+	// blockedForGood begins between two requests of a Node server.
+	blockedForGood = ofPod("the event loop blocks for good", toVictim(plant("deadlock")))
 )
 
 // pause blocks the event loop of a Node victim, as a garbage collection does, and waits until that is over.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -76,6 +77,10 @@ func protect(p protection) step {
 		changes := map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "web"}}, "port": 8080}
 		if err := errors.Join(err, yaml.Unmarshal([]byte(manifest), &object), yaml.Unmarshal([]byte(cmp.Or(p.changes, "{}")), &changes)); err != nil {
 			return err
+		}
+		// Rollcall would keep such callers on their pod, and that pod in its Service. A case could then pass for that reason alone.
+		if slices.ContainsFunc(s.spec.clients, clients.standsInForService) {
+			changes["interchangeable"] = true
 		}
 		unstructured.RemoveNestedField(object.Object, "spec", "servers", "failover", "handover") // a case asks for that
 		maps.Copy(object.Object["spec"].(map[string]any)["servers"].(map[string]any), changes)

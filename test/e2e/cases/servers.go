@@ -36,6 +36,10 @@ type server struct {
 	// servicePorts are more ports of the Service than TCP 8080.
 	servicePorts []string
 	hasNoService bool
+	// hasHeadlessService adds the Service headlessService, which has the same port.
+	hasHeadlessService bool
+	// sharedLabel is one more label of the pods, as YAML.
+	sharedLabel string
 	// hasAffinity gives the Service sessionAffinity. All clients have one address, so they use one pod.
 	hasAffinity bool
 	// avoidsClientNode puts two pods on the two nodes that a fault of a node chooses from.
@@ -58,6 +62,15 @@ func (s server) named(name string) server       { s.name = name; return s }
 func (s server) times(pods int) server          { s.replicas = pods; return s }
 func (s server) limitedTo(limits string) server { s.limits = limits; return s }
 func (s server) withoutService() server         { s.hasNoService = true; return s }
+
+func (s server) withHeadlessService() server { s.hasHeadlessService = true; return s }
+
+// asStatefulSet also adds the headless Service that gives the pods their DNS names.
+func (s server) asStatefulSet() server {
+	s.text, s.isStatefulSet = s.text+" in a StatefulSet", true
+	s.workload = []string{"serviceName: " + headlessService, "podManagementPolicy: Parallel"}
+	return s.withHeadlessService()
+}
 
 // with adds fields to the container.
 func (s server) with(fields ...string) server {

@@ -97,7 +97,7 @@ func (s *side) pods(ctx context.Context, serverName string) ([]corev1.Pod, error
 	var list corev1.PodList
 	err := s.api.List(ctx, &list, client.InNamespace(s.namespaceOf(serverName)))
 	return slices.DeleteFunc(list.Items, func(p corev1.Pod) bool {
-		return p.DeletionTimestamp != nil || p.Labels["app"] == clientsPodName || serverName != "" && p.Labels["app"] != serverName
+		return p.DeletionTimestamp != nil || isOfClients(p.Labels["app"]) || serverName != "" && p.Labels["app"] != serverName
 	}), err
 }
 
@@ -175,15 +175,17 @@ func (s *side) outcome(ctx context.Context, until time.Time) (o sideOutcome, err
 		if len(all) == 0 {
 			return o, fmt.Errorf("the clients %q haven't started", group.text)
 		}
-		g := groupScore{group, sc.scoreGroup(group, all)}
-		o.groups, o.score = append(o.groups, g), o.add(g.score)
-		ofAllGroups = append(ofAllGroups, all...)
+		g := groupScore{group, sc.scoreGroup(group, all), sc.mostMovesOf(all)}
+		if o.groups = append(o.groups, g); group.isScraper {
+			continue
+		}
+		o.score, ofAllGroups = o.add(g.score), append(ofAllGroups, all...)
 		if !group.isSlow && !group.isStream {
 			o.answerTimes = append(o.answerTimes, sc.answerTimesOf(all)...)
 			requests = append(requests, sc.requestsOf(all)...)
 		}
 		if group.keepsConnection && proxyAddresses[group.route] == "" {
-			o.mostMoves = max(o.mostMoves, sc.mostMovesOf(all))
+			o.mostMoves = max(o.mostMoves, g.mostMoves)
 		}
 	}
 	o.tail = sc.tailOf(requests)

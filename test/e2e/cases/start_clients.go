@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,24 +15,28 @@ import (
 )
 
 const (
-	clientsPodName = "clients"
-	// clientNodeAddress is the address of clientNode in the lab.
-	clientNodeAddress = "10.77.0.11"
-	ingressAddress    = "127.0.0.1:8087"
-	leastConnAddress  = "127.0.0.1:8088"
+	clientsPodName   = "clients"
+	ingressAddress   = "127.0.0.1:8087"
+	leastConnAddress = "127.0.0.1:8088"
 )
+
+// nodeAddresses are those of clientNode and victimNode in the lab.
+var nodeAddresses = map[route]string{throughNodePort: "10.77.0.11", throughVictimsNodePort: "10.77.0.12"}
 
 // proxyAddresses are where the proxies of programs/ listen, in the clients' pod.
 var proxyAddresses = map[route]string{
 	throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083", throughHAProxyToService: "127.0.0.1:8084",
 	throughObservingHAProxy: "127.0.0.1:8085", throughNginxForGRPC: "127.0.0.1:8086", throughIngress: ingressAddress, throughGRPCIngress: ingressAddress,
 	throughLeastConn: leastConnAddress, throughLeastConnForGRPC: leastConnAddress,
+	throughHTTPRoute: ingressAddress, throughHashingNginx: "127.0.0.1:8089", throughHashingHAProxy: "127.0.0.1:8090",
 }
 
 // podAddresses are known only to the clients that start with the fault.
 var podAddresses = map[route]string{straightToVictim: "$VICTIM_IP:8080", straightToFirstPeer: "$FIRST_PEER_IP:8080", straightToSecondPeer: "$SECOND_PEER_IP:8080"}
 
-// startClients starts all groups in one pod, and waits until each client has had an answer.
+func isOfClients(appLabel string) bool { return strings.HasPrefix(appLabel, clientsPodName) }
+
+// startClients starts all groups, and waits until each client has had an answer.
 func startClients(ctx context.Context, s *side) error {
 	if len(s.spec.clients) == 0 {
 		return nil
@@ -49,8 +52,10 @@ func startClients(ctx context.Context, s *side) error {
 		}
 		command := fmt.Sprintf("ADDRESS=%s COUNT=%d EVERY=%g\nexec %s >>\"$SCRATCH/%s\"", address, group.count, group.interval().Seconds(), group.script, logName(i))
 		switch {
-		case group.route == throughNodePort:
+		case nodeAddresses[group.route] != "":
 			err = s.startOutsideNodes(ctx, command)
+		case group.node != "":
+			err = s.startClientsPod(ctx, group.podName(), group.node, command)
 		case group.startsWithFault:
 			script += fmt.Sprintf("{ until [ -s victim ]; do sleep 0.1; done; read VICTIM VICTIM_IP FIRST_PEER_IP SECOND_PEER_IP OTHER_IPS <victim; sleep %g\n%s; } &\n", group.delay.Seconds(), command)
 		default:
@@ -60,13 +65,26 @@ func startClients(ctx context.Context, s *side) error {
 			return err
 		}
 	}
-	if err := s.apply(ctx, server{name: clientsPodName, script: script + "wait", replicas: 1, hasNoService: true}, ""); err != nil {
+	if err := s.startClientsPod(ctx, clientsPodName, clientNode, script+"wait"); err != nil {
 		return err
 	}
 	if err := updateLeastConn(ctx, s); err != nil {
 		return err
 	}
 	return s.waitForAnswers(ctx)
+}
+
+func (s *side) startClientsPod(ctx context.Context, name, node, script string) error {
+	return s.apply(ctx, server{name: name, script: script, replicas: 1, hasNoService: true, pod: []string{"nodeName: " + node}}, "")
+}
+
+// addressOfClients returns the IP address of a group's pod.
+func (s *side) addressOfClients(ctx context.Context, group clients) (string, error) {
+	var list corev1.PodList
+	if err := s.api.List(ctx, &list, client.InNamespace(s.namespace), client.MatchingLabels{"app": group.podName()}); err != nil || len(list.Items) != 1 {
+		return "", errors.Join(err, fmt.Errorf("the clients have %d pods", len(list.Items)))
+	}
+	return list.Items[0].Status.PodIP, nil
 }
 
 // uses reports whether any clients take one of these routes.
@@ -127,22 +145,38 @@ nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 		}
 		script.WriteString("haproxy -db -f \"$PROGRAMS/haproxy-leastconn.cfg\" &\n")
 	}
-	if !s.uses(throughIngress, throughGRPCIngress) {
-		return script.String(), nil
+	if s.uses(throughHashingNginx) {
+		addresses, err := s.webAddresses(ctx)
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintf(&script, `printf 'server %%s;\n' %s >pods.conf
+cp "$PROGRAMS/nginx-hash.conf" .
+nginx -e stderr -p "$PWD" -c nginx-hash.conf -g "pid hash.pid;" &
+`, strings.Join(addresses, " "))
 	}
-	// Without the first variable, Traefik uses the kubeconfig that the lab has for its own network.
-	kubeconfig := filepath.Join(filepath.Dir(os.Getenv("KUBECONFIG")), "pki", "admin.kubeconfig")
-	fmt.Fprintf(&script, `env -u KUBERNETES_SERVICE_HOST KUBECONFIG=%s "$PROGRAMS/traefik/bin/traefik" --global.checknewversion=false --global.sendanonymoususage=false `+
-		"--entrypoints.web.address=%s --providers.kubernetesingress.namespaces=%s &\n", quote(kubeconfig), ingressAddress, s.namespace)
-	err := s.kubectl(ctx, "create ingress web --rule '/*=web:8080'")
-	if s.uses(throughGRPCIngress) {
-		err = errors.Join(err, s.kubectl(ctx, "annotate service web traefik.ingress.kubernetes.io/service.serversscheme=h2c"))
+	if s.uses(throughHashingHAProxy) {
+		fmt.Fprintf(&script, "NAME_SERVER=%s:53 PODS=%s haproxy -db -f \"$PROGRAMS/haproxy-hash.cfg\" &\n", nameServer, s.headlessName())
 	}
-	return script.String(), err
+	traefik, err := s.traefikScript(ctx)
+	return script.String() + traefik, err
 }
 
-// addressFor returns the ip:port that a group uses. It is no name, because the pods have the name servers of this
-// machine.
+// webAddresses returns the ip:port of each pod of web.
+func (s *side) webAddresses(ctx context.Context) (addresses []string, err error) {
+	pods, err := s.podsByNode(ctx, "web")
+	for i := range pods {
+		addresses = append(addresses, pods[i].Status.PodIP+":8080")
+	}
+	return addresses, err
+}
+
+func (s *side) headlessName() string {
+	return fmt.Sprintf("%s.%s.svc.cluster.local", headlessService, s.namespace)
+}
+
+// addressFor returns the ip:port that a group uses. A name must come with its name server, because the pods have those
+// of this machine.
 func (s *side) addressFor(ctx context.Context, group clients) (string, error) {
 	if address, ok := proxyAddresses[group.route]; ok {
 		return address, nil
@@ -150,12 +184,19 @@ func (s *side) addressFor(ctx context.Context, group clients) (string, error) {
 	if address, ok := podAddresses[group.route]; ok {
 		return address, nil
 	}
+	switch group.route {
+	case toHeadlessService:
+		return fmt.Sprintf("dns://%s/%s.:8080", nameServer, s.headlessName()), nil
+	case toEachPod:
+		addresses, err := s.webAddresses(ctx)
+		return strings.Join(addresses, ","), err
+	}
 	var service corev1.Service
 	if err := s.api.Get(ctx, client.ObjectKey{Namespace: s.namespaceOf(group.serverName), Name: cmp.Or(group.serverName, "web")}, &service); err != nil {
 		return "", err
 	}
-	if group.route == throughNodePort {
-		return fmt.Sprintf("%s:%d", clientNodeAddress, service.Spec.Ports[0].NodePort), nil
+	if address, ok := nodeAddresses[group.route]; ok {
+		return fmt.Sprintf("%s:%d", address, service.Spec.Ports[0].NodePort), nil
 	}
 	return fmt.Sprintf("%s:%d", service.Spec.ClusterIP, cmp.Or(group.port, 8080)), nil
 }

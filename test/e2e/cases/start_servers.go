@@ -24,6 +24,9 @@ import (
 // kubeProxyDelay is how long kube-proxy may take to follow an EndpointSlice.
 const kubeProxyDelay = 2 * time.Second
 
+// headlessService is the name of web's second Service, if it has one.
+const headlessService = "web-pods"
+
 // The Service comes first, so that the pods of later servers find its address in $NAME_SERVICE_HOST. Pods with a script
 // change their root to the node's file system, where they find the programs of this machine.
 var manifestTemplate = template.Must(template.New("").Parse(`
@@ -38,6 +41,13 @@ spec:
   {{- end}}
   selector: {{.Labels}}
   ports: [{name: app, port: 8080}{{range .ServicePorts}}, {{.}}{{end}}]
+---
+{{- end}}
+{{- if .HasHeadlessService}}
+apiVersion: v1
+kind: Service
+metadata: {name: ` + headlessService + `}
+spec: {clusterIP: None, selector: {{.Labels}}, ports: [{name: app, port: 8080}]}
 ---
 {{- end}}
 apiVersion: apps/v1
@@ -99,8 +109,8 @@ func (s *side) apply(ctx context.Context, sv server, flags string) error {
 	labels, serviceType := "{app: "+name+"}", "ClusterIP"
 	podFields := []string{`topologySpreadConstraints: [{maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, ` +
 		`nodeTaintsPolicy: Honor, labelSelector: {matchLabels: ` + labels + `}, matchLabelKeys: [pod-template-hash]}]`}
-	if name == clientsPodName {
-		podFields = []string{"nodeName: " + clientNode}
+	if isOfClients(name) {
+		podFields = nil // startClients names the node
 	} else if !sv.lacksProbes && !strings.Contains(strings.Join(sv.container, ""), "startupProbe") {
 		sv = sv.with(`startupProbe: {tcpSocket: {port: app}, periodSeconds: 1, failureThreshold: 300}`)
 	}
@@ -108,13 +118,16 @@ func (s *side) apply(ctx context.Context, sv server, flags string) error {
 		podFields = append(podFields, `affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [`+
 			`{matchExpressions: [{key: kubernetes.io/hostname, operator: NotIn, values: [`+clientNode+`]}]}]}}}`)
 	}
+	if sv.sharedLabel != "" {
+		labels = fmt.Sprintf("{app: %s, %s}", name, sv.sharedLabel)
+	}
 	if sv.hasLabel {
 		labels = fmt.Sprintf(`{app: %s, %s: "true"}`, name, v1alpha1.AcceptingLabel)
 	}
 	if sv.hasGate && s.isWatched() {
 		podFields = append(podFields, "readinessGates: [{conditionType: "+v1alpha1.AcceptingLabel+"}]")
 	}
-	if s.uses(throughNodePort) {
+	if s.uses(throughNodePort, throughVictimsNodePort) {
 		serviceType = "NodePort"
 	}
 	serviceLabels := "{}"
@@ -126,7 +139,7 @@ func (s *side) apply(ctx context.Context, sv server, flags string) error {
 		"Name": name, "Labels": labels, "Replicas": sv.podCount(), "Script": s.environment() + sv.script, "Image": sv.image,
 		"Container": sv.container, "PodFields": append(podFields, sv.pod...), "GraceSeconds": sv.graceSeconds,
 		"Limits": sv.limits, "HasService": !sv.hasNoService, "ServiceType": serviceType, "ServicePorts": sv.servicePorts, "HasAffinity": sv.hasAffinity,
-		"ServiceLabels": serviceLabels, "Kind": sv.kind(), "Workload": sv.workload,
+		"ServiceLabels": serviceLabels, "Kind": sv.kind(), "Workload": sv.workload, "HasHeadlessService": sv.hasHeadlessService,
 		"HasProxy": sv.proxyScript != "", "ProxyScript": s.environment() + sv.proxyScript, "IsProxyNative": sv.isProxyNative,
 	}); err != nil {
 		return err

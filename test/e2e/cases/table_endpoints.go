@@ -38,6 +38,8 @@ var (
 
 	editPresence = kubectl(`patch presence web --type merge -p ` +
 		`'{"spec": {"servers": {"followEndpoints": {}, "probe": {"grpc": {"service": "web"}}, "failover": {"onErrors": true, "sever": {"after": "20s"}}}}}'`)
+	// exposeUnreadyPods creates the Service all, which keeps every pod.
+	exposeUnreadyPods = kubectl(`expose deployment web --name all --port 8080 --overrides '{"spec": {"publishNotReadyAddresses": true}}'`)
 	// turnUnready only fails the victim's health check.
 	turnUnready = toVictim(plant("draining"))
 	clientsStay = []expectation{leavesService, lossless, movesAtMost(0), noIncident}
@@ -58,6 +60,11 @@ var endpointCases = []testCase{
 	{
 		name: "follow-primary", needs: withExtras, server: redis, presence: followingAndClosing, clients: []clients{pythonPools("redis-writes", 12)},
 		configure: startReplication, fault: ofPod("the primary changes, and the Service follows a label, with `closeAfter: 5s`", switchPrimary), watch: unreadyWatch,
+		epilogue: checkReplicaLink, want: []expectation{rescued(closeAfter + 5*time.Second), victimHasNoClients, fewerFailures, noIncident},
+	},
+	{
+		name: "follow-primary-in-two-services", needs: withExtras, server: redis, presence: followingAndClosing, clients: []clients{pythonPools("redis-writes", 12)},
+		configure: startReplicationInTwoServices, fault: ofPod("the same with a second Service of all pods", switchPrimary), watch: unreadyWatch,
 		epilogue: checkReplicaLink, want: []expectation{rescued(closeAfter + 5*time.Second), victimHasNoClients, fewerFailures, noIncident},
 	},
 	{
@@ -120,9 +127,13 @@ var endpointCases = []testCase{
 	},
 	{
 		name: "stay-other-service", needs: withExtras, server: probedNode, presence: followingAndClosing, clients: []clients{keptAlive(30).of("all")},
-		configure: kubectl(`expose deployment web --name all --port 8080 --overrides '{"spec": {"publishNotReadyAddresses": true}}'`),
-		fault:     ofPod("a pod turns unready, and the Service of its clients still routes to it", turnUnready), watch: unreadyWatch,
-		want: append([]expectation{saysClientsStay}, clientsStay...),
+		configure: exposeUnreadyPods, fault: ofPod("a pod turns unready, and the Service of its clients still routes to it", turnUnready), watch: unreadyWatch,
+		want: append([]expectation{reportsNoStayingClients}, clientsStay...),
+	},
+	{
+		name: "follow-one-service", needs: withExtras, server: probedNode, presence: following, clients: []clients{keptAlive(30), keptAlive(30).of("all").keepingPods()},
+		configure: exposeUnreadyPods, fault: ofPod("a pod turns unready, and one of its two Services still routes to it", turnUnready), watch: unreadyWatch,
+		want: []expectation{leavesService, lossless, noIncident, callersKeepPods, otherClientsMove},
 	},
 	{
 		name: "stay-last-pod", needs: withExtras, server: probedNode.times(1), presence: followingAndClosing, clients: []clients{keptAlive(15)},
@@ -171,8 +182,14 @@ var flaps = expectation{"a real fault", func(o *outcome) error {
 }}
 
 var saysClientsStay = expectation{"says that clients stay", func(o *outcome) error {
-	return unless(slices.ContainsFunc(o.events, func(e *corev1.Event) bool { return e.Reason == v1alpha1.EventClientsStay }), "there is no Event ClientsStay")
+	return unless(slices.ContainsFunc(o.events, isAboutStayingClients), "there is no Event ClientsStay")
 }}
+
+var reportsNoStayingClients = expectation{"no false report", func(o *outcome) error {
+	return unless(!slices.ContainsFunc(o.events, isAboutStayingClients), "there is an Event ClientsStay")
+}}
+
+func isAboutStayingClients(e *corev1.Event) bool { return e.Reason == v1alpha1.EventClientsStay }
 
 // advises demands that the status has listed a problem, with these words in its fix.
 func advises(reason, words string) expectation {

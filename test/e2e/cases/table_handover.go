@@ -21,7 +21,7 @@ var handoverCases = []testCase{
 	{
 		// The block begins between two requests. A signal could stop the server in one, which then gets its minute.
 		name: "lossless-hang", deadlines: speedy, isQuick: true, needs: withExtras, server: node, presence: withHandover, clients: []clients{keptAlive(90), fresh(10)},
-		fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: hangWatch, want: []expectation{rescued(handoverLimit), lossless, handsOver, leavesService},
+		fault: blockedForGood, watch: hangWatch, want: []expectation{rescued(handoverLimit), lossless, handsOver, leavesService},
 	},
 	{
 		name: "lossless-hang-of-two", needs: withExtras, server: node.times(2), clients: []clients{keptAlive(30), fresh(5)},

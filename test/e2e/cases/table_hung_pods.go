@@ -35,7 +35,7 @@ var hungPodCases = []testCase{
 	{name: "hang", deadlines: speedyForAll, isQuick: true, server: node, clients: []clients{webSockets(45), keptAlive(30)}, fault: stopped, watch: hangWatch, want: freedAndOut},
 	{
 		name: "hang-and-rivals", deadlines: speedy, server: node, clients: posts, rivals: []rival{defaultRival, haproxyRival, livenessRival, fastLivenessRival},
-		fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: 45 * time.Second, want: freedAndOut,
+		fault: blockedForGood, watch: 45 * time.Second, want: freedAndOut,
 	},
 	{name: "two-replicas", deadlines: speedy, server: node.times(2), clients: []clients{webSockets(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},
 	{name: "grpc", deadlines: speedy, server: goGRPC, presence: presenceWith("probe: {grpc: {}}"), clients: []clients{grpcGo(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},

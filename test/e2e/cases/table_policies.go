@@ -41,19 +41,15 @@ var policyCases = []testCase{
 	},
 }
 
-func admitOnlyClients(ctx context.Context, s *side) error {
-	_, err := s.shell(ctx, "kubectl apply -f - -n "+s.namespace, `
+var admitOnlyClients = applyManifest(`
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: only-clients}
 spec:
   podSelector: {matchLabels: {app: web}}
   ingress: [{from: [{podSelector: {matchLabels: {app: clients}}}]}]`)
-	return err
-}
 
-func letClientsReachOnlyWeb(ctx context.Context, s *side) error {
-	_, err := s.shell(ctx, "kubectl apply -f - -n "+s.namespace, `
+var letClientsReachOnlyWeb = applyManifest(`
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: only-to-web}
@@ -61,8 +57,6 @@ spec:
   podSelector: {matchLabels: {app: clients}}
   policyTypes: [Egress]
   egress: [{to: [{podSelector: {matchLabels: {app: web}}}]}]`)
-	return err
-}
 
 // admitAgents applies the NetworkPolicy that the plugin suggests.
 func admitAgents(ctx context.Context, s *side) error {
@@ -116,7 +110,6 @@ func waitForIdentitiesWith(label string) step {
 // relabelWithoutDrops fails if Cilium drops a packet because the label of the side's pods changes. In the end it tries
 // a forbidden connection, which proves that the case sees drops.
 func relabelWithoutDrops(ctx context.Context, s *side) error {
-	const nameServer = "10.77.0.1"
 	relabel := func(value string) step {
 		label := v1alpha1.AcceptingLabel + "=" + value
 		return inOrder(kubectl("label pods --all --overwrite "+label), wait(identityDelay), waitForIdentitiesWith(label))

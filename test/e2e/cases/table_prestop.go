@@ -28,6 +28,8 @@ const noHook, hookInServer, hookInBoth = "", "5s: main", "5s: main,proxy"
 // autoscalerScaleDown needs no metrics, because an autoscaler first keeps to its bounds.
 var autoscalerScaleDown = noFault("an autoscaler's scale-down to one", kubectl("autoscale deployment/web --min 1 --max 1"), waitForTermination)
 
+var statefulRollout = noFault("rollout", kubectl("rollout restart statefulset/web"), waitForTermination, kubectl("rollout status --timeout 3m statefulset/web"))
+
 // typicalServer has no preStop hook, and exits at SIGTERM.
 func typicalServer(pods int, hasProbe, hasProxy bool) server {
 	sv := goHTTP
@@ -63,7 +65,6 @@ func preStopCases() (all []testCase) {
 	native.isProxyNative, native.text = true, native.text+" as a native sidecar"
 	recreated.workload, recreated.text = []string{"strategy: {type: Recreate}"}, recreated.text+", `Recreate`"
 	stateful.isStatefulSet, stateful.workload, stateful.text = true, []string{"serviceName: none"}, stateful.text+", StatefulSet"
-	statefulRollout := noFault("rollout", kubectl("rollout restart statefulset/web"), waitForTermination, kubectl("rollout status --timeout 3m statefulset/web"))
 
 	// These pods listen only after the hooks of the old ones have ended.
 	slow := typicalServer(2, false, false).startingAfter(7 * time.Second)

@@ -24,7 +24,7 @@ func recommendedCases() []testCase {
 			// A probe of the kubelet can hold up the accept queue for a second.
 			// The case lasts until the liveness probe has restarted the pod, after its grace period.
 			name: "recommended-hang", server: node, clients: []clients{keptAlive(90), fresh(10)},
-			fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: 75 * time.Second,
+			fault: blockedForGood, watch: 75 * time.Second,
 			want: []expectation{rescued(hangLimit), lossless, handsOver, leavesWithin(hangLimit)},
 		},
 		{

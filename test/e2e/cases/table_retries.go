@@ -127,7 +127,7 @@ func formatRetries(selected []testCase, reports []report) string {
 	return "The figures are failed requests, summed over the runs. One POST blocks each uvicorn pod that gets it. Its client makes three attempts of 5 s. " +
 		"Twelve other clients send a POST a second on kept-alive connections, with a timeout of 10 s. " +
 		fmt.Sprintf("All pods have Kubernetes' default readiness and liveness probes, and a grace period of 1 s. A run lasts %.0f s. ", retryWatch.Seconds()) +
-		"Rollcall has the settings of the label, and the twin has only the probes.\n\n" + results.Table(totals) +
+		"The client calls the pods by their addresses, so Rollcall has `servers.interchangeable` beside the settings of the label. The twin has only the probes.\n\n" + results.Table(totals) +
 		"\nThe runs with new connections cover each way in which kube-proxy could route the attempts: `to-1-3-2` means the first, the third and the second pod. " +
 		"Such a run passes if no pod has left the Service before the last attempt, so that all ways are as likely as in the twin. " +
 		"Each restart is a pod that the request has blocked.\n\n" + results.Table(runs)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
 var (
@@ -44,11 +43,8 @@ var samePodCases = []testCase{
 }
 
 func allowOnlyClients(ctx context.Context, s *side) error {
-	var list corev1.PodList
-	if err := s.api.List(ctx, &list, client.InNamespace(s.namespace), client.MatchingLabels{"app": clientsPodName}); err != nil || len(list.Items) != 1 {
-		return errors.Join(err, fmt.Errorf("the clients have %d pods", len(list.Items)))
-	}
-	return s.writeFile("allowed", list.Items[0].Status.PodIP)
+	address, err := s.addressOfClients(ctx, s.spec.clients[0])
+	return errors.Join(err, s.writeFile("allowed", address))
 }
 
 func deleteLocalPod(ctx context.Context, s *side) error {

@@ -69,7 +69,7 @@ func rowsOf(c *testCase, o *outcome) map[string][][]string {
 		rows[chainsTable] = [][]string{chainRow(c, o)}
 	} else if *comparePreStop {
 		rows[preStopTable] = [][]string{preStopCells(o)}
-	} else if c.needs == recommended {
+	} else if strings.HasPrefix(c.name, recommendedTable+"-") {
 		rows[recommendedTable] = [][]string{recommendedCells(o)}
 	}
 	if *compare {

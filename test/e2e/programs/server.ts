@@ -95,9 +95,14 @@ function push(connection: NodeJS.EventEmitter, send: () => void): void {
   connection.on("close", () => clearInterval(timer));
 }
 
-function statusOf({ method, socket, url = "" }: IncomingMessage): number {
+function callerOf({ socket }: IncomingMessage): string {
+  return (socket.remoteAddress ?? "").replace("::ffff:", "");
+}
+
+function statusOf(request: IncomingMessage): number {
+  const { method, url = "" } = request;
   const isWork = method === "POST";
-  if (isWork && ALLOWED && existsSync(ALLOWED) && socket.remoteAddress?.replace("::ffff:", "") !== readFileSync(ALLOWED, "utf8")) {
+  if (isWork && ALLOWED && existsSync(ALLOWED) && callerOf(request) !== readFileSync(ALLOWED, "utf8")) {
     return 403;
   }
   if (fault === "unready" || (fault === "draining" && url === "/") || (fault === "shed" && isWork && 100 * Math.random() < Number(amount))) {
@@ -128,7 +133,7 @@ function serve(request: IncomingMessage, response: ServerResponse): void {
     }
     response.statusCode = statusOf(request);
     response.shouldKeepAlive &&= !isShuttingDown;
-    response.end(name);
+    response.end(request.url === "/caller" ? `${name}/${callerOf(request)}` : name);
   };
   const query = (): void => {
     waitingQueries.push(answer);

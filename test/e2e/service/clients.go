@@ -6,6 +6,7 @@ import (
 	"io"
 	"log"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -15,9 +16,10 @@ import (
 
 // ClientsConfig configures RunClients.
 type ClientsConfig struct {
-	// Kind is a key of clientKinds. Address is the ip:port of the server.
+	// Kind is a key of clientKinds. Address is the ip:port of the server, or a target of gRPC. The kind scrape takes
+	// several, separated by commas.
 	Kind, Address string
-	// Path is the path of the kinds post and fresh.
+	// Path is the path of the kinds post and fresh. A client replaces {id} with its number.
 	Path  string
 	Count int
 	// Interval is the mean time between two requests of a client. With 0, each client sends one request at once.
@@ -26,7 +28,7 @@ type ClientsConfig struct {
 	RampUp time.Duration
 	// Backoff is how long a client waits after a failure.
 	Backoff time.Duration
-	// Timeout is how long the kinds post, fresh, grpc and grpc-stream wait for an answer. Zero: for ever.
+	// Timeout is how long the kinds post, fresh, scrape, grpc and grpc-stream wait for an answer. Zero: for ever.
 	Timeout time.Duration
 	// UploadTime is how long the kinds post and fresh take to send a body.
 	UploadTime time.Duration
@@ -36,6 +38,8 @@ type ClientsConfig struct {
 	Pod string
 	// UsesTLS applies to the kinds post and fresh. They accept any certificate.
 	UsesTLS bool
+	// UsesRoundRobin lets a gRPC client connect to all addresses of its target, and use them in turn.
+	UsesRoundRobin bool
 	// The kind retry opens Pool connections, and makes up to Attempts attempts. RetryAddresses has an ip:port for each
 	// further connection, separated by commas.
 	Pool, Attempts int
@@ -47,6 +51,7 @@ var clientKinds = map[string]func(*client, context.Context) error{
 	"post": (*client).postOnOneConnection, "fresh": (*client).postOnNewConnections, "events": (*client).readEvents, "write": (*client).writeRecords,
 	"upload": (*client).uploadForEver, "grpc": (*client).callGRPC, "grpc-stream": (*client).readGRPCStreams, "grpc-report": (*client).askForReports,
 	"http": (*client).useNetHTTP, "dns": (*client).lookUpOnNewSockets, "dns-socket": (*client).lookUpOnOneSocket, "retry": (*client).retryPost,
+	"scrape": (*client).scrape,
 }
 
 // RunClients runs clients until ctx ends. It prints their events to out, as programs/README.md describes.
@@ -59,6 +64,7 @@ func RunClients(ctx context.Context, out io.Writer, cfg ClientsConfig) error {
 	var all sync.WaitGroup
 	for id := range cfg.Count {
 		c := &client{ClientsConfig: cfg, id: id, log: logger}
+		c.Path = strings.ReplaceAll(cfg.Path, "{id}", strconv.Itoa(id))
 		all.Go(func() {
 			for wait := rand.N(max(cfg.Interval, cfg.RampUp) + 1); timing.Sleep(ctx, wait) == nil; wait = cfg.Backoff {
 				if err := use(c, ctx); err != nil && ctx.Err() == nil {

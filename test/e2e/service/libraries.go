@@ -71,7 +71,11 @@ func (c *client) readGRPCStreams(ctx context.Context) error {
 
 // useGRPC makes calls with the default settings of grpc-go, which reconnects by itself.
 func (c *client) useGRPC(ctx context.Context, call func(ctx context.Context, conn *grpc.ClientConn, answer any) error) error {
-	conn, err := grpc.NewClient(c.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
+	options := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy()}
+	if c.UsesRoundRobin {
+		options = append(options, grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`))
+	}
+	conn, err := grpc.NewClient(c.Address, options...)
 	if err != nil {
 		return err
 	}

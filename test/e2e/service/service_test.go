@@ -56,7 +56,7 @@ func startClient(t *testing.T, kind string, l net.Listener) (nextEvent func() st
 }
 
 func TestClientsNameTheServerThatAnswers(t *testing.T) {
-	for kind, protocol := range map[string]string{"post": "http", "fresh": "engine", "http": "http", "grpc": "grpc", "grpc-stream": "grpc"} {
+	for kind, protocol := range map[string]string{"post": "http", "fresh": "engine", "http": "http", "scrape": "http", "grpc": "grpc", "grpc-stream": "grpc"} {
 		t.Run(kind, func(t *testing.T) {
 			l := listen(t)
 			runInBackground(t, func(ctx context.Context) error {
