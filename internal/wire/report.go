@@ -68,6 +68,9 @@ type Observation struct {
 	// HasPinnedCallers is true if a caller sends the requests of users to the server's own address, and isn't known to
 	// balance. It may keep these users on their pods, and lose their sessions if the server leaves its Services.
 	HasPinnedCallers bool `json:"pinnedCallers,omitempty"`
+	// HasDirectHTTP2Callers is the same for callers with cleartext HTTP/2. They balance if a headless Service selects the
+	// server, which only the controller knows.
+	HasDirectHTTP2Callers bool `json:"directHTTP2Callers,omitempty"`
 	// UnmovableConnections is about how many clients with cleartext HTTP can't be handed over or drained, because they
 	// connected before the severer followed the pod. It covers all ports, and leaves out TLS and WebSockets. A connection
 	// counts from its next request on. Only the severer reports it, and only with failover.handover.

@@ -152,6 +152,25 @@ func TestAPodWithPinnedCallersStaysAsLongAsWithAffinity(t *testing.T) {
 	}
 }
 
+func TestDirectHTTP2CallersBalanceOnlyWithAHeadlessService(t *testing.T) {
+	for _, isHeadless := range []bool{false, true} {
+		w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
+		if isHeadless {
+			w.apply(core.ObjectUpdate{Service: &corev1.Service{ObjectMeta: w.newObject("shop", "web"), Spec: corev1.ServiceSpec{
+				ClusterIP: corev1.ClusterIPNone, Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 8080}},
+			}}})
+			w.runFor(time.Second)
+		}
+		clear(w.routingWritesBy)
+		w.hang("web-0")
+		w.reportKernel(w.pods["web-0"], wire.Observation{Result: wire.ProbeInputUnread, Connections: new(10), HasDirectHTTP2Callers: true})
+		w.runFor(10 * time.Second)
+		if hasLeft := w.hasChangedRouting(); hasLeft != isHeadless {
+			t.Errorf("the Service is headless: %t, and the pod has left it: %t", isHeadless, hasLeft)
+		}
+	}
+}
+
 func TestTheOtherClientsOfAPinnedPodMoveAtOnce(t *testing.T) {
 	for _, divert := range divertModes {
 		t.Run(string(divert), func(t *testing.T) {

@@ -34,9 +34,10 @@ type KernelObservation struct {
 	CannotCloseDetail string
 	// CannotHandOver says why failover.handover doesn't work for this server, or is empty.
 	CannotHandOver string
-	// CannotTellOrigins and HasPinnedCallers are those of wire.Observation.
-	CannotTellOrigins string `json:",omitempty"`
-	HasPinnedCallers  bool   `json:",omitempty"`
+	// CannotTellOrigins, HasPinnedCallers and HasDirectHTTP2Callers are those of wire.Observation.
+	CannotTellOrigins     string `json:",omitempty"`
+	HasPinnedCallers      bool   `json:",omitempty"`
+	HasDirectHTTP2Callers bool   `json:",omitempty"`
 	// UnmovableConnections is about how many HTTP connections, on all ports, began before the severer followed the pod.
 	UnmovableConnections int
 	// AreClientsMovable is true if the severer could drain all clients.

@@ -107,7 +107,8 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 	}
 	q := sockets.Query{Families: w.listeners.Families, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 	defer w.publishMovable()
-	return w.connLister.List(ctx, w.podSockets, pod, q, now, func(c podconns.Conn) {
+	scanned := scannedCallers{}
+	err := w.connLister.List(ctx, w.podSockets, pod, q, now, func(c podconns.Conn) {
 		isObserver := c.Caller == podconns.Observer
 		// A probe is unanswered if the server has sent nothing since the probe's last data arrived.
 		if info := c.TCPInfo; info != nil && isObserver && c.Port == probePort && (info.BytesAcked == 0 || info.TimeSinceLastSend >= info.TimeSinceLastReceive) {
@@ -126,8 +127,14 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 		if c.Caller == podconns.Client && c.Port == w.target.Port {
 			w.callers.add(now, c.Remote.Addr().WithZone(""), c.Local.Addr())
 		}
-		if w.target.handsOver && c.Caller == podconns.Client && c.State == sockets.Established {
-			w.countMovable(c.Socket, pod.Measure(c).IsFromNode)
+		if c.Caller == podconns.Client && c.State == sockets.Established {
+			protocol, isFromNode := w.handover.Protocol(w.target.UID, c.Socket), pod.Measure(c).IsFromNode
+			if w.target.handsOver {
+				w.countMovable(c.Socket, protocol, isFromNode)
+			}
+			if w.pinnedCallers.isNeeded(&w.target) && mayBringUsers(c, isFromNode) {
+				scanned.add(c.Socket, w.dialectOf(c.Socket, protocol))
+			}
 		}
 		if c.Port == w.target.Port {
 			w.meter.Add(pod.Measure(c))
@@ -137,4 +144,9 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 			w.sample.add(c.Socket, w.source)
 		}
 	})
+	// In a mesh, each caller's sidecar picks the pod. The mesh's rules show whether it keeps users there.
+	if !w.connLister.HasSidecar() {
+		w.pinnedCallers.addScan(now, &w.target, scanned)
+	}
+	return err
 }

@@ -14,6 +14,7 @@ import (
 type handoverReader interface {
 	Problem(types.UID) error
 	Protocol(types.UID, sockets.Socket) handover.Protocol
+	CallerOf(types.UID, sockets.Socket) handover.Caller
 	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time
 	PausedAt(types.UID) time.Time
@@ -40,9 +41,9 @@ func (c movableCounts) areAllMovable() bool { return c.http1+c.http2 > 0 && c.no
 func (c movableCounts) areAllHTTP1() bool { return c.http2 == 0 && c.none == c.fromNode }
 
 // countMovable adds a client connection to the counts of the current full scan.
-func (w *serverWatcher) countMovable(s sockets.Socket, isFromNode bool) {
+func (w *serverWatcher) countMovable(s sockets.Socket, p handover.Protocol, isFromNode bool) {
 	c := &w.movableCounts
-	switch w.handover.Protocol(w.target.UID, s) {
+	switch p {
 	case handover.HTTP1:
 		c.http1++
 	case handover.HTTP2, handover.DrainingHTTP2:

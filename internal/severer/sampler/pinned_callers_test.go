@@ -26,7 +26,7 @@ type oneCaller struct {
 
 func newOneCaller(o origin.Origin) *oneCaller {
 	c := &oneCaller{target: Target{owner: "own"}, origin: o, isActive: true}
-	c.origins, c.nodeProblem, c.byAddress = c, func(context.Context) error { return nil }, map[netip.Addr]*tracedCaller{}
+	c.origins, c.nodeProblem, c.callers = c, func(context.Context) error { return nil }, map[callerKey]*tracedCaller{}
 	c.budget = newTraceBudget()
 	c.listCallers = func(types.UID) []handover.Caller {
 		if !c.isActive {
@@ -50,7 +50,8 @@ func (c *oneCaller) after(d time.Duration) (hasPinned bool, problem string) {
 	for end := time.Now().Add(d); time.Now().Before(end); pass(time.Second) {
 		c.update(context.Background(), time.Now(), &c.target, c.doClientsWait)
 	}
-	return c.findings(&c.target)
+	found := c.findings(&c.target)
+	return found.hasPinned, found.problem
 }
 
 func TestWhichCallersPinAPod(t *testing.T) {

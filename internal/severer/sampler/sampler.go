@@ -358,7 +358,7 @@ func (s *Sampler) newPinnedCallers() *pinnedCallers {
 	}
 	return &pinnedCallers{
 		origins: s.cfg.Origins, budget: s.traceBudget, nodeProblem: s.cfg.Witness.Problem, listCallers: s.cfg.Handover.UserCallers,
-		byAddress: map[netip.Addr]*tracedCaller{},
+		callers: map[callerKey]*tracedCaller{},
 	}
 }
 

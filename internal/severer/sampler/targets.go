@@ -53,9 +53,9 @@ type Target struct {
 	nodeAddress             netip.Addr
 	handsOver, actsOnErrors bool
 	rebalances              bool
-	// owner is the pod's controller. isInterchangeable and hasRoutedService are as in routes.Callers.
-	owner                               types.UID
-	isInterchangeable, hasRoutedService bool
+	// owner is the pod's controller. The other fields are as in routes.Callers.
+	owner                                            types.UID
+	isInterchangeable, hasRoutedService, hasIdentity bool
 }
 
 // StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
@@ -80,7 +80,7 @@ func stallConfigFor(spec *v1alpha1.ServersSpec, window time.Duration) StallConfi
 func (t Target) equal(o Target) bool {
 	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
 		t.Stall == o.Stall && t.handsOver == o.handsOver && t.actsOnErrors == o.actsOnErrors && t.rebalances == o.rebalances && t.ProbePort == o.ProbePort &&
-		t.isInterchangeable == o.isInterchangeable && t.hasRoutedService == o.hasRoutedService &&
+		t.isInterchangeable == o.isInterchangeable && t.hasRoutedService == o.hasRoutedService && t.hasIdentity == o.hasIdentity &&
 		slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
@@ -128,7 +128,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
 		t.owner = owner.UID
 	}
-	t.isInterchangeable, t.hasRoutedService = p.Spec.Servers.Interchangeable, len(p.Status.RoutedServices) > 0
+	t.isInterchangeable, t.hasRoutedService, t.hasIdentity = p.Spec.Servers.Interchangeable, len(p.Status.RoutedServices) > 0, pods.HasIdentity(pod)
 	t.rebalances = p.Spec.Servers.Rebalance != nil
 	t.nodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {

@@ -75,7 +75,7 @@ func TestSamplerSelectsPodsOfPresencesOnNode(t *testing.T) {
 				t.Errorf("got the refusal %q, want %q in it", got, tt.refused)
 			}
 			want := Target{
-				Server: "shop/web-0", Presence: types.NamespacedName{Namespace: "shop", Name: "web"}, UID: "uid-web-0", Port: 8080, Window: time.Second, Silence: 1400 * time.Millisecond, Refused: all[0].Refused,
+				Server: "shop/web-0", Presence: types.NamespacedName{Namespace: "shop", Name: "web"}, UID: "uid-web-0", Port: 8080, hasIdentity: true, Window: time.Second, Silence: 1400 * time.Millisecond, Refused: all[0].Refused,
 				Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")},
 			}
 			if all[0].Port == 0 {

@@ -197,7 +197,6 @@ func roundDownWakeupTime(t time.Time) time.Time {
 func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Duration {
 	cgroupWait := w.readCgroups(now)
 	w.readRequests(now)
-	w.pinnedCallers.update(ctx, now, &w.target, w.waits.Unread > 0 || w.waitReport.count > 0)
 	backendWait := w.followSilence(ctx, now)
 	w.setFailoverLikely(now, w.cgroups.pressure.NeedsRecheck || w.isServerSuspect())
 	// The watcher may have woken up only for the cgroups, the processes or the backends, which can need more frequent
@@ -205,6 +204,7 @@ func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Dur
 	if wait := w.nextSocketScanAt.Sub(now); min(cgroupWait, backendWait) == waitForever && !w.stuckFinder.hasSuspect || wait < quickScanInterval/4 {
 		w.nextSocketScanAt = now.Add(w.scanSockets(ctx, now))
 	}
+	w.pinnedCallers.update(ctx, now, &w.target, w.waits.Unread > 0 || w.waitReport.count > 0)
 	processWait := min(w.findStuckConns(ctx, now), w.findHangCause(ctx, now))
 	if w.podSockets != nil {
 		w.updateWaitReport(now)
@@ -230,7 +230,8 @@ func (w *serverWatcher) copyReadingsTo(o *wire.Observation) {
 	o.Stuck, o.Hang = w.stuckFinder.found, w.causeFinder.findings()
 	o.WaitingConnections, o.Waits = w.waitReport.count, w.waitReport.ClientWaits
 	o.Requests, o.CannotCountRequests = w.requests.reported, w.requests.problem
-	o.HasPinnedCallers, o.CannotTellOrigins = w.pinnedCallers.findings(&w.target)
+	callers := w.pinnedCallers.findings(&w.target)
+	o.HasPinnedCallers, o.HasDirectHTTP2Callers, o.CannotTellOrigins = callers.hasPinned, callers.hasHTTP2, callers.problem
 }
 
 // scanSockets runs a quick or a full scan, and returns the wait until the next one.
@@ -339,8 +340,7 @@ func (w *serverWatcher) reportScanResult(now time.Time) {
 	o.CannotHandOver = w.handoverProblem()
 	if o.CannotHandOver == "" {
 		o.UnmovableConnections = unmovableToReport(w.lastReportedObservation.UnmovableConnections, w.movableCounts.tooOld)
-		hasPinned, _ := w.pinnedCallers.findings(&w.target)
-		o.AreClientsMovable = w.movableCounts.areAllMovable() && !hasPinned
+		o.AreClientsMovable = w.movableCounts.areAllMovable() && !w.pinnedCallers.findings(&w.target).hasPinned
 	}
 	o.BusyConnections = w.busyConns.FinishScan(now, w.isMovingClients())
 	w.reportObservation(o, now)

@@ -66,6 +66,8 @@ const (
 	// resolves the headless Service again and again.
 	throughHashingNginx
 	throughHashingHAProxy
+	// throughEncryptingHAProxy is that HAProxy with TLS to the pods.
+	throughEncryptingHAProxy
 	// toHeadlessService is for gRPC clients, which resolve that Service themselves.
 	toHeadlessService
 	// toEachPod gives the clients the addresses of all pods.

@@ -28,7 +28,7 @@ var proxyAddresses = map[route]string{
 	throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083", throughHAProxyToService: "127.0.0.1:8084",
 	throughObservingHAProxy: "127.0.0.1:8085", throughNginxForGRPC: "127.0.0.1:8086", throughIngress: ingressAddress, throughGRPCIngress: ingressAddress,
 	throughLeastConn: leastConnAddress, throughLeastConnForGRPC: leastConnAddress,
-	throughHTTPRoute: ingressAddress, throughHashingNginx: "127.0.0.1:8089", throughHashingHAProxy: "127.0.0.1:8090",
+	throughHTTPRoute: ingressAddress, throughHashingNginx: "127.0.0.1:8089", throughHashingHAProxy: "127.0.0.1:8090", throughEncryptingHAProxy: "127.0.0.1:8090",
 }
 
 // podAddresses are known only to the clients that start with the fault.
@@ -155,7 +155,10 @@ cp "$PROGRAMS/nginx-hash.conf" .
 nginx -e stderr -p "$PWD" -c nginx-hash.conf -g "pid hash.pid;" &
 `, strings.Join(addresses, " "))
 	}
-	if s.uses(throughHashingHAProxy) {
+	if s.uses(throughHashingHAProxy, throughEncryptingHAProxy) {
+		if s.uses(throughEncryptingHAProxy) {
+			script.WriteString("TLS=1 ")
+		}
 		fmt.Fprintf(&script, "NAME_SERVER=%s:53 PODS=%s haproxy -db -f \"$PROGRAMS/haproxy-hash.cfg\" &\n", nameServer, s.headlessName())
 	}
 	traefik, err := s.traefikScript(ctx)

@@ -62,6 +62,12 @@ func originCases() []testCase {
 			fault:   paused, extraTime: originPause, watch: afterPause, want: append([]expectation{staysInService}, sparesCallers...),
 		},
 		{
+			name: "origin-hidden-affinity-tls", server: tlsShop.withHeadlessService(),
+			clients: []clients{keyed(30).through(throughEncryptingHAProxy, "an HAProxy that hashes users over a headless Service, with TLS").keepingPods()},
+			fault:   paused, extraTime: originPause, watch: afterPause,
+			want: []expectation{staysInService, callersKeepPods, lossless, harmless, bites(originPause - time.Second)},
+		},
+		{
 			// The receiver shares its node with one of the clients' pods.
 			name: "origin-address", server: shop, prelude: chooseVictimOn(victimNode), clients: []clients{showingAddress, showingAddress.on(victimNode), showingAddress.on("node3")},
 			fault: blockedForGood.noting("and the answers name the caller's address"), watch: hangWatch, epilogue: checkCallersAddresses, want: freedFromHang,

@@ -38,7 +38,8 @@ func (a *podAssessor) findPinnedPods(all []verdict.ServerEvidence) {
 		p := &group.Pods[i]
 		wasPinned := before[p.UID] &&
 			(!all[i].Kernel.ObserverOnline || group.Judgement.Verdicts[p.Name].State != verdict.Alive || a.cfg.Evidence.Directives()[p.Name].Drain)
-		if !all[i].Kernel.HasPinnedCallers && !wasPinned {
+		isPinned := all[i].Kernel.HasPinnedCallers || all[i].Kernel.HasDirectHTTP2Callers && !group.Diversion.HasHeadlessService
+		if !isPinned && !wasPinned {
 			continue
 		}
 		if group.PinnedPods == nil {

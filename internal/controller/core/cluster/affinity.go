@@ -109,8 +109,8 @@ func (o *ObjectCache) findAffinity(s *corev1.Service, ofIngresses affinity.Findi
 	return found
 }
 
-// detectAffinities records the Services that bind each client to one pod, and those that a gateway balances. It needs
-// the result of diversionForMode.
+// detectAffinities records the Services that bind each client to one pod, and those that a gateway or a client
+// balances. It needs the result of diversionForMode.
 func (d *Diversion) detectAffinities(servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString, find func(*corev1.Service) affinity.Finding) {
 	mayBind := false
 	for _, s := range services {
@@ -118,6 +118,7 @@ func (d *Diversion) detectAffinities(servers []*corev1.Pod, services []*corev1.S
 		if !slices.ContainsFunc(servers, isSelected) {
 			continue
 		}
+		d.HasHeadlessService = d.HasHeadlessService || s.Spec.ClusterIP == corev1.ClusterIPNone
 		found := find(s)
 		mayBind = mayBind || found.Effect >= affinity.MayBind
 		if found.Effect == affinity.Balances {

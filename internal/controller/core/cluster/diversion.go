@@ -57,6 +57,8 @@ type Diversion struct {
 	// RoutedServices are the pods' Services that an Ingress or a route of the Gateway API leads to, sorted. Nothing shows
 	// or may hide affinity for any Service of the pods, so a gateway sends each request to any pod.
 	RoutedServices []string
+	// HasHeadlessService is true if a gRPC client can resolve the pods' addresses, and balance its calls over them.
+	HasHeadlessService bool
 	// TopologyAwareService is the first Service that keeps clients in their zone, or empty. PrefersSameNode is
 	// true if a Service keeps them on their node, too.
 	TopologyAwareService string

@@ -227,7 +227,8 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 		CannotCloseConnections: report.CannotCloseConnections, CannotCloseDetail: report.CannotCloseDetail, CPULoadPercent: report.Load,
 		OtherPortConnections: report.OtherPortConnections, Stuck: report.Stuck, CannotHandOver: report.CannotHandOver,
 		Requests: report.Requests, CannotCountRequests: report.CannotCountRequests, UnmovableConnections: report.UnmovableConnections,
-		AreClientsMovable: report.AreClientsMovable, Callers: report.Callers, HasPinnedCallers: report.HasPinnedCallers, CannotTellOrigins: report.CannotTellOrigins,
+		AreClientsMovable: report.AreClientsMovable, Callers: report.Callers,
+		HasPinnedCallers: report.HasPinnedCallers, HasDirectHTTP2Callers: report.HasDirectHTTP2Callers, CannotTellOrigins: report.CannotTellOrigins,
 	}
 	if report.Connections != nil {
 		k.Connections, k.BusyConnections = *report.Connections, report.BusyConnections
