@@ -90,7 +90,7 @@ func TestMostClientsVanishTogether(t *testing.T) {
 				for i := range survivors {
 					connect(i, now)
 				}
-				expired = table.ExpireUnexcused(now, s.excusesAt(now, lateness), nil)
+				expired = table.ExpireSilent(now, s.excusesAt(now, lateness), nil)
 			}
 			if after := time.Duration(now-start) * session.TickLength; len(expired) != clients-survivors || after != c.want+session.TickLength {
 				t.Errorf("%d sessions ended after %v, want %d, a tick after %v", len(expired), after, clients-survivors, c.want)

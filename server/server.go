@@ -401,7 +401,7 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 			sampledAt = now.Tick
 			s.schedulerMonitor.Sample()
 		}
-		silent = s.sessions.ExpireUnexcused(now.Tick, s.excusesAt(now.Tick, lateness), silent)
+		silent = s.sessions.ExpireSilent(now.Tick, s.excusesAt(now.Tick, lateness), silent)
 		at := time.Now()
 		for _, v := range silent {
 			s.expireSession(v, at, now.Tick)

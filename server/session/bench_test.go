@@ -70,7 +70,7 @@ func BenchmarkExpireSilent(b *testing.B) {
 				next = 0
 			}
 		}
-		silent = table.ExpireSilent(now, 0, silent)
+		silent = table.ExpireSilent(now, Excuses{}, silent)
 		if len(silent) > 0 {
 			b.Fatalf("%d were silent", len(silent))
 		}
@@ -89,7 +89,7 @@ func BenchmarkExpireSilent(b *testing.B) {
 			}
 		}
 		b.StartTimer()
-		silent = table.ExpireSilent(now, 0, silent)
+		silent = table.ExpireSilent(now, Excuses{}, silent)
 	}
 }
 

@@ -28,11 +28,11 @@ func TestDatagramsKeepSessionWithoutConnection(t *testing.T) {
 		if h, o := table.Datagram(s.Place, s.Arrival, uint32(now), now, true); o != Accepted || h.Client != "c" || h.Class != a.Class || h.Interval != time.Second {
 			t.Fatalf("tick %d: got %+v with outcome %v, want client c and Accepted", now, h, o)
 		}
-		if silent := table.ExpireSilent(now, 0, nil); len(silent) != 0 {
+		if silent := table.ExpireSilent(now, Excuses{}, nil); len(silent) != 0 {
 			t.Fatalf("tick %d: the session ended, though its client sends heartbeats", now)
 		}
 	}
-	if silent := table.ExpireSilent(300, 0, nil); len(silent) != 1 {
+	if silent := table.ExpireSilent(300, Excuses{}, nil); len(silent) != 1 {
 		t.Fatal("the session didn't end after the heartbeats stopped")
 	}
 	if _, o := table.Datagram(s.Place, s.Arrival, 1000, 301, true); o != Ended {
@@ -177,7 +177,7 @@ func TestSpentCounterDoesntRenewLease(t *testing.T) {
 	if v, _ := table.Find(a.Class, "c"); v.LastBeat != 1 {
 		t.Errorf("a spent number counted as a heartbeat: %+v", v)
 	}
-	if silent := table.ExpireSilent(100, 0, nil); len(silent) != 1 {
+	if silent := table.ExpireSilent(100, Excuses{}, nil); len(silent) != 1 {
 		t.Error("a spent number renewed the lease")
 	}
 }
@@ -226,7 +226,7 @@ func TestRenewChangesLeaseAndInterval(t *testing.T) {
 	if table.RenewAt(s.Place, s.Arrival+1, Lease{}) {
 		t.Error("the lease was changed with the number of another connection")
 	}
-	if silent := table.ExpireSilent(1000, 0, nil); len(silent) != 0 {
+	if silent := table.ExpireSilent(1000, Excuses{}, nil); len(silent) != 0 {
 		t.Error("the session ended by its earlier lease")
 	}
 	same.Interval = time.Second

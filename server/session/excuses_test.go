@@ -40,7 +40,7 @@ func TestExcusesPostponeExpiryWithinALimit(t *testing.T) {
 			}
 			var excuses Excuses
 			now := start
-			for ; len(table.ExpireUnexcused(now, excuses, nil)) == 0; now++ {
+			for ; len(table.ExpireSilent(now, excuses, nil)) == 0; now++ {
 				if now < start+Ticks(c.lasts) {
 					c.excuse(&excuses, now+1)
 				}
@@ -66,7 +66,7 @@ func TestPausesAddOneLeaseToASleep(t *testing.T) {
 			t.Fatal(err)
 		}
 		end, gap := start+Ticks(want), start+Ticks(lastPause)
-		if len(table.ExpireSilent(end, gap, nil)) != 0 || len(table.ExpireSilent(end+1, gap, nil)) != 1 {
+		if len(table.ExpireSilent(end, Excuses{GapUntil: gap}, nil)) != 0 || len(table.ExpireSilent(end+1, Excuses{GapUntil: gap}, nil)) != 1 {
 			t.Errorf("with a pause until %v, the session doesn't end a tick after %v", lastPause, want)
 		}
 	}

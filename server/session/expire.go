@@ -9,17 +9,13 @@ const (
 )
 
 // ExpireSilent removes the sessions that were silent for longer than their lease, and returns them. It also
-// updates which sessions are late. Silence before notBefore doesn't count (see Clock.LastGapEnd). The result
-// reuses the memory of into.
+// updates which sessions are late. Silence before excuses.GapUntil doesn't count (see Clock.LastGapEnd). The
+// result reuses the memory of into.
+//
+// Excusable sessions expire later after this server or another one has made clients wait (see Excuses).
 //
 // Call ExpireSilent every tick. Then no session ends too early, or more than a tick too late.
-func (t *Table[L]) ExpireSilent(now, notBefore Tick, into []View[L]) []View[L] {
-	return t.ExpireUnexcused(now, Excuses{GapUntil: notBefore}, into)
-}
-
-// ExpireUnexcused is like ExpireSilent, but also delays the expiry of excusable sessions after this server or another
-// one has made clients wait (see Excuses).
-func (t *Table[L]) ExpireUnexcused(now Tick, excuses Excuses, into []View[L]) []View[L] {
+func (t *Table[L]) ExpireSilent(now Tick, excuses Excuses, into []View[L]) []View[L] {
 	into = into[:0]
 	for i := range t.shards {
 		into = t.expireSilentInShard(&t.shards[i], now, excuses, into)

@@ -52,7 +52,7 @@ func TestTableMatchesModel(t *testing.T) {
 			return Lease{Interval: interval, Late: interval + interval/4, Offline: interval*3/2 + TickLength}
 		})
 		patrol := func() {
-			ended = table.ExpireSilent(now, notBefore, ended)
+			ended = table.ExpireSilent(now, Excuses{GapUntil: notBefore}, ended)
 			for _, v := range ended {
 				s := m[v.Client]
 				if s == nil {
@@ -236,7 +236,7 @@ func TestSuspendedTimeDoesntEndSessions(t *testing.T) {
 		t.Fatal(err)
 	}
 	patrol := func() int {
-		return len(table.ExpireSilent(clock.Advance().Tick, clock.LastGapEnd(), nil))
+		return len(table.ExpireSilent(clock.Advance().Tick, Excuses{GapUntil: clock.LastGapEnd()}, nil))
 	}
 	now = 800 * time.Millisecond // the process was busy, but not suspended
 	if patrol(); clock.Gaps() != 0 {

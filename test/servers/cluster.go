@@ -1,6 +1,5 @@
 // Package servers runs real heartbeat servers and a real etcd for tests. Each server is a process,
-// so that a test can suspend, kill or delay it. TestMain must call InitTestMain. Package
-// client/clienttest exports the types, so the names of their fields and methods are public API.
+// so that a test can suspend, kill or delay it. TestMain must call InitTestMain.
 //
 // The servers know one Presence, im/android, with intervals from 1 s to 1 min. They accept every
 // client, except those with the password "wrong".

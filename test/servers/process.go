@@ -34,17 +34,12 @@ type processConfig struct {
 	Cert, Key   string
 }
 
-// InitTestMain must be called first in TestMain. It calls ServeIfChildProcess, and parses the flags.
+// InitTestMain must be called first in TestMain. If Start has launched this process as a heartbeat server, it serves
+// until stdin is closed, and never returns. Otherwise it parses the flags.
 func InitTestMain() {
-	ServeIfChildProcess()
-	setDefaultParallelism()
-}
-
-// ServeIfChildProcess runs a heartbeat server if Start has launched this process as one. In that case it
-// serves until stdin is closed, and never returns. Otherwise it returns at once.
-func ServeIfChildProcess() {
 	value := os.Getenv(serverConfigEnv)
 	if value == "" {
+		setDefaultParallelism()
 		return
 	}
 	if err := runServer(value); err != nil {

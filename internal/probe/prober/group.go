@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Target is a server to probe. agent.Target embeds this type, so the names of its fields are public API.
+// Target is a server to probe.
 type Target struct {
 	// Server is the server's name, as "namespace/pod". Address is the "host:port" of its health check.
 	Server, Address string

@@ -66,13 +66,12 @@ type Config struct {
 	// It is empty if the kernel lacks the feature.
 	CannotClose       bool
 	CannotCloseDetail string
-	// Handover may be nil. The sampler tells it which pods to follow. Only Rollcall's own binary can set it, because
-	// its type is internal.
+	// Handover may be nil. The sampler tells it which pods to follow.
 	Handover *handover.Node
 	// Origins and Witness tell how clients have reached the servers. If Origins is nil, the sampler doesn't report that.
 	Origins sever.Origins
 	Witness *origin.Witness
-	// Counter counts requests in the kernel. If it is nil, the sampler counts none. Its type is internal, too.
+	// Counter counts requests in the kernel. If it is nil, the sampler counts none.
 	Counter *outcomes.Counter
 	// NodeSources are the addresses from which the kubelet probes pods. If they are zero, the sampler guesses them.
 	NodeSources sockets.Sources

@@ -66,8 +66,7 @@ type Config struct {
 	Followed FollowedPods
 	// NodeSources are the addresses from which the kubelet probes pods. If they are zero, the severer guesses them.
 	NodeSources sockets.Sources
-	// Handover passes unread requests to other pods. If it is nil, no request is handed over. Only Rollcall's own
-	// binary can set it, because its type is internal.
+	// Handover passes unread requests to other pods. If it is nil, no request is handed over.
 	Handover *handover.Node
 	// Origins tells which Service a connection came through. If it is nil, all callers count as pinned.
 	Origins Origins

@@ -48,13 +48,6 @@ func (c *DiagConn) SetFilter(filter func(*Socket) bool) { c.filter = filter }
 // Call SetDestroyFallback before any other method.
 func (c *DiagConn) SetDestroyFallback(f func(context.Context, Socket) error) { c.destroyFallback = f }
 
-// Hide makes List and Refresh skip some sockets.
-//
-// Deprecated: Use SetFilter.
-func (c *DiagConn) Hide(isHidden func(cookie uint64) bool) {
-	c.SetFilter(func(s *Socket) bool { return isHidden == nil || !isHidden(s.Cookie) })
-}
-
 // passFilter applies the filter to a socket, and reports whether to visit it. The filter gets a pointer to c.filtered,
 // because a pointer to s would cost an allocation for each socket.
 func (c *DiagConn) passFilter(s Socket) (Socket, bool) {

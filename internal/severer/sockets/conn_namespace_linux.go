@@ -38,21 +38,6 @@ func (c *DiagConn) ListConntrack(visit func(ConntrackEntry)) error {
 	return errors.Join(table.List(visit), table.Close())
 }
 
-// UnixServers returns the Unix stream sockets of the connection's network namespace, by their paths. Rollcall
-// doesn't call it, but outside programs can, through the result of agent/sever.Enter.
-func (c *DiagConn) UnixServers() (servers map[string]UnixServer, err error) {
-	err = c.RunInNamespace(func() error {
-		table, err := os.Open("/proc/thread-self/net/unix")
-		if err != nil {
-			return err
-		}
-		defer closeFiles(table)
-		servers, err = parseUnixTable(table)
-		return err
-	})
-	return servers, err
-}
-
 // RunInNamespace runs f on a thread in the connection's network namespace.
 func (c *DiagConn) RunInNamespace(f func() error) error {
 	ns, err := c.openNamespace()

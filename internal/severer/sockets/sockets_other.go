@@ -45,9 +45,6 @@ func (*DiagConn) NamespaceInode() (uint64, error) { return 0, ErrUnsupported }
 // ListConntrack returns ErrUnsupported.
 func (*DiagConn) ListConntrack(func(ConntrackEntry)) error { return ErrUnsupported }
 
-// UnixServers returns ErrUnsupported.
-func (*DiagConn) UnixServers() (map[string]UnixServer, error) { return nil, ErrUnsupported }
-
 // CanDestroy returns ErrUnsupported.
 func (*DiagConn) CanDestroy() error { return ErrUnsupported }
 
@@ -98,12 +95,6 @@ func (*DiagConn) SetFilter(func(*Socket) bool) {}
 
 // SetDestroyFallback does nothing.
 func (*DiagConn) SetDestroyFallback(func(context.Context, Socket) error) {}
-
-// Hide does nothing.
-func (*DiagConn) Hide(func(uint64) bool) {}
-
-// PassiveOpens returns ErrUnsupported.
-func (*DiagConn) PassiveOpens() (int64, error) { return 0, ErrUnsupported }
 
 // ListUnix returns ErrUnsupported.
 func ListUnix(*DiagConn, func(UnixSocket)) error { return ErrUnsupported }

@@ -53,8 +53,7 @@ type Config struct {
 	APIServerClusterIP netip.Addr
 	// ObserverAddresses returns the addresses of the pods that probe servers. Their connections stay open.
 	ObserverAddresses func() map[netip.Addr]bool
-	// Handover closes connections if the kernel can't. It may be nil. Only Rollcall's own binary can set it, because its
-	// type is internal.
+	// Handover closes connections if the kernel can't. It may be nil.
 	Handover *handover.Node
 	// Reporter receives the results of sweeps. It may be nil.
 	Reporter   Reporter

@@ -78,7 +78,6 @@ func (sc *Scenario) parseLine(f []string) (err error) {
 			sc.KnownIssuesByMetric = map[string]string{}
 		}
 		sc.KnownIssuesByMetric[f[1]] = strings.Join(f[2:], " ")
-	case "alone": // Deprecated: it only turned off the comparison with other detectors. Released files may have it.
 	case "repeat", "end":
 		if len(f) != 2 {
 			return fmt.Errorf("%s needs one value", f[0])

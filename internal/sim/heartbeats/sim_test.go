@@ -83,12 +83,6 @@ func TestSameSeedGivesSameRun(t *testing.T) {
 	}
 }
 
-func TestReleasedScenariosMayStillSayAlone(t *testing.T) {
-	if _, err := ParseScenario(strings.NewReader("alone\nend 10s")); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestParseScenarioExplainsErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"world servers=0":                      "servers=0 is not between",

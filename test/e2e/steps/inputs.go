@@ -34,7 +34,7 @@ var exceptions = []exception{
 	forNoStep(`^(\.ci/|\.github/|\.golangci\.yml$|\.goreleaser\.yaml$|docs/assets/|docs/examples/(browser|failover|watcher)/|docs/examples/.*\.go$)`),
 	forNoStep(`^hack/(align|bench|bench-adaptive|browser-example|chart|clients|databases|demo|docs|fuzz|image-tests|kernel-tests|measure|sim|testrun|tools)(/|$)`),
 	forNoStep(`^test/(busy|chart|clients|cost|databases|engines|failstatic|fewnodes|harness|history|image|installation|monitoring|page|release|rules|servers|versions|watched)/`),
-	forNoStep(`^client/clienttest/|^internal/testsize/|^test/controlplane/[^/]+$|^test/e2e/(soak|programs/soak|steps)/`),
+	forNoStep(`^internal/testsize/|^test/controlplane/[^/]+$|^test/e2e/(soak|programs/soak|steps)/`),
 
 	onlyFor(`^test/e2e/capture/`, "docs", "guides", "heartbeats"),
 	onlyFor(`^test/e2e/cases/|^hack/released/|^test/released/`, "cilium", "cases"),
