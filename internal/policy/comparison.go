@@ -48,9 +48,9 @@ func (c Comparison) IsClearlyWorse() bool {
 	return c.CanPeersHelp && tallyOf(c.Own).isClearlyWorseThan(c.Peers)
 }
 
-// AreMostFailuresErrors reports whether most of a pod's failures count only with failover.onErrors.
-func AreMostFailuresErrors(r wire.RequestCounts) bool {
-	return 2*withoutErrors(r).Failed() < tallyOf(r).Failed
+// AreMostFailuresErrors reports whether most of the pod's failures count only with failover.onErrors.
+func (c Comparison) AreMostFailuresErrors() bool {
+	return 2*withoutErrors(c.Own).Failed() < tallyOf(c.Own).Failed
 }
 
 // failsMoreClients reports whether the pod's requests fail clearly more often than those of its peers. Many must fail

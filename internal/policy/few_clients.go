@@ -56,9 +56,9 @@ func (c Comparison) isWorthATest() bool {
 	case c.Own.Rejections.Count > c.Own.Failed():
 		return false
 	case c.Peers.Ended < minFailedRequests:
-		return c.Peers.Failed == 0 && own.Ended >= minComparableAnswers && HasNearlyOnlyFailures(own)
+		return c.Peers.Failed == 0 && own.Ended >= minComparableAnswers && own.HasNearlyOnlyFailures()
 	}
-	mayBeLimited := 2*c.Own.Shed > own.Failed && !HasNearlyOnlyFailures(own)
+	mayBeLimited := 2*c.Own.Shed > own.Failed && !own.HasNearlyOnlyFailures()
 	return c.Own.HasOneClient && !mayBeLimited && own.isClearlyWorseThan(c.Peers)
 }
 

@@ -54,7 +54,7 @@ func (s *Service) obstacleFor(p Pod, own wire.RequestCounts) Obstacle {
 	case peers.limiting > 0 && 2*own.Shed > own.Failed():
 		return RateLimit
 	case 2*own.Rejections.Count > tallyOf(own).Failed,
-		2*own.EmptyCalls() > tallyOf(own).Failed && !HasNearlyOnlyFailures(tallyOf(own)) &&
+		2*own.EmptyCalls() > tallyOf(own).Failed && !tallyOf(own).HasNearlyOnlyFailures() &&
 			isMultiple(own.Times.Typical, s.trafficOfPeers(&p).wait(), slowWaitFactor):
 		return PeersMayRefuse
 	}
@@ -87,7 +87,7 @@ func (s *Service) ExplainHoldingBack(sinceMillis int64, o Outlier, p Pod, counts
 	h.Evidence, h.Obstacle = c, s.obstacleFor(p, c.Own)
 	switch {
 	case h.Obstacle != NoObstacle:
-	case !countsErrors && AreMostFailuresErrors(c.Own):
+	case !countsErrors && c.AreMostFailuresErrors():
 		h.Obstacle = ErrorsDontCount
 	case c.standsOut():
 		h.Obstacle = JustReturned
@@ -99,5 +99,5 @@ func (s *Service) ExplainHoldingBack(sinceMillis int64, o Outlier, p Pod, counts
 
 // doMostRequestsFail ignores a single client's failures, unless nearly nothing else happens.
 func doMostRequestsFail(r wire.RequestCounts) bool {
-	return HasNearlyOnlyFailures(tallyOf(r)) || 2*r.Failed() > r.Ended && 2*r.OthersFailed > r.OthersEnded
+	return tallyOf(r).HasNearlyOnlyFailures() || 2*r.Failed() > r.Ended && 2*r.OthersFailed > r.OthersEnded
 }

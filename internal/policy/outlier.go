@@ -44,7 +44,7 @@ func (o Outlier) HasFailed(now time.Time) bool { return o.IsProven || now.Before
 
 // NextOutlier returns the state of a pod after new reports. Errors count against the pod only with countsErrors.
 func (s *Service) NextOutlier(now time.Time, last Outlier, p Pod, countsErrors bool) Outlier {
-	if last.HasFailed(now) && last.Proof.Own.FailsNearlyAll && HasNearlyOnlyFailures(tallyOf(p.Requests)) {
+	if last.HasFailed(now) && last.Proof.Own.FailsNearlyAll && tallyOf(p.Requests).HasNearlyOnlyFailures() {
 		p.Requests.FailsNearlyAll = true // its last clients may be too few to show that again
 	}
 	return last.Next(now, s.CompareRequests(p, countsErrors))

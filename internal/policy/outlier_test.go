@@ -183,10 +183,10 @@ func TestNotFoundNeitherFailsAPodNorHidesItsTimeouts(t *testing.T) {
 }
 
 func TestAnIngressIsNoLimitedTenant(t *testing.T) {
-	if ingress, monitor := (Tally{1000, 400}), (Tally{Ended: 20}); IsSingledOut(ingress, monitor) {
+	if ingress, monitor := (Tally{1000, 400}), (Tally{Ended: 20}); ingress.IsSingledOutFrom(monitor) {
 		t.Error("an ingress beside a monitor counts as one client")
 	}
-	if tenant, users := (Tally{13, 5}), (Tally{Ended: 150}); !IsSingledOut(tenant, users) {
+	if tenant, users := (Tally{13, 5}), (Tally{Ended: 150}); !tenant.IsSingledOutFrom(users) {
 		t.Error("a tenant beside other users doesn't")
 	}
 }

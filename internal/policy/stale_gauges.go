@@ -26,16 +26,13 @@ const (
 
 // DoubtfulStall is the history of a stall that only gauges show, which may be stale. It ends when the server
 // does work. The zero value means that there is no such stall.
-//
-// NextTrialAt and TrialCount are about probations, and not about trials. Their names must stay, because outside
-// programs can reach them through explain.Explanation.
 type DoubtfulStall struct {
 	// IsIgnored is true while the server counts as idle, and false while the stall counts as a failure.
 	IsIgnored bool `json:"Ignored"`
-	// NextTrialAt is when a server that is out of service returns on probation. It is zero while IsIgnored is true.
-	NextTrialAt time.Time `json:"NextTrial"`
-	// TrialCount is how often the server has returned on probation.
-	TrialCount int `json:"Trials"`
+	// NextProbationAt is when a server that is out of service returns on probation. It is zero while IsIgnored is true.
+	NextProbationAt time.Time `json:"NextTrial"`
+	// ProbationCount is how often the server has returned on probation.
+	ProbationCount int `json:"Trials"`
 	// MonitoringConnections is how many connections the server had while it was out of service. They don't
 	// count as clients.
 	MonitoringConnections int `json:"Monitoring"`
@@ -64,14 +61,14 @@ type GaugeEvidence struct {
 func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.Time) {
 	switch {
 	case s.IsIgnored:
-	case s.NextTrialAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !e.HasFailed:
+	case s.NextProbationAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !e.HasFailed:
 		// The stall is new, and the server has no client, so it may only be idle.
 		s.IsIgnored = true
-	case s.NextTrialAt.IsZero():
+	case s.NextProbationAt.IsZero():
 		s.countAsFailure(now, e.StalledAfter)
-	case !now.Before(s.NextTrialAt) && e.ClientsMoved && e.Connections <= MaxMonitoringConnections:
+	case !now.Before(s.NextProbationAt) && e.ClientsMoved && e.Connections <= MaxMonitoringConnections:
 		// The server has been out of service for long enough, so a probation begins.
-		*s = DoubtfulStall{IsIgnored: true, TrialCount: s.TrialCount + 1, MonitoringConnections: max(0, e.Connections)}
+		*s = DoubtfulStall{IsIgnored: true, ProbationCount: s.ProbationCount + 1, MonitoringConnections: max(0, e.Connections)}
 	}
 	if s.IsIgnored {
 		// Without a count of connections, or for a server that works without clients, the kernel can't show whether
@@ -79,8 +76,8 @@ func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.T
 		hasClients := e.Connections > s.MonitoringConnections || (e.Connections < 0 || e.MayWorkWithoutClients) && !e.ClientsMoved
 		recheckAt = s.trackClients(now, hasClients, e.StalledAfter)
 	}
-	if now.Before(s.NextTrialAt) {
-		return s.NextTrialAt
+	if now.Before(s.NextProbationAt) {
+		return s.NextProbationAt
 	}
 	return recheckAt
 }
@@ -108,8 +105,8 @@ func (s *DoubtfulStall) trackClients(now time.Time, hasClients bool, stalledAfte
 // countAsFailure lets the stall count as a failure, and schedules the next probation.
 func (s *DoubtfulStall) countAsFailure(now time.Time, stalledAfter time.Duration) {
 	wait := firstProbationFactor * stalledAfter
-	for range s.TrialCount {
+	for range s.ProbationCount {
 		wait = min(wait*probationBackoffFactor, maxTimeUntilProbation)
 	}
-	*s = DoubtfulStall{NextTrialAt: now.Add(wait), TrialCount: s.TrialCount}
+	*s = DoubtfulStall{NextProbationAt: now.Add(wait), ProbationCount: s.ProbationCount}
 }

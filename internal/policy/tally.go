@@ -32,13 +32,13 @@ func (t Tally) HasHighFailureShare() bool {
 }
 
 // HasNearlyOnlyFailures reports whether many requests fail, and hardly any succeeds.
-func HasNearlyOnlyFailures(t Tally) bool {
+func (t Tally) HasNearlyOnlyFailures() bool {
 	return t.Failed >= minFailedRequests && 100*t.Failed >= nearlyAllPercent*t.Ended
 }
 
-// IsSingledOut reports whether the requests of one client fail clearly more often than those of the others. A
+// IsSingledOutFrom reports whether the requests of one client fail clearly more often than those of the others. A
 // client that gets most of the good answers is more likely a proxy.
-func IsSingledOut(t, others Tally) bool {
+func (t Tally) IsSingledOutFrom(others Tally) bool {
 	isProxy := t.Ended-t.Failed > others.Ended-others.Failed
 	return !isProxy && t.failsFarMoreOftenThan(others) && t.Contrast(others) >= minLikelyContrast
 }

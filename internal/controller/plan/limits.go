@@ -34,10 +34,10 @@ func (p Policy) maxOutOfService(total int) int {
 // whyTooManyAreOut explains why Policy.MaxOutOfService keeps a server in service. why is empty if it doesn't.
 func (f *fleetState) whyTooManyAreOut(p Policy, s *ServerState) (why, fix string) {
 	allowed := p.maxOutOfService(len(f.servers))
-	if verdict.AddsNoCapacity(&s.Verdict) && p.MaxOutOfService == nil || f.outOfServiceCount < allowed || f.countedFailedNodes[s.FailedNode] {
+	if s.Verdict.AddsNoCapacity() && p.MaxOutOfService == nil || f.outOfServiceCount < allowed || f.countedFailedNodes[s.FailedNode] {
 		return "", ""
 	}
-	if verdict.AddsNoCapacity(&s.Verdict) {
+	if s.Verdict.AddsNoCapacity() {
 		fix = verdict.LiftLimitsAdvice + "."
 	}
 	return fmt.Sprintf("%s stays in service: %d of at most %d servers are out of service already", s.Name, f.outOfServiceCount, allowed), fix

@@ -76,7 +76,7 @@ func (p *podPlanner) wouldOverloadPeers(s *ServerState) bool {
 	if p.policy.MaxLoadPercent != 0 || !p.isInService(s) || !p.roomFor(s).WouldOverflow() {
 		return false
 	}
-	if !s.Verdict.HasStoppedAnswering() && !verdict.FailsNearlyAll(&s.Verdict) {
+	if !s.Verdict.HasStoppedAnswering() && !s.Verdict.FailsNearlyAll() {
 		return true
 	}
 	leavesAt := s.Verdict.FailedAt.Add(policy.DefaultRunningLimit)
@@ -96,7 +96,7 @@ func (p *podPlanner) whyPeersAreTooBusy(s *ServerState) string {
 	if p.wouldOverloadPeers(s) {
 		return peersWouldOverflow
 	}
-	if verdict.AddsNoCapacity(&s.Verdict) && p.policy.MaxLoadPercent == 0 {
+	if s.Verdict.AddsNoCapacity() && p.policy.MaxLoadPercent == 0 {
 		return ""
 	}
 	load := p.forecastLoad(p.policy.Mode, p.receivingArea(s), p.Moves)

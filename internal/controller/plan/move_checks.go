@@ -77,7 +77,7 @@ func (p *podPlanner) checkMove(s *ServerState) MoveCheck {
 		*pause = policy.LongestBackoff(p.now)
 	case check.WhyUndone != "":
 		*pause = pause.Next(p.now)
-	case room.IsDoubtful() && !verdict.FailsNearlyAll(&s.Verdict): // the clients of such a pod have nothing to lose
+	case room.IsDoubtful() && !s.Verdict.FailsNearlyAll(): // the clients of such a pod have nothing to lose
 		check.DrainsPerSecond = max(1, max(s.Move.Clients, s.Sessions)/cautiousDrainSeconds)
 	}
 	return check

@@ -22,7 +22,7 @@ func (v *Verdict) HasBadRevision() bool { return v.BadRevision.Description != ""
 
 // FailsWithItsRevision reports whether a pod of a bad revision fails its requests. Such a pod is Alive, but adds no
 // capacity, so no other pod may leave in its favour.
-func (v *Verdict) FailsWithItsRevision() bool { return v.HasBadRevision() && LooksBroken(v) }
+func (v *Verdict) FailsWithItsRevision() bool { return v.HasBadRevision() && v.LooksBroken() }
 
 // blameRevision takes back the failure of a pod that still answers, if its revision is to blame. The pod then doesn't count
 // as failed, and gets no Failover. Its evidence stays, so that it fails at once if another pod clears the revision.
@@ -42,7 +42,7 @@ func (j *podJudge) blameRevision(v *Verdict, e *ServerEvidence, last Verdict) {
 		}
 		v.Reason, v.LooksBrokenSinceMillis = ReasonRequestsFail, cmp.Or(last.LooksBrokenSinceMillis, j.controller.Now.UnixMilli())
 		v.Outlier.IsProven, v.Outlier.ReturnAt, v.Outlier.Delay = false, last.Outlier.ReturnAt, last.Outlier.Delay
-	case LooksBroken(v):
+	case v.LooksBroken():
 		return // the message already says why it stays
 	}
 	v.State, v.FailureProven, v.EvidenceSources = Alive, false, nil
@@ -60,7 +60,7 @@ func (j *podJudge) isRevisionToBlame(v *Verdict, e *ServerEvidence, stillFails, 
 		return false
 	case v.Reason == ReasonRequestsFail && v.Outlier.IsProven:
 		isBetter, standsOut = policy.FailsClearlyLess, true
-	case stillFails, LooksBroken(v):
+	case stillFails, v.LooksBroken():
 		// An older pod that pauses shows no good answers, but that doesn't clear the new revision.
 		isBetter, standsOut = policy.FailsClearlyLess, wasBlamed && !j.doesAnotherRevisionFail(e.Revision)
 	case v.Reason == ReasonSlowAnswers:

@@ -60,7 +60,7 @@ func (h *groupHealth) add(e *ServerEvidence, v *Verdict, votes *voteTally) {
 		h.failedNodes[e.Node] = true
 	}
 	h.total++
-	h.hasUnresponsive = h.hasUnresponsive || AddsNoCapacity(v)
+	h.hasUnresponsive = h.hasUnresponsive || v.AddsNoCapacity()
 	if v.isOnlySlow() {
 		h.slow++
 	}
@@ -74,7 +74,7 @@ func (h *groupHealth) add(e *ServerEvidence, v *Verdict, votes *voteTally) {
 	case !v.FailedAt.IsZero():
 		h.failures = append(h.failures, memberFailure{
 			name: e.Name, failedAt: v.FailedAt, clientsMoved: e.ClientsMoved,
-			unreachable: v.Reason == ReasonUnreachable, hasNoCapacity: AddsNoCapacity(v),
+			unreachable: v.Reason == ReasonUnreachable, hasNoCapacity: v.AddsNoCapacity(),
 		})
 	case v.FailsWithItsRevision(): // it is neither failed nor healthy
 	case v.State == Alive, v.State == Suspect && len(votes.ok) >= votes.quorum():

@@ -66,7 +66,7 @@ func (j *podJudge) explainHoldingBack(v *Verdict, last Verdict) {
 }
 
 // LooksBroken reports whether the server fails its clients, although it hasn't failed. Message then says why.
-func LooksBroken(v *Verdict) bool { return v.State == Alive && v.Reason == ReasonRequestsFail }
+func (v *Verdict) LooksBroken() bool { return v.State == Alive && v.Reason == ReasonRequestsFail }
 
 // describeIgnoredErrors describes the errors that would fail the server with ServerPolicy.ActsOnErrors. It returns
 // "" if that setting is on, or wouldn't change the result.
@@ -75,7 +75,7 @@ func (j *podJudge) describeIgnoredErrors() string {
 		return ""
 	}
 	c := j.service.CompareRequests(j.pod.Pod, true)
-	if !policy.AreMostFailuresErrors(c.Own) || !c.IsClearlyWorse() {
+	if !c.AreMostFailuresErrors() || !c.IsClearlyWorse() {
 		return ""
 	}
 	return describeRequests(c)

@@ -14,7 +14,7 @@ func (j *podJudge) judgeByWaits(v *Verdict, e *ServerEvidence, last Verdict) {
 	v.Slowness = j.service.NextSlowness(j.controller.Now, last.Slowness, &j.pod.Pod, isNew)
 	j.recheckAt = timing.Earliest(j.recheckAt, v.Slowness.RecheckAt())
 	v.Slowness.IsSlow = v.Slowness.IsSlow && (!v.Slowness.NeedsTest || !j.policy.HasTestFailed)
-	if !v.Slowness.IsSlow || v.State != Alive || LooksBroken(v) || e.Terminating {
+	if !v.Slowness.IsSlow || v.State != Alive || v.LooksBroken() || e.Terminating {
 		return
 	}
 	v.Reason, v.Message = ReasonSlowAnswers, describeWaits(v.Slowness)

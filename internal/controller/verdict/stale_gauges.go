@@ -51,9 +51,9 @@ func (e *ServerEvidence) isBasedOnlyOnGauges(h vote) bool {
 func (v *Verdict) explainDoubtfulStall() {
 	switch s := v.DoubtfulStall; {
 	case !s.IsIgnored:
-	case s.TrialCount > 0:
+	case s.ProbationCount > 0:
 		v.Message += fmt.Sprintf(". Its metrics still show a stall, but may count requests that were aborted. "+
-			"This is probation %d, to see if it serves clients", s.TrialCount)
+			"This is probation %d, to see if it serves clients", s.ProbationCount)
 	default:
 		v.Message += ". Its metrics show a stall, but it had no client, so they may count requests that were aborted"
 	}

@@ -124,13 +124,13 @@ func (j *podJudge) blameCallee(v *Verdict, e *ServerEvidence, last Verdict) {
 }
 
 // DescribeSlowdown is for a pod with policy.WaitHistory.HasSlowedDown.
-func DescribeSlowdown(k *KernelObservation, h *policy.WaitHistory) string {
+func (k *KernelObservation) DescribeSlowdown(h *policy.WaitHistory) string {
 	return "Its clients wait " + describeWait(k.Requests.Times.Typical) + " for an answer, and used to wait " + describeWait(h.Usual.Longest) +
 		". No other pod of its Service is known to be quicker"
 }
 
 // DescribeClients says what the clients of a pod get, without a comparison.
-func DescribeClients(k *KernelObservation) string {
+func (k *KernelObservation) DescribeClients() string {
 	var parts []string
 	if r := k.Requests; r.Failed() > 0 {
 		parts = append(parts, describeRequests(policy.Comparison{Own: r}))

@@ -23,16 +23,16 @@ func (j *podJudge) isUnresponsive(v *Verdict, e *ServerEvidence, last Verdict) b
 }
 
 // AddsNoCapacity reports whether a failed server answers no client, or fails nearly all requests.
-func AddsNoCapacity(v *Verdict) bool { return v.IsUnresponsive || FailsNearlyAll(v) }
+func (v *Verdict) AddsNoCapacity() bool { return v.IsUnresponsive || v.FailsNearlyAll() }
 
 // FailsNearlyAll reports whether a server has failed because nearly all its requests do.
-func FailsNearlyAll(v *Verdict) bool {
+func (v *Verdict) FailsNearlyAll() bool {
 	return v.State.IsFailed() && v.Outlier.Proof.Own.FailsNearlyAll && v.Reason == ReasonRequestsFail
 }
 
 // isOnlySlow reports whether a failed server still serves its clients.
 func (v Verdict) isOnlySlow() bool {
-	return v.State == Overloaded && v.StalledSince.IsZero() && !AddsNoCapacity(&v) && v.Reason != ReasonAnswersErrors || v.Reason == ReasonAnswersLate
+	return v.State == Overloaded && v.StalledSince.IsZero() && !v.AddsNoCapacity() && v.Reason != ReasonAnswersErrors || v.Reason == ReasonAnswersLate
 }
 
 // applyToUnresponsive exempts the servers without capacity from a stop for too many failed or too few healthy servers. Half
@@ -56,5 +56,5 @@ func (b Brake) IsStoppedByLimit() bool {
 
 // Stops reports whether the brake stops the failover of a server.
 func (b Brake) Stops(v *Verdict) bool {
-	return b.FailoverStopped && (!b.ExemptsUnresponsive || !AddsNoCapacity(v))
+	return b.FailoverStopped && (!b.ExemptsUnresponsive || !v.AddsNoCapacity())
 }

@@ -14,12 +14,6 @@ import (
 
 func TestMain(m *testing.M) { namespacetest.Main(m) }
 
-type realNamespace struct{ *sockets.DiagConn }
-
-func (n realNamespace) ListUnix(visit func(sockets.UnixSocket)) error {
-	return sockets.ListUnix(n.DiagConn, visit)
-}
-
 func TestListShowsWhatWaitsForEachBackend(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
@@ -52,7 +46,7 @@ func TestListShowsWhatWaitsForEachBackend(t *testing.T) {
 	defer diag.Close()
 	pod := podconns.Pod{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}, Port: 8080}
 
-	all, err := List(t.Context(), realNamespace{diag}, pod, false)
+	all, err := List(t.Context(), diag, pod, false)
 	if must(err); len(all) != 2 {
 		t.Fatalf("got %+v, want two backends", all)
 	}
@@ -62,8 +56,8 @@ func TestListShowsWhatWaitsForEachBackend(t *testing.T) {
 	if b := all[1]; b.Address != "port 3000" || b.QueueLength != 3 || len(b.Conns) != 4 || !b.Conns[0].IsFromProxy || b.Abandoned != 1 {
 		t.Errorf("the port is %+v", b)
 	}
-	if all, err = List(t.Context(), diag, pod, true); err != nil || len(all) != 2 || all[1].Address != "port 8080" {
-		t.Errorf("behind a sidecar, and without Unix sockets, got %+v and %v", all, err)
+	if all, err = List(t.Context(), diag, pod, true); err != nil || len(all) != 3 || all[2].Address != "port 8080" {
+		t.Errorf("behind a sidecar, got %+v and %v", all, err)
 	}
 }
 
@@ -91,7 +85,7 @@ func BenchmarkList(b *testing.B) {
 			}
 			defer diag.Close()
 			for b.Loop() {
-				if all, err := List(b.Context(), realNamespace{diag}, podconns.Pod{Port: 8080}, false); err != nil || len(all) != c.ports {
+				if all, err := List(b.Context(), diag, podconns.Pod{Port: 8080}, false); err != nil || len(all) != c.ports {
 					b.Fatalf("got %d backends and %v", len(all), err)
 				}
 			}

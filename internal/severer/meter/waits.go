@@ -14,7 +14,7 @@ const backlogMemory = 10 * time.Second
 const minQueuedTime = 10 * time.Millisecond
 
 // IsQueuedInput reports whether a request waits for its turn. Older input, and an upload, may be unread on purpose.
-func IsQueuedInput(c Conn) bool {
+func (c Conn) IsQueuedInput() bool {
 	return c.Unread > 0 && c.Unread < minUploadSize && c.SinceReceive >= minQueuedTime && c.SinceReceive < deliberateUnreadTime
 }
 
@@ -53,7 +53,7 @@ func (m *Meter) Waits(r Reading) Waits {
 	hasClients, hasNewInput := false, false
 	for _, c := range m.conns {
 		hasClients = hasClients || c.isClient()
-		w.HasQueue = w.HasQueue || c.isClient() && (c.IsQueued || IsQueuedInput(c.Conn))
+		w.HasQueue = w.HasQueue || c.isClient() && (c.IsQueued || c.IsQueuedInput())
 		hasNewInput = hasNewInput || c.HasInput() && c.arrivedAt.After(m.reader.lastIOAt)
 		if wait := m.now.Sub(c.arrivedAt); c.isClient() && c.state == Unread && !c.HasCallerLeft && wait >= policy.MinWait {
 			w.Unread, w.Longest = w.Unread+1, max(w.Longest, wait)

@@ -53,7 +53,7 @@ func (c *Counts) splitTenant() (tenant, others policy.Tally) {
 			rest.addTimes(g, 1)
 		}
 	}
-	if failing.Failed == failing.Ended || !policy.IsSingledOut(failing.failures(), rest.failures()) {
+	if failing.Failed == failing.Ended || !failing.failures().IsSingledOutFrom(rest.failures()) {
 		return policy.Tally{}, policy.Tally{}
 	}
 	return failing.failures(), rest.failures()

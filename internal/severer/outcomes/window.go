@@ -90,12 +90,12 @@ func (w *Window) Sum() wire.RequestCounts {
 		c.SpeaksGRPC, c.DoMostClientsFail = true, hitsMost(&s.ByConn, Tally.failures)
 	}
 	worst, others := s.splitWorstClient(Tally.failures)
-	areNearlyAllShed := policy.HasNearlyOnlyFailures(policy.Tally{Ended: c.Failed(), Failed: c.Shed})
+	areNearlyAllShed := policy.Tally{Ended: c.Failed(), Failed: c.Shed}.HasNearlyOnlyFailures()
 	if tenant, rest := s.splitTenant(); areNearlyAllShed && tenant.Failed > worst.Failed {
 		worst, others = tenant, rest
 	}
 	c.OthersEnded, c.OthersFailed = others.Ended, others.Failed
-	if policy.IsSingledOut(worst, others) {
+	if worst.IsSingledOutFrom(others) {
 		// The tallies don't show how a request has failed. Assume that this client has had all failures that weren't shed.
 		c.ShedOfOneClient = min(c.Shed, max(0, worst.Failed-(c.Failed()-c.Shed)))
 	}
@@ -144,7 +144,7 @@ func (w *Window) failsNearlyAll() bool {
 		return false // the pod serves as many requests as it can, and sheds the rest
 	}
 	_, others := latest.splitWorstClient(Tally.failuresAndRejections)
-	return policy.HasNearlyOnlyFailures(all) && policy.HasNearlyOnlyFailures(others)
+	return all.HasNearlyOnlyFailures() && others.HasNearlyOnlyFailures()
 }
 
 // usualWait returns the limit of the bucket within which nine of ten answers came. It returns zero if that limit is

@@ -88,7 +88,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsF
 			// Skip older input, because the last full scan has judged it already.
 			if c.SinceReceive < sinceFullScan+policy.MinWait {
 				hasInput = hasInput || c.HasInput()
-				hasQueue = hasQueue || meter.IsQueuedInput(c)
+				hasQueue = hasQueue || c.IsQueuedInput()
 				hasOldInput = hasOldInput || c.HasInput() && c.SinceReceive >= meter.PromptTime
 			}
 		})

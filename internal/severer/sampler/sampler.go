@@ -236,10 +236,6 @@ func (n podNamespace) CountRequests(t outcomes.Target) (outcomes.Tap, error) {
 	return n.counter.Watch(n.RunInNamespace, t)
 }
 
-func (n podNamespace) ListUnix(visit func(sockets.UnixSocket)) error {
-	return sockets.ListUnix(n.DiagConn, visit)
-}
-
 // ReportSweep reports the result of a sweep, which closes local clients' connections to the pods of a failed
 // node. If node is the severer's own node, the report instead shows whether this node is able to sweep.
 func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {

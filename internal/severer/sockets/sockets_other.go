@@ -97,4 +97,4 @@ func (*DiagConn) SetFilter(func(*Socket) bool) {}
 func (*DiagConn) SetDestroyFallback(func(context.Context, Socket) error) {}
 
 // ListUnix returns ErrUnsupported.
-func ListUnix(*DiagConn, func(UnixSocket)) error { return ErrUnsupported }
+func (*DiagConn) ListUnix(func(UnixSocket)) error { return ErrUnsupported }

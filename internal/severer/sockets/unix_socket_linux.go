@@ -9,7 +9,7 @@ import (
 
 // ListUnix calls visit for each UnixSocket in the namespace of c. It finds none if the kernel lacks the module
 // unix_diag. visit must not use the DiagConn.
-func ListUnix(c *DiagConn, visit func(UnixSocket)) error {
+func (c *DiagConn) ListUnix(visit func(UnixSocket)) error {
 	c.lock()
 	defer c.unlock()
 	c.seq++

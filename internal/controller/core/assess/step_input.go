@@ -107,8 +107,8 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		in.Sever.HandsOverToLastPod = group.HandsOverToLastPod()
 		in.Sever.Rule = group.PlanDecision.Rulings[server].Rule
 		in.Sever.IsInterchangeable, in.Sever.RoutedServices = group.IsInterchangeable(), group.RoutedServices()
-		in.Sever.AnswersWithErrors = v.Reason == verdict.ReasonRequestsFail && policy.AreMostFailuresErrors(v.Outlier.Proof.Own)
-		in.Sever.FailsNearlyAll = verdict.FailsNearlyAll(&v)
+		in.Sever.AnswersWithErrors = v.Reason == verdict.ReasonRequestsFail && v.Outlier.Proof.AreMostFailuresErrors()
+		in.Sever.FailsNearlyAll = v.FailsNearlyAll()
 		in.Sever.IsPodWithdrawing = (pod.Terminating || !pod.Ready) && !v.State.IsFailed() && !readsNothing(group.Evidence[server].Kernel)
 	}
 	if fo.ClosesStuckConnections() {

@@ -49,9 +49,9 @@ func (a *podAssessor) describeTroubledPod(s *plan.ServerState, e *verdict.Server
 	case s.Move.Reason == plan.ReasonSlow && !v.State.IsFailed():
 		p.Message = fo.Spec.Evidence
 	case t.Symptom == verdict.SymptomSlow && v.State == verdict.Alive && v.Slowness.Own == 0 && a.group.hasSlowedDown(now, e):
-		p.Message = verdict.DescribeSlowdown(&e.Kernel, &a.group.Judgement.WaitHistory)
+		p.Message = e.Kernel.DescribeSlowdown(&a.group.Judgement.WaitHistory)
 	case !t.IsConfirmed:
-		p.Message = verdict.DescribeClients(&e.Kernel)
+		p.Message = e.Kernel.DescribeClients()
 	case t.Symptom == verdict.SymptomHangs && v.State == verdict.Alive:
 		p.Message = "Its " + e.Kernel.Stuck.Process
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
@@ -38,7 +37,7 @@ func requestsProblem(group *assess.MemberGroup) problem.Problem {
 func brokenPodProblem(group *assess.MemberGroup) (p problem.Problem) {
 	broken := 0
 	for i := range group.PlanServerStates {
-		if s := &group.PlanServerStates[i]; verdict.LooksBroken(&s.Verdict) && !s.OutOfService {
+		if s := &group.PlanServerStates[i]; s.Verdict.LooksBroken() && !s.OutOfService {
 			broken++
 			if broken == 1 {
 				p = problem.Newf(v1alpha1.ReasonRequestsFail, "The pod %s fails its clients. %s.", s.Name, s.Verdict.Message)
@@ -56,7 +55,7 @@ func badRevisionProblem(group *assess.MemberGroup) problem.Problem {
 	for i := range group.PlanServerStates {
 		if s := &group.PlanServerStates[i]; s.Verdict.HasBadRevision() {
 			symptom := "are slow"
-			if verdict.LooksBroken(&s.Verdict) {
+			if s.Verdict.LooksBroken() {
 				symptom = "fail requests"
 			}
 			return problem.Newf(v1alpha1.ReasonBadRevision, "The new pods %s %s, and older pods work. Rollcall only reports that, so that a release gate sees it. "+
