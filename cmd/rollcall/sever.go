@@ -150,18 +150,18 @@ func severCommand() *cobra.Command {
 					}
 					group.Go(func() error { return kernel.Run(ctx) })
 					httpServer.handleProtected("GET "+traffic.Path, http.HandlerFunc(kernel.ServeTraffic))
-					sweepConfig.Reporter, sweepConfig.ObserverAddresses, history = kernel, cluster.Observers, sampler.HistoryOf(kernel)
-					followed = sampler.FollowedOf(cluster)
+					sweepConfig.Reporter, sweepConfig.ObserverAddresses = kernel, cluster.Observers
+					history, followed = kernel, cluster
 				}
 				sweeper, err := sweep.New(sweepConfig)
 				if err != nil {
 					return err
 				}
-				s, err := sever.NewWithProxyDelay(sever.Config{
+				s, err := sever.New(sever.Config{
 					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, NodeSources: nodeSources,
 					Sweeper: sweeper, History: history, Followed: followed, Handover: taker, Origins: links.origins, Channel: links.channel,
-					Logger: log, Registerer: metrics,
-				}, o.proxyDelay)
+					ProxyDelay: o.proxyDelay, Logger: log, Registerer: metrics,
+				})
 				if err != nil {
 					return err
 				}

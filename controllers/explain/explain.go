@@ -62,15 +62,12 @@ type Explainer interface {
 	Leading() bool
 }
 
-// Finder finds the sessions of one client.
+// Finder finds the sessions of one client or user.
 type Finder interface {
 	// Find searches the given Presences ("namespace/name"), or all Presences of clients if
 	// none are given. It returns no error if the client has no session.
 	Find(ctx context.Context, client string, presences []string) ([]Session, error)
-}
-
-// deviceFinder is a Finder that also knows users.
-type deviceFinder interface {
+	// FindDevices is like Find, for the devices of a user.
 	FindDevices(ctx context.Context, user string, presences []string) ([]Session, error)
 }
 
@@ -156,8 +153,8 @@ func (h *Handler) serveSessions(w http.ResponseWriter, r *http.Request) {
 	s := Sessions{Client: client, Controller: h.cfg.ID}
 	var err error
 	s.Sessions, err = h.cfg.Sessions.Find(ctx, client, query["presence"])
-	if users, ok := h.cfg.Sessions.(deviceFinder); ok && err == nil {
-		s.Devices, err = users.FindDevices(ctx, client, query["presence"])
+	if err == nil {
+		s.Devices, err = h.cfg.Sessions.FindDevices(ctx, client, query["presence"])
 	}
 	if err != nil {
 		Refuse(w, http.StatusServiceUnavailable, fmt.Sprintf("can't read the sessions from etcd: %v", err))

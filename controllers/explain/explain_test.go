@@ -268,6 +268,10 @@ func (o *fakeController) Find(_ context.Context, _ string, presences []string) (
 	return slices.Clone(o.sessions), o.findErr
 }
 
+func (*fakeController) FindDevices(context.Context, string, []string) ([]Session, error) {
+	return nil, nil
+}
+
 func TestExplainHTTPEndpoints(t *testing.T) {
 	o := &fakeController{
 		explanations: map[string]Explanation{"im/server-2": explainAfterReports(nil, "hung", "hung", "ok")},

@@ -130,7 +130,7 @@ func (t *userTable) readUsers(ctx context.Context, names []string) (states []nam
 			}
 		}
 		t.log.mu.Unlock()
-		found, err := t.cfg.Store.(userStore).ReadUsers(ctx, t.key.namespace, t.key.presence, missing) // Subscribe has checked the type
+		found, err := t.cfg.Store.ReadUsers(ctx, t.key.namespace, t.key.presence, missing)
 		if err != nil {
 			return err
 		}

@@ -26,14 +26,8 @@ type Store interface {
 	FollowPresence(ctx context.Context, namespace, presence string, f func(store.SessionEvents))
 	ListPresence(ctx context.Context, namespace, presence string, each func(store.KeyedSession) error) (int64, error)
 	ReadSessions(ctx context.Context, keys []record.SessionKey) ([]store.SessionResult, error)
-}
-
-// userStore is a Store that also serves topics of users, as store.Store does.
-type userStore interface {
 	ReadUsers(ctx context.Context, namespace, presence string, users []string) ([]store.UserSessions, error)
 }
-
-var _ userStore = (*store.Store)(nil)
 
 // Config configures a Hub. Store and Logger are required.
 type Config struct {
@@ -150,9 +144,6 @@ type Subscription struct {
 
 // Subscribe adds a subscription, or fails with ErrTooManySubscribers.
 func (h *Hub) Subscribe(t Topic) (*Subscription, error) {
-	if _, readsUsers := h.cfg.Store.(userStore); t.IsUser && !readsUsers {
-		return nil, errors.New("watch: topics of users need a Store with the method ReadUsers")
-	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	key := t.logKey()

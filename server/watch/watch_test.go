@@ -90,6 +90,10 @@ func (f *fakeStore) ReadSessions(_ context.Context, keys []record.SessionKey) ([
 	return found, nil
 }
 
+func (*fakeStore) ReadUsers(context.Context, string, string, []string) ([]store.UserSessions, error) {
+	return nil, errors.New("only a slowUserStore knows users")
+}
+
 // putSession writes a record. The watch reports the write only if notify is true.
 func (f *fakeStore) putSession(client string, s record.Session, notify bool) int64 {
 	f.mu.Lock()

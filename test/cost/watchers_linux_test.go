@@ -104,7 +104,7 @@ func realSeverer(ctx context.Context, g *watcherGroup, config *rest.Config, node
 		return
 	}
 	severer, err := sever.New(sever.Config{
-		RestConfig: config, Node: node, Namespace: ownNamespace, Namespaces: g.b.TempDir(), Followed: sampler.FollowedOf(cluster),
+		RestConfig: config, Node: node, Namespace: ownNamespace, Namespaces: g.b.TempDir(), Followed: cluster,
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {

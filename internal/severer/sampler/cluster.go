@@ -284,7 +284,7 @@ func (k *KubeCluster) findLocalPresences(ctx context.Context, localPods []corev1
 	return nil
 }
 
-// stripFailover is the cache transform for Failovers. The severer reads them too: see FollowedOf.
+// stripFailover is the cache transform for Failovers. The severer reads them too: see FailoverCache.
 func stripFailover(o any) (any, error) {
 	if fo, ok := o.(*v1alpha1.Failover); ok {
 		return sever.StripFailover(fo), nil

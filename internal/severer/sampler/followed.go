@@ -1,7 +1,6 @@
 package sampler
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -51,21 +50,11 @@ func (k *KubeCluster) Followed() map[types.UID]sever.FollowedPod { return *k.fol
 // FollowedChanged signals when the result of Followed may have changed. Only one goroutine may read the channel.
 func (k *KubeCluster) FollowedChanged() <-chan struct{} { return k.followed.changed }
 
-// FollowedOf returns k as a sever.FollowedPods that is also a sever.ObserverWatch and a sever.FailoverWatch.
-func FollowedOf(k *KubeCluster) sever.FollowedPods { return sharedWatches{k} }
+// FailoverCache implements sever.FollowedPods.
+func (k *KubeCluster) FailoverCache() cache.Cache { return k.nodeLocalCache }
 
-type sharedWatches struct{ *KubeCluster }
-
-// FailoverCache implements sever.FailoverWatch.
-func (w sharedWatches) FailoverCache() cache.Cache { return w.nodeLocalCache }
-
-// ObserverAddresses implements sever.ObserverWatch.
-func (w sharedWatches) ObserverAddresses() map[netip.Addr]bool {
-	if w.neighbourhoods.Load() == nil {
-		return nil
-	}
-	return w.Observers()
-}
+// HasSyncedObservers implements sever.FollowedPods.
+func (k *KubeCluster) HasSyncedObservers() bool { return k.neighbourhoods.Load() != nil }
 
 // refreshFollowed updates the followed pods, and returns targets with those that their Presence no longer selects.
 //

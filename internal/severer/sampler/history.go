@@ -7,10 +7,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
-	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 )
 
-// history passes what the watchers know about their pods to package sever: see sever.RequestHistory. On a nil history,
+// history passes what the watchers know about their pods to package sever: see sever.History. On a nil history,
 // set does nothing.
 type history struct {
 	mu   sync.Mutex
@@ -56,16 +55,11 @@ func (h *history) get(pod types.UID) podHistory {
 // WorkedAt implements sever.History.
 func (h *history) WorkedAt(pod types.UID) time.Time { return h.get(pod).servedAt }
 
-// SilentSince implements sever.RequestHistory.
+// SilentSince implements sever.History.
 func (h *history) SilentSince(pod types.UID) time.Time { return h.get(pod).silentSince }
 
-// HistoryOf returns all that a Sampler knows about the past of its pods. Unlike the Sampler, it is a sever.ProxyHistory.
-func HistoryOf(s *Sampler) sever.History { return proxyHistory{s.history} }
-
-type proxyHistory struct{ *history }
-
-// BackendWait implements sever.ProxyHistory.
-func (h proxyHistory) BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool) {
+// BackendWait implements sever.History.
+func (h *history) BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool) {
 	known := h.get(pod)
 	if known.backendWait.port != port {
 		return time.Time{}, false, false
@@ -75,7 +69,7 @@ func (h proxyHistory) BackendWait(pod types.UID, port uint16) (workedAt time.Tim
 	return known.backendWait.workedAt, err == nil && counts.Answered == known.backendWait.judgedAnswers, true
 }
 
-// AnsweredAt implements sever.RequestHistory.
+// AnsweredAt implements sever.History.
 func (h *history) AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time {
 	tap := h.get(pod).tap
 	if tap == nil {

@@ -10,7 +10,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 )
 
 func TestTheSevererGetsTheObserversOnceTheirCacheHasSynced(t *testing.T) {
@@ -19,12 +18,11 @@ func TestTheSevererGetsTheObserversOnceTheirCacheHasSynced(t *testing.T) {
 	api := fake.NewClientBuilder().WithObjects(agent)
 	k := newKubeCluster(v1alpha1.Installation{}, "here")
 	k.observerPodCache = readerCache{reader: api.Build()}
-	watch := FollowedOf(k).(sever.ObserverWatch)
-	if got := watch.ObserverAddresses(); got != nil {
-		t.Errorf("got %v before the cache has synced", got)
+	if k.HasSyncedObservers() {
+		t.Error("the observers count as synced before their cache")
 	}
 	err := k.refreshObservers(t.Context())
-	if got := watch.ObserverAddresses(); err != nil || fmt.Sprint(got) != "map[10.0.0.1:true]" {
+	if got := k.Observers(); err != nil || !k.HasSyncedObservers() || fmt.Sprint(got) != "map[10.0.0.1:true]" {
 		t.Errorf("got %v and %v, want the agent's address", got, err)
 	}
 	if got := k.GuessNode(netip.MustParseAddr("10.0.0.7")); got != "there" {

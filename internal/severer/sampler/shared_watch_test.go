@@ -57,7 +57,7 @@ func TestSamplerAndSevererShareOneWatchOfFailovers(t *testing.T) {
 	k, err := NewCluster(config, v1alpha1.Installation{Namespace: namespace, LabelledOnly: true}, "shared-here")
 	must(err)
 	severer, err := sever.New(sever.Config{
-		RestConfig: config, Node: "shared-here", Namespace: namespace, Namespaces: t.TempDir(), Followed: FollowedOf(k), Sweeper: sweeper,
+		RestConfig: config, Node: "shared-here", Namespace: namespace, Namespaces: t.TempDir(), Followed: k, Sweeper: sweeper,
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	must(err)

@@ -64,8 +64,8 @@ type kubeCluster struct {
 	hasSynced        atomic.Bool
 	// watches has the *namespaceWatch of each namespace with a followed pod, by name.
 	watches sync.Map
-	// observers may be nil.
-	observers ObserverWatch
+	// followed may be nil.
+	followed FollowedPods
 }
 
 func newKubeCluster(cfg Config) (*kubeCluster, error) {
@@ -73,13 +73,12 @@ func newKubeCluster(cfg Config) (*kubeCluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	k := &kubeCluster{namespace: cfg.Namespace, node: cfg.Node, api: api}
-	k.observers, _ = cfg.Followed.(ObserverWatch)
+	k := &kubeCluster{namespace: cfg.Namespace, node: cfg.Node, api: api, followed: cfg.Followed}
 	if k.observerSelector, err = labels.Parse(pods.ObserverSelector); err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	if shared, ok := cfg.Followed.(FailoverWatch); ok {
-		k.cache, k.isCacheShared = shared.FailoverCache(), true
+	if cfg.Followed != nil {
+		k.cache, k.isCacheShared = cfg.Followed.FailoverCache(), true
 	} else if k.cache, err = api.Cache(map[client.Object]cache.ByObject{&v1alpha1.Failover{}: {Label: nodeshard.Selector(cfg.Node), Transform: strip}}); err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}

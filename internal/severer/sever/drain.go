@@ -25,7 +25,7 @@ func (j *severJob) canDrain(order *v1alpha1.SeverOrder) bool {
 func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, ways []way, now time.Time) {
 	j.countDrained(j.drain.forgetDeparted(clients), now)
 	j.drain.hasWork = j.canDrain(order)
-	if !j.drain.hasWork || now.Sub(j.unroutedSince) < j.severer.proxyDelay {
+	if !j.drain.hasWork || now.Sub(j.unroutedSince) < j.severer.cfg.ProxyDelay {
 		return
 	}
 	var movable []podconns.Conn

@@ -29,17 +29,16 @@ type FollowedPod struct {
 	Release func()
 }
 
-// FollowedPods knows the pods with servers.followEndpoints. sampler.KubeCluster implements it.
+// FollowedPods knows the pods with servers.followEndpoints. It also shares its watches of observers and Failovers, so
+// that the API server sends each only once. sampler.KubeCluster implements it.
 type FollowedPods interface {
 	Followed() map[types.UID]FollowedPod
 	// FollowedChanged signals when the result of Followed may have changed.
 	FollowedChanged() <-chan struct{}
-	// Observers returns the addresses of the pods that probe servers.
+	// Observers returns the addresses of the pods that probe servers. Don't change the map.
 	Observers() map[netip.Addr]bool
-}
-
-// FailoverWatch is a FollowedPods that shares its watch of Failovers, so that the API server sends each only once.
-type FailoverWatch interface {
+	// HasSyncedObservers reports whether the result of Observers is complete.
+	HasSyncedObservers() bool
 	// FailoverCache must keep what StripFailover keeps. Its owner starts it.
 	FailoverCache() cache.Cache
 }

@@ -61,7 +61,7 @@ func (s *Severer) newFollower(p FollowedPod, services *namespaceWatch) *podFollo
 	return &podFollower{
 		severer: s, log: s.cfg.Logger.With("server", pods.NamespacedName(p.Pod)), services: services, wake: make(chan struct{}, 1),
 		latest: p, FollowedPod: p, drain: newDrainer(s),
-		tracker: routes.Tracker{ProxyDelay: s.proxyDelay},
+		tracker: routes.Tracker{ProxyDelay: s.cfg.ProxyDelay},
 	}
 }
 

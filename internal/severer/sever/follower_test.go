@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/events"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 	"sigs.k8s.io/controller-runtime/pkg/client/interceptor"
@@ -73,6 +74,8 @@ func (f *followFixture) Followed() map[types.UID]FollowedPod {
 }
 func (*followFixture) FollowedChanged() <-chan struct{} { return nil }
 func (*followFixture) Observers() map[netip.Addr]bool   { return nil }
+func (*followFixture) HasSyncedObservers() bool         { return true }
+func (*followFixture) FailoverCache() cache.Cache       { return nil }
 
 func (f *followFixture) must(err error) {
 	if f.t.Helper(); err != nil {

@@ -11,12 +11,6 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// ObserverWatch is a FollowedPods that spares the severer a list of all agents in each check of a pod.
-type ObserverWatch interface {
-	// ObserverAddresses returns nil until the watch has synced. Don't change the map.
-	ObserverAddresses() map[netip.Addr]bool
-}
-
 // AddressesOfObservers returns the addresses of the given pods.
 func AddressesOfObservers(observers []corev1.Pod) map[netip.Addr]bool {
 	addresses := map[netip.Addr]bool{}
@@ -29,10 +23,8 @@ func AddressesOfObservers(observers []corev1.Pod) map[netip.Addr]bool {
 }
 
 func (k *kubeCluster) findObservers(ctx context.Context) (map[netip.Addr]bool, error) {
-	if k.observers != nil {
-		if watched := k.observers.ObserverAddresses(); watched != nil {
-			return watched, nil
-		}
+	if k.followed != nil && k.followed.HasSyncedObservers() {
+		return k.followed.Observers(), nil
 	}
 	var list corev1.PodList
 	if err := k.api.List(ctx, &list, client.InNamespace(k.namespace), client.MatchingLabelsSelector{Selector: k.observerSelector}); err != nil {

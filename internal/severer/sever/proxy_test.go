@@ -14,7 +14,7 @@ import (
 
 // hungBackend is the history of a pod whose proxy answers all the time.
 type hungBackend struct {
-	uncountedHistory
+	noHistory
 	givesGoodAnswers, hasNewAnswers bool
 }
 
@@ -44,7 +44,7 @@ func TestOnlyGoodAnswersOfAProxyRestartTheDeadline(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newUnansweredFixture(t, 4)
-			s.severer.history = c.history
+			s.severer.cfg.History = c.history
 			s.updateConns(func(_ int, c *sockets.Socket) {
 				c.ReadQueue, c.TCPInfo.TimeSinceLastSend, c.TCPInfo.TimeSinceLastReceive = 0, 0, time.Second
 			})
@@ -71,7 +71,7 @@ func TestAllClientsOfAProxyAreDrained(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, d := newDrainFixture(t, 4, handover.HTTP1)
-			s.severer.history = hungBackend{}
+			s.severer.cfg.History = hungBackend{}
 			s.updateConns(func(_ int, conn *sockets.Socket) {
 				conn.ReadQueue, conn.TCPInfo.TimeSinceLastSend, conn.TCPInfo.TimeSinceLastReceive = 0, c.sinceAnswer, c.sinceRequest
 			})

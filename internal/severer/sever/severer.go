@@ -16,6 +16,7 @@
 package sever
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,13 +60,14 @@ type Config struct {
 	ProcDir string
 	// Sweeper receives the Failovers of nodes. If it is nil, the severer ignores them.
 	Sweeper Sweeper
-	// History may be nil. If it isn't a RequestHistory, the severer misses the requests on connections that begin and
-	// end between its own scans.
+	// History may be nil. The severer then misses the requests on connections that begin and end between its own scans.
 	History History
 	// Followed has the pods with servers.followEndpoints. If it is nil, the severer ignores that setting.
 	Followed FollowedPods
 	// NodeSources are the addresses from which the kubelet probes pods. If they are zero, the severer guesses them.
 	NodeSources sockets.Sources
+	// ProxyDelay is how long the cluster's proxies need to follow an EndpointSlice. Its default is routes.ProxyDelay.
+	ProxyDelay time.Duration
 	// Handover passes unread requests to other pods. If it is nil, no request is handed over.
 	Handover *handover.Node
 	// Origins tells which Service a connection came through. If it is nil, all callers count as pinned.
@@ -74,28 +76,6 @@ type Config struct {
 	Channel    *channel.Channel
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
-}
-
-// History knows what a pod did before the severer got an order for it. sampler.Sampler implements it.
-type History interface {
-	// WorkedAt returns when the pod last worked for a client of its main port, or zero if that isn't known.
-	WorkedAt(pod types.UID) time.Time
-}
-
-// RequestHistory is a History that also has the counts of requests. Each method returns zero if it doesn't know.
-type RequestHistory interface {
-	History
-	// SilentSince returns since when the pod has left several requests to its main port without an answer.
-	SilentSince(pod types.UID) time.Time
-	// AnsweredAt returns when the pod last answered a request on a port.
-	AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time
-}
-
-// ProxyHistory is a History that also knows about servers behind a proxy in their pod.
-type ProxyHistory interface {
-	// BackendWait reports whether the clients of a port wait for such a server. workedAt then takes the place of
-	// AnsweredAt, and leaves out the proxy's errors. isCurrent is false if there are newer answers, which may be good ones.
-	BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool)
 }
 
 // Sweeper closes the connections of this node's clients to the pods of a failed node. Its methods must not
@@ -184,9 +164,7 @@ type Severer struct {
 	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
 	findProcesses func(namespaceInode uint64) hungprocess.Processes
 	taker         requestTaker
-	history       RequestHistory
 	metrics       *severMetrics
-	proxyDelay    time.Duration
 	// Only the simulator changes source and startJob.
 	source   *timing.Source
 	startJob func(context.Context, *severJob)
@@ -198,11 +176,7 @@ type Severer struct {
 }
 
 // New validates cfg and returns a Severer. It sends no request before Run.
-func New(cfg Config) (*Severer, error) { return NewWithProxyDelay(cfg, routes.ProxyDelay) }
-
-// NewWithProxyDelay is New for a cluster whose proxies need that long to follow an EndpointSlice. The delay isn't in
-// Config, because the deprecated package agent/sever exports that type.
-func NewWithProxyDelay(cfg Config, proxyDelay time.Duration) (*Severer, error) {
+func New(cfg Config) (*Severer, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -216,7 +190,7 @@ func NewWithProxyDelay(cfg Config, proxyDelay time.Duration) (*Severer, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.kube, s.proxyDelay = k, proxyDelay
+	s.kube = k
 	if cfg.Channel != nil {
 		channel.HandleTunnels(cfg.Channel, hopPath, newHopKeeper(cfg, k.api).open)
 	}
@@ -235,8 +209,11 @@ func newSeverer(cfg Config, c clusterAPI, openNamespace func(context.Context, []
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	s := &Severer{cfg: cfg, proxyDelay: routes.ProxyDelay, cluster: c, openNamespace: openNamespace, taker: cfg.Handover, history: asRequestHistory(cfg.History),
-		metrics: m, jobs: map[types.NamespacedName]*severJob{}}
+	cfg.ProxyDelay = cmp.Or(cfg.ProxyDelay, routes.ProxyDelay)
+	if cfg.History == nil {
+		cfg.History = noHistory{}
+	}
+	s := &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, taker: cfg.Handover, metrics: m, jobs: map[types.NamespacedName]*severJob{}}
 	s.startJob = func(ctx context.Context, j *severJob) {
 		m.activeJobs.Inc()
 		context.AfterFunc(ctx, m.activeJobs.Dec)

@@ -77,12 +77,10 @@ func (j *severJob) measureStall(ctx context.Context, order *v1alpha1.SeverOrder,
 
 // endScan ends the scan on the Meter of one port, and stores its result.
 func (j *severJob) endScan(pod types.UID, number uint16, port meter.Port, now time.Time) {
-	s, history, mayHaveWorked := &j.stall, j.severer.history, false
+	s, history, mayHaveWorked := &j.stall, j.severer.cfg.History, false
 	port.AnsweredAt, port.HasProxy, port.PausedAt = history.AnsweredAt(pod, number, now), j.connLister.HasSidecar(), j.severer.taker.PausedAt(pod)
-	if proxies, ok := history.(ProxyHistory); ok {
-		if workedAt, isCurrent, isAwaited := proxies.BackendWait(pod, number); isAwaited {
-			port.AnsweredAt, port.AwaitsBackend, s.proxiedPorts[number], mayHaveWorked = workedAt, true, true, !isCurrent
-		}
+	if workedAt, isCurrent, isAwaited := history.BackendWait(pod, number); isAwaited {
+		port.AnsweredAt, port.AwaitsBackend, s.proxiedPorts[number], mayHaveWorked = workedAt, true, true, !isCurrent
 	}
 	s.metersByPort[number].End(port)
 	stall := s.metersByPort[number].Stall()
@@ -104,7 +102,7 @@ func (s *stallState) stillReads(port uint16, within time.Duration) bool {
 // beginScan reads the listening sockets, and begins a scan on the Meter of each port.
 func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (map[uint16]meter.Port, error) {
 	s, pod, ports := &j.stall, j.target.Pod, map[uint16]meter.Port{}
-	isStopped, earlierWork := false, j.severer.history.WorkedAt(order.PodUID)
+	isStopped, earlierWork := false, j.severer.cfg.History.WorkedAt(order.PodUID)
 	for _, number := range append([]uint16{pod.Port}, pod.OtherPorts...) {
 		listeners, err := podconns.ListListeners(ctx, j.podSockets, number, nil)
 		if err != nil {
@@ -158,23 +156,3 @@ func (j *severJob) stallFateOf(port uint16, c policy.Conn, order *v1alpha1.Sever
 	}
 	return stalls[port].FateBeside(stalls[j.target.Port], c, limitsOf(order))
 }
-
-func asRequestHistory(h History) RequestHistory {
-	if known, ok := h.(RequestHistory); ok {
-		return known
-	}
-	return uncountedHistory{h}
-}
-
-// uncountedHistory makes a RequestHistory from a History that has no counts of requests. The History may be nil.
-type uncountedHistory struct{ History }
-
-func (h uncountedHistory) WorkedAt(pod types.UID) time.Time {
-	if h.History == nil {
-		return time.Time{}
-	}
-	return h.History.WorkedAt(pod)
-}
-
-func (uncountedHistory) SilentSince(types.UID) time.Time                   { return time.Time{} }
-func (uncountedHistory) AnsweredAt(types.UID, uint16, time.Time) time.Time { return time.Time{} }

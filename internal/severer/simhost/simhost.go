@@ -100,9 +100,10 @@ type Severer interface {
 	Forget(*v1alpha1.Failover)
 }
 
-// History has the methods of sever.RequestHistory, which explains them.
+// History has the methods of sever.History, which explains them.
 type History interface {
 	WorkedAt(pod types.UID) time.Time
 	SilentSince(pod types.UID) time.Time
 	AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time
+	BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool)
 }
