@@ -157,11 +157,6 @@ type ServerEvidence struct {
 	// Revision and CreatedUnix, the pod's creation time, are only set for the pod of a Service.
 	Revision    policy.Revision `json:",omitzero"`
 	CreatedUnix int64           `json:",omitempty"`
-
-	// Only the released Go API needs the rest.
-
-	// Deprecated: NeighborStallTimes is always empty.
-	NeighborStallTimes []time.Time
 }
 
 // PenaltyCheckpoint is what the previous leader stored about a server's failures. It is used until

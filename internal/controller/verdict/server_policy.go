@@ -3,7 +3,6 @@ package verdict
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -32,11 +31,6 @@ type ServerPolicy struct {
 	// MayTest is true if Rollcall may move clients as a test: see policy.ClientTest. HasTestFailed is true while the
 	// trouble of a failed test lasts.
 	MayTest, HasTestFailed bool `json:",omitempty"`
-
-	// Only the released Go API needs the rest.
-
-	// Deprecated: Patience is always zero.
-	Patience policy.Patience
 }
 
 // hungAfter returns how long a request must be unanswered before an observer reports that the server hangs.

@@ -102,13 +102,6 @@ type Verdict struct {
 	DoubtfulStall policy.DoubtfulStall `json:"DoubtfulStall,omitzero"`
 	// RestartEvidence says whether a restart would help a failed server.
 	RestartEvidence policy.RestartEvidence `json:"RestartEvidence,omitzero"`
-
-	// Only the released Go API needs the rest.
-
-	// Deprecated: LongestPause is always zero.
-	LongestPause time.Duration `json:"LongestPause"`
-	// Deprecated: StallCausedByNode is always false.
-	StallCausedByNode bool `json:"StalledWithNode"`
 }
 
 // IsFailed reports whether the state is Overloaded or Dead, the states in which the controller moves clients

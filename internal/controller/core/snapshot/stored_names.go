@@ -188,7 +188,7 @@ var storedNames = map[string]map[string]string{
 	"verdict.ServerEvidence": {
 		"RegisteredAt": "Registered", "ExemptFromFailover": "Paused", "HasLongTerminationGrace": "Lingers", "IsApplicationServer": "Service",
 		"IsKernelOnly": "KernelOnly", "UsesReadinessProbe": "ReadinessProbe", "AssignedObservers": "Assigned", "TimedOutClients": "LeftLate",
-		"DisconnectedClients": "LeftBroken", "SessionsWhenLastHealthy": "Sessions", "ClientsMoved": "Moved", "NeighborStallTimes": "NodeStalls",
+		"DisconnectedClients": "LeftBroken", "SessionsWhenLastHealthy": "Sessions", "ClientsMoved": "Moved",
 		"StoredPenalty": "Past", "IsBehindService": "BehindService", "MayWorkWithoutClients": "WorksWithoutClients", "IsDatabase": "Database",
 	},
 	"verdict.ServerPolicy":    {"MaxAnswerTime": "AnswerTime", "RecoveryPeriod": "Recovery", "ObserversPerServer": "Observers"},
@@ -212,4 +212,7 @@ var RemovedFields = map[string][]string{
 	"plan.Policy":              {"Stay"},
 	"plan.ServerState":         {"WaitingClients", "Relief", "HasBacklog"},
 	"verdict.Observation":      {"Load"},
+	"verdict.ServerEvidence":   {"NodeStalls"},
+	"verdict.ServerPolicy":     {"Patience"}, // with "length length", "length learnedat" and "length recoveredat"
+	"verdict.Verdict":          {"LongestPause", "StalledWithNode"},
 }
