@@ -18,28 +18,24 @@ import (
 
 func (p *plugin) replayCommand() *cobra.Command {
 	var o outputOptions
-	var overrides report.Overrides
 	fromCluster := false
 	cmd := &cobra.Command{
 		Use:   "replay FILE | replay --now",
-		Short: "Show from a recording what Rollcall saw, decided and did, or would do with other settings",
+		Short: "Show from a recording what Rollcall saw, decided and did",
 		Long: `Print what a recorded controller saw, which servers and nodes it detected as
 failed, and what it did about them, with the reasons. A last section says where today's
 rules, those of this plugin, decide differently.
 
-With --set or -f, print what other settings would have changed under today's rules: how
-much earlier a failure is found, how many clients move, and how many alarms are false. An
-alarm is false if the server answers again by itself within 5 seconds.
+An alarm counts as false if the server answers again by itself within 5 seconds.
 
 It works without a cluster. FILE comes from "kubectl presence record" and may be
 compressed with gzip. If FILE is "-", the recording is read from the standard input.
 
 With --now, it downloads the last hour from the cluster, as "kubectl presence record" does.
-Without other settings, it then says whether you can switch from Advise to Automatic.
-If all servers have the mode Automatic already, it prints what happened.`,
+
+To see what the mode Automatic would do, use the mode Advise and "kubectl presence hangs".`,
 		Example: `  kubectl presence replay incident.jsonl
-  kubectl presence replay incident.jsonl --set servers.overload.answerTime=300ms
-  kubectl presence replay incident.jsonl -f presence.yaml -o json
+  kubectl presence replay incident.jsonl -o json
   kubectl presence replay --now`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			switch {
@@ -51,47 +47,26 @@ If all servers have the mode Automatic already, it prints what happened.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !fromCluster {
-				r, err := p.readRecording(args[0])
-				if err != nil {
-					return err
-				}
-				return p.printReplay(r, &overrides, &o)
+			var r *replay.Recording
+			var err error
+			if fromCluster {
+				r, err = p.downloadRecentRecording(cmd.Context())
+			} else {
+				r, err = p.readRecording(args[0])
 			}
-			r, err := p.downloadRecentRecording(cmd.Context())
 			if err != nil {
 				return err
 			}
-			overrides.ForceAutomaticMode = overrides.IsEmpty() && report.HasNonAutomaticMode(r.Presences())
-			return p.printReplay(r, &overrides, &o)
+			if o.format != "" {
+				return output.Print(p.stdout, o.format, r.Timeline())
+			}
+			fmt.Fprint(p.stdout, report.FormatTimeline(r.Timeline()))
+			return nil
 		},
 	}
 	cmd.Flags().BoolVar(&fromCluster, "now", false, "Replay the last hour of the cluster")
 	o.addFlag(cmd)
-	f := cmd.Flags()
-	f.StringArrayVar(&overrides.FieldAssignments, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
-	f.StringVarP(&overrides.PresenceFile, "filename", "f", "", "A `file` with the Presence to try, as YAML or JSON")
-	f.StringVar(&overrides.PresenceName, "presence", "", "`NAMESPACE/NAME` of the Presence that --set changes. Default: the only one that has the field")
 	return cmd
-}
-
-// printReplay replays a recording and prints its events. If overrides are set, it prints how those settings
-// would have changed the outcome.
-func (p *plugin) printReplay(r *replay.Recording, overrides *report.Overrides, o *outputOptions) error {
-	c, err := overrides.ReplayAndCompare(r)
-	switch {
-	case err != nil:
-		return err
-	case c != nil && o.format != "":
-		return output.Print(p.stdout, o.format, c)
-	case c != nil:
-		fmt.Fprint(p.stdout, report.FormatComparison(c, overrides.String()))
-	case o.format != "":
-		return output.Print(p.stdout, o.format, r.Timeline())
-	default:
-		fmt.Fprint(p.stdout, report.FormatTimeline(r.Timeline()))
-	}
-	return nil
 }
 
 // downloadRecentRecording downloads and parses the last hour of the leading controller's recording.

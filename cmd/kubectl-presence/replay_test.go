@@ -100,12 +100,6 @@ func TestReplayKeepsTodaysRulesApartFromWhatHappened(t *testing.T) {
 	if !strings.Contains(happened, action) || !strings.Contains(happened, "decide differently") || !strings.Contains(opinions, "only recorded   "+action) {
 		t.Errorf("the recorded Failover is missing, or isn't marked:\n%s", text)
 	}
-	_, text, _ = runWithoutCluster(t, other.String(), "replay", "-", "--set", "servers.overload.recovery=6s")
-	for _, want := range []string{"The new settings would have changed nothing", "RECORDED OLD SETTINGS, TODAY'S RULES NEW SETTINGS", "clients moved 100 0 0", "new settings and today's rules:"} {
-		if !strings.Contains(strings.Join(strings.Fields(text), " "), want) {
-			t.Errorf("%q is missing:\n%s", want, text)
-		}
-	}
 	if _, text, _ := runWithoutCluster(t, string(recorded), "replay", "-"); strings.Contains(strings.ToLower(text), "today") {
 		t.Errorf("a recording of today's rules differs from them:\n%s", text)
 	}
@@ -133,37 +127,8 @@ func TestReplayErrorNamesUnreadableFile(t *testing.T) {
 	}
 }
 
-func TestReplayComparesOtherSettings(t *testing.T) {
+func TestReplayNowShowsTheRecordingOfTheController(t *testing.T) {
 	name := recordScenario(t, strings.Replace(hungServerScenario, "clients=300", "clients=300 mode=Advise", 1))
-	presence := filepath.Join(t.TempDir(), "presence.yaml")
-	spec := "{apiVersion: rollcall.dev/v1alpha1, kind: Presence, metadata: {name: servers}, spec: {servers: {selector: {matchLabels: {app.kubernetes.io/component: server}}, port: 1883, failover: {mode: Automatic}}}}"
-	if err := os.WriteFile(presence, []byte(spec), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, settings := range [][]string{{"--set", "servers.failover.mode=Automatic"}, {"-f", presence}} {
-		status, text, stderr := runWithoutCluster(t, "", append([]string{"replay", name}, settings...)...)
-		if status != 0 || !strings.HasPrefix(text, "Yes: the new settings would have moved 100 clients off failed servers in 59 seconds instead of 0, and none needlessly.\n") {
-			t.Errorf("%s: exit %d, %s%s", settings, status, stderr, text)
-		}
-	}
-	_, text, _ := runWithoutCluster(t, "", "replay", name, "-o", "json", "--set", "servers.overload.answerTime=2s")
-	var c replay.Comparison
-	if err := json.Unmarshal([]byte(text), &c); err != nil || len(c.Faults) != 1 || c.Faults[0].WithNewSettings.DetectionLatency() <= c.Faults[0].AsRecorded.DetectionLatency() {
-		t.Errorf("as JSON: %+v, %v", c.Faults, err)
-	}
-	for settings, want := range map[string]string{
-		"servers.overload.answertime=1s": "unknown field servers.overload.answertime", "servers.overload.answerTime=1": "answerTime", "servers": "FIELD=VALUE",
-		"nodes.onDead.mode=Off": "there is no Presence of nodes",
-	} {
-		if status, out, stderr := runWithoutCluster(t, "", "replay", name, "--set", settings); status != exitUsage || out != "" || !strings.Contains(stderr, want) {
-			t.Errorf("%s: exit %d, %s%s", settings, status, out, stderr)
-		}
-	}
-}
-
-func TestReplayNowSaysWhetherToSwitchToAutomatic(t *testing.T) {
-	name := recordScenario(t, strings.Replace(hungServerScenario, "clients=300", "clients=300 mode=Advise", 1))
-	automatic := recordScenario(t, hungServerScenario)
 	mux := http.NewServeMux()
 	mux.HandleFunc(recording.StatePath, func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(recording.State{Controller: "controller-0", Leading: true})
@@ -171,12 +136,8 @@ func TestReplayNowSaysWhetherToSwitchToAutomatic(t *testing.T) {
 	mux.HandleFunc(recording.Path, func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, name) })
 	controller := httptest.NewServer(mux)
 	defer controller.Close()
-	status, text, stderr := runWithoutCluster(t, "", "replay", "--now", "--controller", controller.URL)
-	if status != 0 || !strings.HasPrefix(text, "Yes: ") || !strings.Contains(text, "servers.failover.mode=Automatic") {
-		t.Errorf("exit %d, %s%s", status, stderr, text)
-	}
-	name = automatic
-	if status, text, stderr := runWithoutCluster(t, "", "replay", "--now", "--controller", controller.URL); status != 0 || !strings.HasPrefix(text, "Recorded from ") {
+	_, want, _ := runWithoutCluster(t, "", "replay", name)
+	if status, text, stderr := runWithoutCluster(t, "", "replay", "--now", "--controller", controller.URL); status != 0 || text != want {
 		t.Errorf("exit %d, %s%s", status, stderr, text)
 	}
 	if status, _, stderr := runWithoutCluster(t, "", "replay", "--now", name); status != exitUsage || !strings.Contains(stderr, "either a file or --now") {

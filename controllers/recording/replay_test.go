@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
@@ -25,21 +24,13 @@ func BenchmarkReplay(b *testing.B) {
 	if err := x.Write(&recording); err != nil {
 		b.Fatal(err)
 	}
-	longer := func(p *v1alpha1.Presence) error {
-		if p.Spec.Servers != nil {
-			p.Spec.Servers.Overload.Recovery.Duration = 7 * time.Second
-		}
-		return nil
-	}
 	began := processCPUTime(b)
 	for b.Loop() {
 		r, err := replay.Read(bytes.NewReader(recording.Bytes()))
-		if err == nil {
-			_, err = r.ReplayWith(longer)
-		}
 		if err != nil {
 			b.Fatal(err)
 		}
+		r.Timeline()
 	}
 	b.ReportMetric((processCPUTime(b)-began).Seconds()/float64(b.N), "cpu-s/op")
 }

@@ -40,7 +40,7 @@ func parseFlags(args []string) (options, error) {
 	f.StringVar(&o.fault, "fault", faultSIGSTOP, "what happens to one server: stop (it hangs), kill (it crashes), slow (it answers late) or node (its node dies)")
 	f.IntVar(&o.clientCount, "clients", 2000, "how many clients, 30 to 6000")
 	f.BoolVar(&o.withoutController, "without-controller", false, "stop the controllers before the fault")
-	f.StringVar(&o.recordingPath, "record", "", "write what the controller has recorded to a file, and replay it with other answer times")
+	f.StringVar(&o.recordingPath, "record", "", "write what the controller has recorded to a file")
 	if err := f.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			f.SetOutput(os.Stderr)

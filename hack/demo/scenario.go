@@ -79,7 +79,7 @@ func runScenario(ctx context.Context, w *demoCluster, o options) error {
 		fmt.Printf("%s wrote nothing about the clients that it had lost.\n", faultyServer)
 	}
 	if o.recordingPath != "" {
-		if err := w.saveAndReplayRecording(ctx, o.recordingPath); err != nil {
+		if err := w.saveRecording(ctx, o.recordingPath); err != nil {
 			return err
 		}
 	}

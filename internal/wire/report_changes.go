@@ -45,8 +45,8 @@ func connectionCount(o Observation) int {
 // the server's Presence allows.
 //
 // A change in response time or queue delay counts if it crosses a threshold, such as half of latencyLimit, above
-// which a server gets no new clients. The doubling of a long response time also counts, so that a replay can
-// evaluate other limits. Since doesn't count.
+// which a server gets no new clients. The doubling of a long response time also counts, so that users see
+// how slow a server has become. Since doesn't count.
 func ObservationNeedsReport(reported, current Observation, latencyLimit time.Duration) bool {
 	limitMicros := latencyLimit.Microseconds()
 	return FindingsDiffer(reported, current) || detailNeedsReport(reported, current) ||

@@ -49,9 +49,6 @@ type Snapshot struct{ core *Core }
 // Snapshot returns a copy of the Core's whole state.
 func (c *Core) Snapshot() Snapshot { return Snapshot{snapshot.Copy(snapshotCodec, c)} }
 
-// Copy returns an independent Core with the same state.
-func (c *Core) Copy() *Core { return c.Snapshot().core }
-
 // ErrSnapshotVersion is the error for a snapshot that doesn't fit this version of the Core.
 var ErrSnapshotVersion = errors.New("the snapshot is from another version of Rollcall")
 

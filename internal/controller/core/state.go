@@ -5,7 +5,7 @@ import (
 )
 
 // StateAsInputs returns the Kubernetes objects and etcd records that effects can change, as a list of inputs.
-// A simulation uses them as the initial contents of its fake API server and etcd.
+// A replay reads from them how things stood when the recording began.
 func (c *Core) StateAsInputs() (all []Input) {
 	for p := range c.objects.Presences {
 		all = append(all, ObjectUpdate{Presence: p})
@@ -32,13 +32,3 @@ func (c *Core) StateAsInputs() (all []Input) {
 func resetUpdateFrom[V any](records map[string]V) StoreUpdate[string, V] {
 	return StoreUpdate[string, V]{Reset: true, Put: maps.Clone(records)}
 }
-
-// InstallationNamespace returns the namespace of this installation.
-func (c *Core) InstallationNamespace() string { return c.cfg.Installation.Namespace }
-
-// IsLeader reports whether this controller leads.
-func (c *Core) IsLeader() bool { return c.leaderTerm != 0 }
-
-// ResetInflightEffects drops the record of all effects in progress. The next call of Decide restarts the
-// effects that are still needed.
-func (c *Core) ResetInflightEffects() { c.inflightEffects = effectTracker{} }

@@ -29,14 +29,6 @@ func (a *APIServer) Create(now time.Time, fo *v1alpha1.Failover) *v1alpha1.Failo
 	return stored
 }
 
-// AddExisting seeds the fake API server with a Failover that existed before the simulation began.
-func (a *APIServer) AddExisting(fo *v1alpha1.Failover) {
-	if version, err := strconv.Atoi(fo.ResourceVersion); err == nil {
-		a.lastResourceVersion = max(a.lastResourceVersion, version)
-	}
-	a.Failovers[fo.UID] = fo
-}
-
 // Update replaces a Failover. It returns nil if there is none with this UID.
 func (a *APIServer) Update(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	if a.Failovers[fo.UID] == nil {

@@ -1,10 +1,9 @@
 // Package fake carries out the controller's effects where there is no etcd and no Kubernetes API: in the
-// simulator, and when a recording is replayed with other settings. It returns what watches would show. Each
-// effect succeeds at once, so the caller adds delays and failures. Driver runs a core against these fakes in tests.
+// simulators and in tests. It returns what watches would show. Each effect succeeds at once, so the caller adds
+// delays and failures. Driver runs a core against these fakes in tests.
 package fake
 
 import (
-	"maps"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
@@ -26,20 +25,6 @@ func NewEtcd() *Etcd {
 	return &Etcd{
 		Directives: map[string]record.Directive{}, PendingFailbacks: map[string]record.PendingFailback{}, Penalties: map[string]record.FlapPenalty{},
 		Assignments: map[string]record.FallbackProbeAssignment{},
-	}
-}
-
-// AddExisting seeds the fake etcd with records that existed before the simulation began.
-func (e *Etcd) AddExisting(in core.Input) {
-	switch in := in.(type) {
-	case core.DirectiveUpdate:
-		maps.Copy(e.Directives, in.Put)
-	case core.PendingFailbackUpdate:
-		maps.Copy(e.PendingFailbacks, in.Put)
-	case core.FlapPenaltyUpdate:
-		maps.Copy(e.Penalties, in.Put)
-	case core.FallbackAssignmentUpdate:
-		maps.Copy(e.Assignments, in.Put)
 	}
 }
 

@@ -117,24 +117,12 @@ func TestWhatHappenedDoesNotDependOnTodaysRules(t *testing.T) {
 		}, "is Overloaded"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r, err := Read(bytes.NewReader(edit(t, recording, c.editInput, nil)))
-			if err != nil {
-				t.Fatal(err)
-			}
-			s := r.Timeline()
+			s := readTimeline(t, edit(t, recording, c.editInput, nil))
 			if got, want := history(s), history(original); !slices.Equal(got, want) {
 				t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 			}
 			if !hasOpinion(s, OnlyRecorded, c.onlyRecorded) {
 				t.Errorf("the differences lack %q: %+v", c.onlyRecorded, s.TodaysRules)
-			}
-			comparison, err := r.Compare(func(*v1alpha1.Presence) error { return nil })
-			if err != nil {
-				t.Fatal(err)
-			}
-			if comparison.AsRecorded.MovedClients != 100 || comparison.WithTodaysRules == nil || comparison.Faults[0].IsMissedAnyway != (comparison.WithNewSettings.Faults == 0) ||
-				!strings.HasPrefix(comparison.Conclusion, "The new settings would have changed nothing") {
-				t.Errorf("with the same settings: %s %+v, %+v", comparison.Conclusion, comparison.AsRecorded, comparison.Faults)
 			}
 		})
 	}

@@ -2,39 +2,32 @@
 // internal/controller/core). It needs no cluster.
 //
 // Another version of Rollcall may have made the recording. So what happened comes from the recorded decisions. The
-// package also runs today's rules, those of this program, with the recorded settings or with others. It keeps their
-// results apart.
+// package also runs today's rules, those of this program, on the recorded inputs. It keeps their results apart.
 package replay
 
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"k8s.io/apimachinery/pkg/types"
-
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
-// Recording holds the inputs that a controller has recorded. It is immutable, so it can be replayed
-// repeatedly and concurrently.
+// Recording holds the inputs that a controller has recorded. It is safe for concurrent use.
 type Recording struct {
-	// initialControllerState is the state of the controller when the recording began. Each replay works on a
-	// copy.
-	initialControllerState *core.Core
-	startedAt              time.Time
-	entries                []recordingEntry
+	// decider has the state of the controller when the recording began, until buildTimeline applies the entries to
+	// it. So buildTimeline must run only once.
+	decider   *core.Core
+	startedAt time.Time
+	entries   []recordingEntry
 	// truncationNote describes the part of the recording that couldn't be read. It is empty if the whole
 	// recording was read.
 	truncationNote string
@@ -62,7 +55,7 @@ func Read(from io.Reader) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Recording{initialControllerState: lines.Core, startedAt: lines.StartedAt}
+	r := &Recording{decider: lines.Core, startedAt: lines.StartedAt}
 	r.cachedTimeline = sync.OnceValue(r.buildTimeline)
 	for e, err := range lines.Entries() {
 		var decision core.Decision
@@ -92,32 +85,13 @@ func (r *Recording) endTime() time.Time {
 	return r.entries[len(r.entries)-1].At
 }
 
-// Presences returns the newest version of each recorded Presence, by name.
-func (r *Recording) Presences() []*v1alpha1.Presence {
-	newest := map[types.NamespacedName]*v1alpha1.Presence{}
-	see := func(in core.Input) {
-		if o, ok := in.(core.ObjectUpdate); ok && o.Presence != nil && !o.Deleted {
-			newest[cluster.KeyOf(o.Presence)] = o.Presence
-		}
-	}
-	for _, in := range r.initialControllerState.StateAsInputs() {
-		see(in)
-	}
-	for _, e := range r.entries {
-		see(e.Input)
-	}
-	return slices.SortedFunc(maps.Values(newest), func(a, b *v1alpha1.Presence) int {
-		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
-	})
-}
-
 // Timeline returns what happened. The result is shared, so callers must not change it.
 func (r *Recording) Timeline() *Timeline { return r.cachedTimeline() }
 
 // buildTimeline builds two timelines, one from the recorded decisions and one from today's rules, and returns the
 // first with the differences. Both take the evidence and the objects from the same Core.
 func (r *Recording) buildTimeline() *Timeline {
-	decider, throttle, outage := r.initialControllerState.Copy(), newDecisionThrottle(r.startedAt), storeOutage{}
+	decider, throttle, outage := r.decider, newDecisionThrottle(r.startedAt), storeOutage{}
 	recorded, today, states := newTimelineBuilder(r.startedAt), newTimelineBuilder(r.startedAt), newRecordedStates()
 	recorded.recordedStates = states
 	for _, in := range decider.StateAsInputs() {

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
@@ -42,19 +41,9 @@ func TestARecordingCanBeginAtAnyTime(t *testing.T) {
 	whole := recordScenario(t, "world servers=3 nodes=5 zones=3 clients=300\n20s stop server-1 for=30s\nend 100s\n")
 	for _, after := range []time.Duration{10 * time.Second, 22 * time.Second, 40 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
-			recording := recordingAfter(t, whole, after)
-			was := readTimeline(t, recording)
-			now := replayWith(t, recording, func(s *v1alpha1.ServersSpec) { s.Overload.Recovery.Duration = 10 * time.Second })
-			if len(was.Faults) != 1 || len(now.Faults) != 1 {
-				t.Fatalf("%d and %d faults", len(was.Faults), len(now.Faults))
-			}
-			if a, b := was.Faults[0], now.Faults[0]; a.DetectionLatency().Round(time.Second) != time.Second || b.EndedAt.Sub(a.EndedAt).Round(time.Second) != 5*time.Second {
-				t.Errorf("%+v\n%+v", a, b)
-			}
-			for _, f := range failoversOf(now, "ns/server-1") {
-				if !f.Finished || f.ArrivedClients < 90 {
-					t.Errorf("%+v", f)
-				}
+			s := readTimeline(t, recordingAfter(t, whole, after))
+			if len(s.Faults) != 1 || s.Faults[0].DetectionLatency().Round(time.Second) != time.Second || s.Faults[0].EndedAt.IsZero() {
+				t.Errorf("got the faults %+v", s.Faults)
 			}
 		})
 	}

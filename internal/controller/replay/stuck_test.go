@@ -6,15 +6,11 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/fake"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
-	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 func stuckFailover() *v1alpha1.Failover {
@@ -37,19 +33,5 @@ func TestHungProcessIsAFault(t *testing.T) {
 	}
 	if action, _ := describeEffect(effect.CreateFailover{Failover: fo}); !strings.Contains(action.Description, "hung process") {
 		t.Errorf("got the action %+v", action)
-	}
-}
-
-func TestSimulatedSevererClosesOnlyStuckConnections(t *testing.T) {
-	now, fo, s := time.Unix(10_000, 0), stuckFailover(), newSevererModel()
-	fo.Status.Sever = &v1alpha1.SeverOrder{FirstWave: 100, ClientsPerSecond: 100}
-	api := &fake.APIServer{Failovers: map[types.UID]*v1alpha1.Failover{fo.UID: fo}}
-	s.adaptRecordedReports(map[record.ObservationKey]record.Observation{{Server: "shop/web-1"}: {Observation: wire.Observation{Connections: new(30)}}})
-	s.applyOrder(now, fo)
-	for i := range 3 {
-		s.closeConnections(now.Add(time.Duration(i)*time.Second), api, nil)
-	}
-	if got := *s.simulatedReport("shop/web-1").Connections; got != 23 {
-		t.Errorf("the server has %d connections, want 23", got)
 	}
 }

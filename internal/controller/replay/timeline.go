@@ -145,3 +145,6 @@ type Fault struct {
 	incarnation      string
 	clientsWereMoved bool // a Failover has moved clients off the server
 }
+
+// DetectionLatency returns how long it took to detect the failure.
+func (f *Fault) DetectionLatency() time.Duration { return f.DetectedAt.Sub(f.BeganAt) }

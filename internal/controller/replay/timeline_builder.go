@@ -2,6 +2,7 @@ package replay
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -97,6 +98,30 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	changed = t.serverStateChanges+len(t.pendingEntry.Presences)+len(t.pendingEntry.Nodes)+len(t.pendingEntry.Failovers)+len(t.pendingEntry.Actions) > 0
 	t.flush()
 	return changed
+}
+
+// addEndpointActions adds an action for each pod that leaves its Services or returns. To add each action
+// once, it tracks only one EndpointSlice per pod.
+func (t *timelineBuilder) addEndpointActions(r *assess.Result, e effect.SetOutOfService) {
+	update := func(uid types.UID, name string) {
+		slice, wasOut := t.outOfServiceSliceByPod[uid]
+		switch out := slices.Contains(e.Pods, uid); {
+		case out && !wasOut:
+			t.outOfServiceSliceByPod[uid] = e.Slice
+			t.pendingEntry.Actions = append(t.pendingEntry.Actions, serviceMembershipAction(name, false))
+		case !out && wasOut && slice == e.Slice:
+			delete(t.outOfServiceSliceByPod, uid)
+			t.pendingEntry.Actions = append(t.pendingEntry.Actions, serviceMembershipAction(name, true))
+		}
+	}
+	for i := range r.Inventory.Presences {
+		for _, pod := range r.Inventory.Presences[i].Pods {
+			update(pod.UID, pod.Name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.unselectedServers)) {
+		update(t.recordedStates.podUIDs[name], name)
+	}
 }
 
 // flush adds the present TimelineEntry to the Timeline, unless nothing has changed.

@@ -22,7 +22,7 @@ func FormatTimeline(s *replay.Timeline) string {
 		fmt.Fprintln(&b, "Today's rules, those of this plugin, decide differently. The last section says where.")
 	}
 	writeFaults(&b, s)
-	writeTimeline(&b, "What happened", s)
+	writeTimeline(&b, s)
 	writeOpinions(&b, s.TodaysRules)
 	return b.String()
 }
@@ -49,9 +49,9 @@ func writeOpinions(b *strings.Builder, all []replay.Opinion) {
 	b.WriteString(output.Table(sectionIndent, rows...))
 }
 
-func writeTimeline(b *strings.Builder, title string, s *replay.Timeline) {
+func writeTimeline(b *strings.Builder, s *replay.Timeline) {
 	if lines := timelineRows(s); len(lines) > 0 {
-		writeHeading(b, title)
+		writeHeading(b, "What happened")
 		b.WriteString(output.Table(sectionIndent, lines...))
 	}
 }

@@ -60,9 +60,6 @@ func (d *Backend) Handler() http.Handler {
 		writeJSONResponse(w, s, err)
 	})
 	mux.HandleFunc("GET /story", d.recordingHandler(func(r *replay.Recording, _ url.Values) (any, error) { return r.Timeline(), nil }))
-	mux.HandleFunc("GET /comparison", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
-		return (&report.Overrides{FieldAssignments: q["set"], PresenceName: q.Get("presence")}).ReplayAndCompare(r)
-	}))
 	mux.HandleFunc("GET /answers", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
 		return serverLatencies(r.Timeline(), q.Get("server")), nil
 	}))

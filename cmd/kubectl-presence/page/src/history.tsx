@@ -4,21 +4,19 @@ import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { get } from './api'
 import { Sign } from './parts'
 import { PastServers } from './servers'
-import { Settings } from './settings'
-import { complete, eventsOf, Player, type Comparison, type Event, type Fault, type Story } from './story'
+import { complete, eventsOf, Player, type Event, type Fault, type Story } from './story'
 import { between, many, span, split, time } from './text'
 
 export function History({ file }: { file: string }) {
-  const [recorded, setRecorded] = useState<Story>()
-  const [changed, setChanged] = useState<Comparison>()
+  const [story, setStory] = useState<Story>()
   const [fault, setFault] = useState('')
   const load = () => {
-    setRecorded(undefined)
+    setStory(undefined)
     setFault('')
-    get<Story>('story').then(s => setRecorded(complete(s)), (e: Error) => setFault(e.message))
+    get<Story>('story').then(s => setStory(complete(s)), (e: Error) => setFault(e.message))
   }
   useEffect(load, [])
-  if (!recorded) {
+  if (!story) {
     return (
       <header class="headline">
         <h1 tabIndex={-1}>{file || 'The last hour'}</h1>
@@ -26,8 +24,7 @@ export function History({ file }: { file: string }) {
       </header>
     )
   }
-  const story = changed?.story ?? recorded
-  const length = span(Date.parse(recorded.ended) - Date.parse(recorded.began))
+  const length = span(Date.parse(story.ended) - Date.parse(story.began))
   const failures = story.faults.filter(f => !f.falseAlarm)
   const alarms = story.faults.length - failures.length
   const distinct = (nodes: boolean) => new Set(failures.filter(f => !!f.node === nodes).map(f => f.about)).size
@@ -36,13 +33,10 @@ export function History({ file }: { file: string }) {
     <>
       <header class="headline">
         <h1 tabIndex={-1}>{failed || 'Nothing'} failed in {length}{alarms > 0 && `, with ${many(alarms, 'false alarm')}`}</h1>
-        {changed
-          ? <p class="notice">This didn't happen: it is a replay with other settings. <button type="button" onClick={() => setChanged(undefined)}>Show what really happened</button></p>
-          : <p>{between(recorded.began, recorded.ended)}, {file ? `from the recording ${file}.` : <>from the memory of a controller. <button type="button" onClick={load}>Refresh</button></>}</p>}
+        <p>{between(story.began, story.ended)}, {file ? `from the recording ${file}.` : <>from the memory of a controller. <button type="button" onClick={load}>Refresh</button></>}</p>
         {story.missing && <p class="notice">{story.missing}</p>}
       </header>
-      <Timeline key={String(!!changed)} story={story} />
-      <Settings recorded={recorded} changed={changed} show={setChanged} />
+      <Timeline story={story} />
     </>
   )
 }

@@ -3,7 +3,7 @@
 import type { Server } from './api'
 import { split, stop } from './text'
 
-export interface Story { began: string; ended: string; missing?: string; unsure?: string[]; moments: Moment[]; faults: Fault[] }
+export interface Story { began: string; ended: string; missing?: string; moments: Moment[]; faults: Fault[] }
 
 /** Go writes empty lists as null. */
 export const complete = (s: Story): Story => ({ ...s, moments: s.moments ?? [], faults: s.faults ?? [] })
@@ -28,11 +28,6 @@ interface Moment {
   failovers?: { name: string; server: string; state?: string; message?: string; finished?: boolean }[]
   effects?: { about: string; does: string; why?: string; error?: string }[]
 }
-
-/** What other settings would have changed. */
-export interface Comparison { answer: string; recorded: Summary; changed: Summary; story: Story }
-
-export interface Summary { faults: number; falseAlarms: number; moved: number; foundAfterSeconds: number }
 
 /** One line of what happened. */
 export interface Event { at: number; about: string; text: string; why: string; level: 'failed' | 'well' | 'idle' | 'act' }

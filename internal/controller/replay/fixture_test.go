@@ -3,8 +3,6 @@ package replay
 import (
 	"bytes"
 	"fmt"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -28,13 +26,6 @@ const (
 
 // recordHungService records a Service in the mode Advise. The second of its pods hangs for a while.
 func recordHungService(t *testing.T, hangFor time.Duration) []byte {
-	t.Helper()
-	return recordFailingProbes(t, wire.ProbeHung, hangFor)
-}
-
-// recordFailingProbes records a Service in the mode Advise. For a while, the probes of its second pod have the
-// given result. The kernels show nothing wrong.
-func recordFailingProbes(t *testing.T, failure wire.ProbeResult, failFor time.Duration) []byte {
 	t.Helper()
 	installation := v1alpha1.Installation{Namespace: "rollcall-system"}
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -114,97 +105,10 @@ func recordFailingProbes(t *testing.T, failure wire.ProbeResult, failFor time.Du
 		core.LeadershipChange{Term: 1},
 	)
 	now = now.Add(20 * time.Second)
-	observe(false, failure)
-	now = now.Add(failFor)
+	observe(false, wire.ProbeHung)
+	now = now.Add(hangFor)
 	observe(false, wire.ProbeOK)
 	now = now.Add(time.Minute)
 	observe(false, wire.ProbeOK)
 	return b.Bytes()
-}
-
-func TestSeverersMoveTheClientsOfAService(t *testing.T) {
-	for _, c := range []struct {
-		hangs time.Duration
-		want  string
-	}{
-		{time.Minute, "Yes: the new settings would have moved 100 clients off failed servers"},
-		{3 * time.Second, "No: the new settings would have moved 100 clients because of false alarms"},
-	} {
-		t.Run(c.hangs.String(), func(t *testing.T) {
-			recording := recordHungService(t, c.hangs)
-			changed := replayWith(t, recording, func(s *v1alpha1.ServersSpec) {
-				s.Failover.Mode, s.Failover.Sever.After = v1alpha1.ModeAutomatic, &metav1.Duration{}
-			})
-			if got := compareTimelines(replayWith(t, recording, func(*v1alpha1.ServersSpec) {}), changed).Conclusion; !strings.HasPrefix(got, c.want) {
-				t.Error(got)
-			}
-			if all := failoversOf(changed, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonMoved || all[0].ArrivedClients != connectionsPerPod {
-				t.Errorf("%+v", all)
-			}
-			last := map[string]int{}
-			for _, m := range changed.Entries {
-				for _, s := range m.Servers {
-					last[s.Name] = s.Clients
-				}
-			}
-			if last["shop/web-1"] != 0 || last["shop/web-0"]+last["shop/web-2"] != podCount*connectionsPerPod {
-				t.Errorf("at the end, the servers have %v", last)
-			}
-		})
-	}
-}
-
-func TestAPauseTakesAPodOutOfServiceAndClosesNothing(t *testing.T) {
-	changed := replayWith(t, recordHungService(t, 2*time.Second), func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
-	if all := failoversOf(changed, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonRecovered || all[0].DepartedClients != 0 {
-		t.Errorf("%+v", all)
-	}
-	var did []string
-	for _, m := range changed.Entries {
-		for _, e := range m.Actions {
-			if e.Subject == "shop/web-1" && strings.HasSuffix(e.Description, "its Services") {
-				did = append(did, e.Description)
-			}
-		}
-	}
-	if !slices.Equal(did, []string{"takes the pod out of its Services", "puts the pod back into its Services"}) {
-		t.Errorf("the controller %q", did)
-	}
-}
-
-func TestReplayWithOtherSettingsIsAlwaysLeader(t *testing.T) {
-	var lost bytes.Buffer
-	if err := core.NewRecorder(&lost).WriteInput(time.Date(2030, 1, 1, 12, 0, 10, 0, time.UTC), core.LeadershipChange{}); err != nil {
-		t.Fatal(err)
-	}
-	before, hangs, found := bytes.Cut(recordHungService(t, time.Minute), []byte(`{"at":"2030-01-01T12:00:20Z"`))
-	if !found {
-		t.Fatal("the recording has no line for the time at which the server hangs")
-	}
-	recording := slices.Concat(before, lost.Bytes(), []byte(`{"at":"2030-01-01T12:00:20Z"`), hangs)
-	changed := replayWith(t, recording, func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
-	if all := failoversOf(changed, "shop/web-1"); len(all) != 1 || all[0].ArrivedClients != connectionsPerPod {
-		t.Errorf("after another controller leads: %+v", all)
-	}
-}
-
-func TestReplayIsUnsureIfConnectionsWereClosed(t *testing.T) {
-	b := bytes.NewBuffer(recordHungService(t, time.Minute))
-	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-1-x"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}}
-	fo.Status.Severed = &v1alpha1.Severed{Connections: 7}
-	if err := core.NewRecorder(b).WriteInput(time.Date(2030, 1, 1, 13, 0, 0, 0, time.UTC), core.ObjectUpdate{Failover: fo}); err != nil {
-		t.Fatal(err)
-	}
-	if s := replayWith(t, b.Bytes(), func(*v1alpha1.ServersSpec) {}); len(s.Caveats) != 1 || !strings.Contains(s.Caveats[0], "shop/web") {
-		t.Errorf("the replay is unsure about %q", s.Caveats)
-	}
-}
-
-func TestRejectedProbesMoveNoClientsOfAListeningServer(t *testing.T) {
-	changed := replayWith(t, recordFailingProbes(t, wire.ProbeRefused, time.Minute), func(s *v1alpha1.ServersSpec) {
-		s.Failover.Mode, s.Failover.Restart = v1alpha1.ModeAutomatic, &v1alpha1.RestartPolicy{After: metav1.Duration{Duration: 10 * time.Second}}
-	})
-	if all := failoversOf(changed, "shop/web-1"); len(all) > 0 || len(changed.Faults) > 0 {
-		t.Errorf("got the Failovers %+v and the faults %+v, want none", all, changed.Faults)
-	}
 }
