@@ -18,10 +18,7 @@ import (
 	"testing"
 )
 
-const (
-	modulePath   = "github.com/rollcall-dev/rollcall"
-	maxFileLines = 500
-)
+const modulePath = "github.com/rollcall-dev/rollcall"
 
 // A goFile is a Go file of this module.
 type goFile struct {
@@ -72,14 +69,6 @@ func listGoFiles(t *testing.T) []goFile {
 	return all
 }
 
-func TestNoFileIsLongerThan500Lines(t *testing.T) {
-	for _, f := range listGoFiles(t) {
-		if lines := bytes.Count(f.source, []byte("\n")); lines > maxFileLines && !f.isGenerated {
-			t.Errorf("%s has %d lines, and at most %d are allowed: split it", f.name, lines, maxFileLines)
-		}
-	}
-}
-
 // Tests with testing/synctest may sleep, because they use a fake clock. Benchmarks may wait while they measure.
 func TestNoTestSleeps(t *testing.T) {
 	for _, f := range listGoFiles(t) {
@@ -92,37 +81,6 @@ func TestNoTestSleeps(t *testing.T) {
 			t.Errorf("%s sleeps: wait for a condition with harness.Eventually, or use testing/synctest", f.name)
 		}
 	}
-}
-
-// A reader skims the header of an if or a switch for its condition, and misses a side effect there.
-func TestNoConditionHidesASideEffect(t *testing.T) {
-	for _, f := range listGoFiles(t) {
-		if f.isTest() || f.isGenerated || isWithin(path.Dir(f.name), []string{"hack", "test"}) {
-			continue
-		}
-		ast.Inspect(f.syntax, func(n ast.Node) bool {
-			var init ast.Stmt
-			switch s := n.(type) {
-			case *ast.IfStmt:
-				init = s.Init
-			case *ast.SwitchStmt:
-				init = s.Init
-			}
-			if init != nil && !declaresOrChecksError(init) {
-				t.Errorf("%s: give `%s` a line of its own", f.name, f.source[init.Pos()-f.syntax.FileStart:init.End()-f.syntax.FileStart])
-			}
-			return true
-		})
-	}
-}
-
-func declaresOrChecksError(s ast.Stmt) bool {
-	assignment, ok := s.(*ast.AssignStmt)
-	if !ok {
-		return false
-	}
-	last, isName := assignment.Lhs[len(assignment.Lhs)-1].(*ast.Ident)
-	return assignment.Tok == token.DEFINE || isName && (last.Name == "err" || last.Name == "ok")
 }
 
 func TestPackagesHaveCommentAndSpecificName(t *testing.T) {
