@@ -71,13 +71,6 @@ func TestFilesInWindowsEncodingsAreRead(t *testing.T) {
 			keys, err := readGossipKeys(path)
 			return strings.TrimSpace(keys.Format()), err
 		}, key},
-		{"a scenario", "# A quiet day\nworld servers=2\nend 10s\n", func(path string) (string, error) {
-			sc, err := readScenario(path)
-			if err != nil {
-				return "", err
-			}
-			return sc.Title, nil
-		}, "A quiet day"},
 		{"a certificate", pem(cert), func(path string) (string, error) {
 			_, err := certificate.NewReloader(certificate.Config{CertFile: path, KeyFile: private, CAFile: path})
 			return "", err

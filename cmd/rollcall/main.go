@@ -102,8 +102,6 @@ func rootCommand(environ []string) *cobra.Command {
 	for _, c := range []*cobra.Command{checkCommand(), checkPodCommand(), smokeTestCommand(), simulateClientsCommand()} {
 		add(testGroup, c, components...)
 	}
-	simulate := simulateCommand()
-	simulate.GroupID = testGroup
-	root.AddCommand(simulate, version.Command())
+	root.AddCommand(version.Command())
 	return root
 }

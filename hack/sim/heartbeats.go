@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -44,7 +43,7 @@ func runHeartbeats(o options) error {
 	fmt.Fprintf(&b, "\nWrong decisions in all %d scenarios: %.0f.\n", len(results), wrongDecisions)
 	err = o.publish("sim-heartbeats", b.String())
 	if err == nil && o.write {
-		err = writePlot(o.seed)
+		err = writeDocsPlot(o.seed)
 	}
 	if err == nil && unexpectedMisses > 0 {
 		err = fmt.Errorf("%d figures aren't within their limits", unexpectedMisses)
@@ -76,14 +75,10 @@ func runScenarios(names []string, seed uint64) ([]*heartbeats.Result, error) {
 	return results, nil
 }
 
-func writePlot(seed uint64) error {
+func writeDocsPlot(seed uint64) error {
 	sc, err := heartbeats.BuiltinScenario("stop")
 	if err != nil {
 		return err
 	}
-	f, err := os.Create(plotPath)
-	if err != nil {
-		return err
-	}
-	return errors.Join(heartbeats.PlotScenario(sc, seed).WriteSVG(f), f.Close())
+	return writePlot(plotPath, heartbeats.PlotScenario(sc, seed))
 }

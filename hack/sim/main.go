@@ -1,6 +1,7 @@
 // Command sim runs the simulators, and prints their tables.
 //
 //	sim [-only NAMES]    the scenarios with heartbeat servers (internal/sim/heartbeats)
+//	sim -scenario FILE   one such scenario, with its events. FILE can also be the name of a built-in one
 //	sim -worlds N        random worlds with an ordinary Service, each beside a twin (internal/sim/services)
 //	sim -seed N -v       one of these worlds, with its timeline
 //	sim -scene NAME -v   a scene from the real cluster. The scene "all" is a table of all
@@ -28,6 +29,7 @@ import (
 type options struct {
 	seed                                uint64
 	only, scene, family                 string
+	scenario, plotFile                  string
 	worlds                              int
 	plain, onSlowAnswers, handover      bool
 	list                                bool
@@ -38,6 +40,8 @@ func main() {
 	var o options
 	flag.Uint64Var(&o.seed, "seed", 1, "`seed` for all random decisions")
 	flag.StringVar(&o.only, "only", "", "run only these `scenarios` with heartbeat servers, separated by commas")
+	flag.StringVar(&o.scenario, "scenario", "", "run the scenario with heartbeat servers in this `file`, or the built-in one with this name, and print its events")
+	flag.StringVar(&o.plotFile, "plot", "", "with -scenario, draw the first run as this SVG `file`")
 	flag.IntVar(&o.worlds, "worlds", 0, "compare this `number` of random worlds with their twins, from -seed on")
 	flag.StringVar(&o.family, "family", defaultFamily, "draw the random worlds from the family with this `name`: "+familyNames())
 	flag.BoolVar(&o.plain, "plain", false, "give the worlds a plain Presence in place of the label")
@@ -58,18 +62,22 @@ func main() {
 
 func run(o options) error {
 	modes := map[bool]int{}
-	for _, isChosen := range []bool{o.only != "", o.worlds != 0, o.rebalance, o.verbose && o.worlds == 0 || o.scene != ""} {
+	for _, isChosen := range []bool{o.only != "", o.scenario != "", o.worlds != 0, o.rebalance, o.verbose && o.worlds == 0 || o.scene != ""} {
 		modes[isChosen]++
 	}
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q: see -help", flag.Arg(0))
 	case modes[true] > 1:
-		return errors.New("choose one of -only, -worlds, -rebalance, and -v or -scene")
+		return errors.New("choose one of -only, -scenario, -worlds, -rebalance, and -v or -scene")
+	case o.plotFile != "" && o.scenario == "":
+		return errors.New("-plot needs -scenario")
 	case families[o.family] == nil:
 		return fmt.Errorf("there is no family %q. Choose one of: %s", o.family, familyNames())
-	case o.write && (o.family != defaultFamily || o.hasPlainPresence() || o.only != "" || o.verbose && o.worlds == 0 || o.scene != ""):
-		return errors.New("-write needs a whole table: leave out -only, -family, -plain, -on-slow-answers, -handover, -scene and -v")
+	case o.write && (o.family != defaultFamily || o.hasPlainPresence() || o.only != "" || o.scenario != "" || o.verbose && o.worlds == 0 || o.scene != ""):
+		return errors.New("-write needs a whole table: leave out -only, -scenario, -family, -plain, -on-slow-answers, -handover, -scene and -v")
+	case o.scenario != "":
+		return showScenario(o)
 	case o.slowPods:
 		return runSlowPods(o)
 	case o.rebalance:
