@@ -45,7 +45,7 @@ build: ## Build bin/rollcall and bin/kubectl-presence.
 demo: ## Run Rollcall on this machine: a server hangs, and its clients move. ARGS=--once ends by itself.
 	@# exec, so that the demo itself receives Ctrl-C and cleans up.
 	@dir=$$($(ASSETS)) && \
-		hack/build "Rollcall and its demo" -o $(BIN)/ ./cmd/... ./hack/demo && \
+		hack/build "Rollcall and its demo" -o $(BIN)/ ./cmd/... ./hack/demo ./test/crowd && \
 		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/demo $(ARGS)
 
 .PHONY: assets

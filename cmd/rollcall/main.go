@@ -88,7 +88,7 @@ func rootCommand(environ []string) *cobra.Command {
 		&cobra.Group{ID: adminGroup, Title: "For administrators, in a pod of Rollcall:"},
 		&cobra.Group{ID: componentGroup, Title: "The parts of Rollcall, which the Helm chart runs:"},
 		&cobra.Group{ID: chartGroup, Title: "Jobs and init containers of the Helm chart:"},
-		&cobra.Group{ID: testGroup, Title: "For tests and demonstrations:"},
+		&cobra.Group{ID: testGroup, Title: "Tests of an installation:"},
 	)
 	components := []*cobra.Command{add(componentGroup, serverCommand()), add(componentGroup, agentCommand()), add(componentGroup, severCommand()), add(componentGroup, controllerCommand())}
 	// Administrators run these commands with kubectl exec in Rollcall's pods. The commands must therefore
@@ -99,7 +99,7 @@ func rootCommand(environ []string) *cobra.Command {
 	for _, c := range []*cobra.Command{certificatesCommand(), etcdCommand(), uninstallCommand()} {
 		add(chartGroup, c, components...)
 	}
-	for _, c := range []*cobra.Command{checkCommand(), checkPodCommand(), smokeTestCommand(), simulateClientsCommand()} {
+	for _, c := range []*cobra.Command{checkCommand(), checkPodCommand(), smokeTestCommand()} {
 		add(testGroup, c, components...)
 	}
 	root.AddCommand(version.Command())

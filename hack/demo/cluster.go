@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -44,7 +42,7 @@ func startDemoCluster(ctx context.Context, o options) (*demoCluster, error) {
 	var err error
 	w.Installation, err = installation.Start(ctx, installation.Config{
 		Servers: serverCount, Agents: agentCount, Controllers: controllerCount, MaxSessionsPerServer: 3 * o.clientCount,
-		ClientsSpec: v1alpha1.ClientsSpec{}, BinaryPath: o.binaryPath,
+		ClientsSpec: v1alpha1.ClientsSpec{}, BinaryPath: o.binaryPath, CrowdPath: o.crowdPath,
 		OnStartupStep: func(what string) { w.printSetupStep("%s", what) },
 		OnWaiting:     func(what string) { w.timeline.printEvent(time.Now(), "…", "waiting for %s", what) },
 	})
@@ -83,6 +81,5 @@ func (w *demoCluster) startSimulatedClients() error {
 	}
 	defer write.Close()
 	go w.clients.readEvents(read)
-	return w.Spawn("crowd", write, "crowd", "--count", strconv.Itoa(w.options.clientCount), "--presence", appNamespace+"/"+appPresence,
-		"--servers", strings.Join(w.ServerAddresses(), ","), "--token-file", w.ClientTokenFile(), "--interval", "5s", "--ack-timeout", "1s")
+	return w.StartCrowd(w.options.clientCount, write, "-interval", "5s", "-ack-timeout", "1s")
 }

@@ -16,10 +16,10 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 	if faults := checkPrerequisites(); len(faults) > 0 {
 		t.Fatal(faults)
 	}
-	binary := harness.BuildLikeTest(t, "cmd/rollcall")
+	binary, crowd := harness.BuildLikeTest(t, "cmd/rollcall"), harness.BuildLikeTest(t, "test/crowd")
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
-	o := options{exitWhenDone: true, clientCount: 60, binaryPath: binary, minStepTimeout: 3 * time.Minute}
+	o := options{exitWhenDone: true, clientCount: 60, binaryPath: binary, crowdPath: crowd, minStepTimeout: 3 * time.Minute}
 	w, err := startDemoCluster(ctx, o)
 	if err != nil {
 		t.Fatal(err)

@@ -25,6 +25,7 @@ type options struct {
 	withoutController bool
 	recordingPath     string // file to which the controller's recording is saved; empty to save none
 	binaryPath        string // path of the rollcall binary; empty means bin/rollcall
+	crowdPath         string // path of the program that runs the clients; empty means bin/crowd
 	// minStepTimeout is a lower bound on the timeout of each step of the demo.
 	minStepTimeout time.Duration
 }

@@ -89,12 +89,10 @@ func (e *env) dialWatcher() *client.Client {
 
 // startCrowd starts a process with clients of the Go SDK.
 func (e *env) startCrowd(prefix string, count, misses int) *process.Process {
-	cmd := exec.Command(*clientsBinary, append([]string{
-		"crowd", "--prefix", prefix, "--count", strconv.Itoa(count), "--misses", strconv.Itoa(misses), "--interval", interval.String(), "--log-level", "warn",
-		"--presence", presence, "--servers", strings.Join(e.ServerAddresses(), ","), "--token-file", e.ClientTokenFile(),
-	}, e.tlsArgs("")...)...)
-	// rollcall rejects variables that are meant for other programs, such as ROLLCALL_LAB.
-	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "ROLLCALL_") })
+	cmd := exec.Command(*clientsBinary,
+		"-prefix", prefix, "-count", strconv.Itoa(count), "-misses", strconv.Itoa(misses), "-interval", interval.String(),
+		"-presence", presence, "-servers", strings.Join(e.ServerAddresses(), ","), "-token-file", e.ClientTokenFile(),
+		"-tls-ca", e.caFile, "-tls-server-name", "rollcall")
 	cmd.Stdout, cmd.Stderr = e.tracker.crowdOutput(e.t), os.Stderr
 	p, err := e.crowds.Start(cmd)
 	e.must(err)

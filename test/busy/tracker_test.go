@@ -109,7 +109,7 @@ func runUntilCleanup(t *testing.T, f func()) {
 	t.Cleanup(wg.Wait)
 }
 
-// crowdOutput returns a writer for the events that `rollcall crowd` prints.
+// crowdOutput returns a writer for the events that the program test/crowd prints.
 func (k *tracker) crowdOutput(t *testing.T) io.Writer {
 	r, w := io.Pipe()
 	t.Cleanup(func() { r.Close() })

@@ -152,16 +152,17 @@ type clientPod struct {
 // serversServiceAddress is the address of the Service that clients connect to first.
 const serversServiceAddress = releaseName + "." + rollcallNamespace + ".svc.cluster.local:8883"
 
-func sdkPod(name, image string, count int) clientPod {
+// sdkPod returns a pod with clients of the Go SDK.
+func sdkPod(name string, count int) clientPod {
 	args, err := json.Marshal([]string{
-		"crowd", fmt.Sprintf("--count=%d", count), "--prefix=" + name, "--presence=" + clientsNamespace + "/" + clientsPresence,
-		"--servers=" + serversServiceAddress, "--tls", "--tls-ca=/etc/rollcall/tls/ca.crt", "--token-file=/var/run/rollcall/token",
+		fmt.Sprintf("--count=%d", count), "--prefix=" + name, "--presence=" + clientsNamespace + "/" + clientsPresence,
+		"--servers=" + serversServiceAddress, "--tls-ca=/etc/rollcall/tls/ca.crt", "--token-file=/var/run/rollcall/token",
 		fmt.Sprintf("--interval=%ds", sdkIntervalSeconds), "--start-rate=200",
 	})
 	if err != nil {
 		panic(err) // encoding strings as JSON can't fail
 	}
-	return clientPod{Count: count, Name: name, Image: image, Args: string(args)}
+	return clientPod{Count: count, Name: name, Image: *crowdImage, Args: string(args)}
 }
 
 // mosquittoPod returns a pod of mosquitto_sub clients. The keepalive is in seconds.

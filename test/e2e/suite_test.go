@@ -54,6 +54,9 @@ func TestFaults(t *testing.T) {
 // startClientsAndWatchers starts the clients, and starts to record what happens in the cluster.
 func (env *testEnv) startClientsAndWatchers(t *testing.T) {
 	t.Helper()
+	if *crowdImage == "" {
+		t.Fatal("-crowd must name an image that the cluster can pull, with the program of test/crowd as its entry point")
+	}
 	watchCtx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	t.Cleanup(stop)
 	env.timeline = startTimeline(watchCtx, env)
@@ -67,7 +70,7 @@ func (env *testEnv) startClientsAndWatchers(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(env.sessions.close) // Close the session watcher before the clients stop, because then they go offline.
-	pods := []clientPod{sdkPod(sdkPodName, env.installedImage(t), sdkClientCount), mosquittoPod(mosquittoPodName, mosquittoClientCount, mosquittoKeepAliveSeconds)}
+	pods := []clientPod{sdkPod(sdkPodName, sdkClientCount), mosquittoPod(mosquittoPodName, mosquittoClientCount, mosquittoKeepAliveSeconds)}
 	if *serviceImage != "" {
 		pods = append(pods, idlePod())
 	}

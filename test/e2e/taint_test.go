@@ -16,7 +16,7 @@ import (
 )
 
 // Evictees are ordinary pods with the default tolerations, which the taint must evict. They use Rollcall's
-// image, because every node has it, and run a client without a server.
+// image, because every node has it, and run the server of `rollcall check`, without a client.
 const evicteeDeployment, evicteeReplicas = "lodgers", 4
 
 var evicteeTemplate = template.Must(template.New("lodgers").Parse(`
@@ -38,7 +38,7 @@ spec:
         - name: lodger
           image: {{.Image}}
           imagePullPolicy: IfNotPresent
-          args: [crowd, --count=1, --presence=im/apps, "--servers=localhost:1"]
+          args: [check-pod]
 `))
 
 // testNodeTainted powers off a node. Rollcall must taint it, so that its pods are replaced on other nodes.

@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -33,8 +32,11 @@ func TestProgramsForARM64MoveTheClientsOfAHungServer(t *testing.T) {
 	requireNoError(t, w.Build(ctx, "kubectl-presence", "linux/arm64", plugin))
 	plugin = w.emulate(t, plugin, "arm64")
 	w.checkVersion(t, w.run(t, plugin, "version"))
+	crowd := filepath.Join(w.dir, "crowd")
+	w.run(t, "env", "GOARCH=arm64", "hack/build", "crowd for arm64", "-o", crowd, "./test/crowd")
+	crowd = w.emulate(t, crowd, "arm64")
 
-	inst, err := installation.Start(ctx, installation.Config{Servers: 3, Agents: 3, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: rollcall})
+	inst, err := installation.Start(ctx, installation.Config{Servers: 3, Agents: 3, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: rollcall, CrowdPath: crowd})
 	t.Cleanup(inst.Close)
 	must := func(err error) {
 		t.Helper()
@@ -44,8 +46,7 @@ func TestProgramsForARM64MoveTheClientsOfAHungServer(t *testing.T) {
 	}
 	must(err)
 	startMosquitto(t, inst)
-	must(inst.Spawn("crowd", nil, "crowd", "--count", strconv.Itoa(sdkClients), "--presence", clientsPresence,
-		"--servers", strings.Join(inst.ServerAddresses(), ","), "--token-file", inst.ClientTokenFile(), "--interval", "5s"))
+	must(inst.StartCrowd(sdkClients, nil, "-interval", "5s"))
 	must(inst.WaitFor(ctx, "all clients to be connected", waitTimeout, func() bool { return inst.ClientCount(ctx) == sdkClients+1 }))
 
 	hung := installation.ServerName(1)

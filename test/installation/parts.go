@@ -2,6 +2,7 @@ package installation
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -152,6 +153,17 @@ func (w *Installation) StartController(i int) error {
 
 func (w *Installation) controllerHTTPAddress(i int) string {
 	return fmt.Sprintf("%s:%d", w.network.controllerIP(i), w.network.httpPort)
+}
+
+// StartCrowd starts clients of the Go SDK in one process, with further flags of test/crowd. It writes their events to
+// stdout, or else to its log.
+func (w *Installation) StartCrowd(count int, stdout io.Writer, flags ...string) error {
+	binary := cmp.Or(w.cfg.CrowdPath, filepath.Join(w.repoRoot, "bin", "crowd"))
+	args := []string{
+		"-count", strconv.Itoa(count), "-presence", AppNamespace + "/" + AppPresence,
+		"-servers", strings.Join(w.ServerAddresses(), ","), "-token-file", w.ClientTokenFile(),
+	}
+	return w.spawn("crowd", stdout, exec.Command(binary, append(args, flags...)...))
 }
 
 // Spawn starts the rollcall binary with args as a component with the given name. The component logs to a

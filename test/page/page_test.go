@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -88,11 +87,13 @@ func TestAPersonDrainsAServer(t *testing.T) {
 	}
 	p, ctx := newBrowserSession(t), t.Context()
 	plugin := harness.Build(t, "cmd/kubectl-presence")
-	inst, err := installation.Start(ctx, installation.Config{Servers: serverCount, Agents: 4, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: harness.Build(t, "cmd/rollcall")})
+	inst, err := installation.Start(ctx, installation.Config{
+		Servers: serverCount, Agents: 4, Controllers: 1, MaxSessionsPerServer: 1000,
+		BinaryPath: harness.Build(t, "cmd/rollcall"), CrowdPath: harness.Build(t, "test/crowd"),
+	})
 	t.Cleanup(inst.Close)
 	if err == nil {
-		err = inst.Spawn("crowd", nil, "crowd", "--count", strconv.Itoa(clientCount), "--presence", installation.AppNamespace+"/"+installation.AppPresence,
-			"--servers", strings.Join(inst.ServerAddresses(), ","), "--token-file", inst.ClientTokenFile(), "--interval", "5s", "--ack-timeout", "5s")
+		err = inst.StartCrowd(clientCount, nil, "-interval", "5s", "-ack-timeout", "5s")
 	}
 	if err == nil {
 		err = inst.WaitFor(ctx, "the clients to connect", waitTimeout, func() bool { return inst.ClientCount(ctx) == clientCount })

@@ -36,7 +36,7 @@ var exceptions = []exception{
 	forNoStep(`^test/(busy|chart|clients|cost|databases|engines|failstatic|fewnodes|harness|history|image|installation|monitoring|page|release|rules|servers|versions|watched)/`),
 	forNoStep(`^internal/testsize/|^test/controlplane/[^/]+$|^test/e2e/(soak|programs/soak|steps)/`),
 
-	onlyFor(`^test/e2e/capture/`, "docs", "guides", "heartbeats"),
+	onlyFor(`^test/e2e/capture/|^test/crowd/`, "docs", "guides", "heartbeats"),
 	onlyFor(`^test/e2e/cases/|^hack/released/|^test/released/`, "cilium", "cases"),
 }
 
