@@ -30,7 +30,7 @@ func (o *authOptions) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.jwtIssuerNames, "jwt-issuer", nil, "accept tokens with this `issuer` (iss), for clients outside the cluster. In RBAC, the client is the User jwt:NAME. "+
 		"If the issuer has several names, list all of them, comma separated")
 	f.StringVar(&o.jwtIssuer.Audience, "jwt-audience", "", "required `audience` (aud) of the tokens of --jwt-issuer")
-	f.StringVar(&o.jwtIssuer.Keys, "jwt-keys", "", "`file` or https URL with the public keys of --jwt-issuer, as JWKS or PEM; empty: use the URL in the issuer's discovery document")
+	f.StringVar(&o.jwtIssuer.Keys, "jwt-keys", "", "`file` or https URL with the public keys of --jwt-issuer, as a JWKS; empty: use the URL in the issuer's discovery document")
 	f.StringVar(&o.jwtIssuer.Claim, "jwt-claim", "sub", "`claim` with the client's name. A dot separates the names of nested claims")
 	f.StringVar(&o.jwtIssuer.Groups, "jwt-groups-claim", "", "`claim` with the client's groups. In RBAC, they are the Groups jwt:GROUP; empty: no groups")
 }

@@ -24,8 +24,7 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// The tokens come from an identity provider outside the cluster. The file with its keys begins
-// with a byte-order mark, as Notepad writes it.
+// The tokens come from an identity provider outside the cluster.
 func TestClientIDMustMatchExternalToken(t *testing.T) {
 	t.Parallel()
 	cluster := startCluster(t)
@@ -33,7 +32,7 @@ func TestClientIDMustMatchExternalToken(t *testing.T) {
 	set, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{newSigner(t, "0").publicKey(), s.publicKey()}})
 	cluster.mustSucceed(err)
 	file := filepath.Join(t.TempDir(), "jwks.json")
-	cluster.mustSucceed(os.WriteFile(file, append([]byte("\ufeff"), set...), 0o600))
+	cluster.mustSucceed(os.WriteFile(file, set, 0o600))
 	config, err := cluster.controlPlane.RESTConfig("rollcall-server")
 	cluster.mustSucceed(err)
 	outside, err := New(Config{

@@ -97,7 +97,7 @@ type Issuer struct {
 	// Also lists other values of the issuer claim (iss) to accept. Tokens with these values are verified with
 	// the same keys.
 	Also []string
-	// Keys is the file or https URL of the issuer's public keys, as JWKS or PEM. If Keys is empty, the URL
+	// Keys is the file or https URL of the issuer's public keys, as a JWKS. If Keys is empty, the URL
 	// comes from the issuer's discovery document, and Name must be an https URL.
 	Keys string
 	// Claim names the token claim that holds the user name, "sub" by default. Groups optionally names the

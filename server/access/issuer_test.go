@@ -1,80 +1,68 @@
 package access
 
 import (
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
-	"golang.org/x/text/encoding/unicode"
 
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// encodeKeys returns public keys in several formats that people use.
-func encodeKeys(t *testing.T, public ...jose.JSONWebKey) map[string][]byte {
-	t.Helper()
-	set, err := json.Marshal(jose.JSONWebKeySet{Keys: public})
-	if err != nil {
-		t.Fatal(err)
-	}
-	wide, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().Bytes(set)
-	if err != nil {
-		t.Fatal(err)
-	}
-	one, err := json.Marshal(public[len(public)-1])
-	if err != nil {
-		t.Fatal(err)
-	}
-	var blocks []byte
-	for _, key := range public {
-		der, err := x509.MarshalPKIXPublicKey(key.Key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		blocks = append(blocks, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})...)
-	}
-	return map[string][]byte{
-		"a JWKS": set, "a JWKS with a byte-order mark": append([]byte("\ufeff"), set...), "a JWKS in UTF-16": wide,
-		"a single JWK": one, "PEM": blocks, "PEM with a byte-order mark": append([]byte("\ufeff"), blocks...),
-	}
-}
-
-func TestIssuerKeysAreReadInCommonFormats(t *testing.T) {
+func TestIssuerKeysAreReadFromAFile(t *testing.T) {
 	old, s := newSigner(t, "old"), newSigner(t, "new")
 	nameless := s.publicKey()
 	nameless.KeyID = ""
-	for _, public := range [][]jose.JSONWebKey{{old.publicKey(), s.publicKey()}, {old.publicKey(), nameless}} {
-		for name, text := range encodeKeys(t, public...) {
-			t.Run(name, func(t *testing.T) {
-				file := filepath.Join(t.TempDir(), "keys")
-				if err := os.WriteFile(file, text, 0o600); err != nil {
-					t.Fatal(err)
-				}
-				a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) })
-				config := Issuer{Name: "https://login.example.org/", Audience: "fleet", Keys: file}
-				if err := config.validate(); err != nil {
-					t.Fatal(err)
-				}
-				a.issuers = []*tokenIssuer{a.newExternalIssuer(config)}
-				if err := a.issuers[0].keys.refresh(t.Context()); err != nil {
-					t.Fatal(err)
-				}
-				token := s.sign(t, claims{"iss": "https://login.example.org/", "aud": []string{"fleet", "other"}, "exp": testUnixTime + 60, "sub": "car-1"})
-				if _, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(token)}); err != nil {
-					t.Error(err)
-				}
-			})
-		}
+	for name, keys := range map[string][]any{
+		"keys with IDs":                   {old.publicKey(), s.publicKey()},
+		"a key without an ID":             {old.publicKey(), nameless},
+		"beside a key of an unknown type": {map[string]string{"kty": "future"}, s.publicKey()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			text, err := json.Marshal(map[string]any{"keys": keys})
+			if err != nil {
+				t.Fatal(err)
+			}
+			file := filepath.Join(t.TempDir(), "keys")
+			if err := os.WriteFile(file, text, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) })
+			config := Issuer{Name: "https://login.example.org/", Audience: "fleet", Keys: file}
+			if err := config.validate(); err != nil {
+				t.Fatal(err)
+			}
+			a.issuers = []*tokenIssuer{a.newExternalIssuer(config)}
+			if err := a.issuers[0].keys.refresh(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			token := s.sign(t, claims{"iss": "https://login.example.org/", "aud": []string{"fleet", "other"}, "exp": testUnixTime + 60, "sub": "car-1"})
+			if _, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(token)}); err != nil {
+				t.Error(err)
+			}
+		})
 	}
-	if _, err := parseKeys([]byte("-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n")); err == nil {
-		t.Error("a private key is accepted as a public one")
+}
+
+func TestKeysInOtherFormatsAreRefused(t *testing.T) {
+	key, err := json.Marshal(newSigner(t, "k").publicKey())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{
+		"a single JWK":      string(key),
+		"PEM":               "-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n",
+		"a byte-order mark": "\ufeff" + `{"keys": [` + string(key) + "]}",
+	} {
+		if _, err := parseKeys([]byte(text)); err == nil || !strings.Contains(err.Error(), "must be a JWKS") {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
 

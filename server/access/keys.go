@@ -1,11 +1,8 @@
 package access
 
 import (
-	"bytes"
 	"context"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,7 +13,6 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -204,26 +200,14 @@ func (k *keyCache) awaitFetch(ctx context.Context, fetchDone <-chan struct{}) bo
 	}
 }
 
-// parseKeys reads a JWKS or a single JWK (RFC 7517), or public keys and certificates in PEM. It
-// ignores private keys and those that aren't for signatures.
+// parseKeys reads a JWKS (RFC 7517). It ignores private keys and those that aren't for signatures.
 func parseKeys(raw []byte) ([]jose.JSONWebKey, error) {
-	raw, err := plaintext.Decode(raw)
-	if err != nil {
-		return nil, err
-	}
-	if bytes.Contains(raw, []byte("-----BEGIN ")) {
-		return parsePEM(raw)
-	}
 	// Parse each key separately, so that a key of an unknown type doesn't invalidate the whole set.
 	var set struct {
-		Keys    []json.RawMessage `json:"keys"`
-		KeyType string            `json:"kty"`
+		Keys []json.RawMessage `json:"keys"`
 	}
 	if err := json.Unmarshal(raw, &set); err != nil {
-		return nil, fmt.Errorf("neither a JWKS nor keys in PEM: %w", err)
-	}
-	if set.KeyType != "" {
-		set.Keys = append(set.Keys, raw)
+		return nil, fmt.Errorf("the keys must be a JWKS, in UTF-8 without a byte-order mark: %w", err)
 	}
 	var usable []jose.JSONWebKey
 	for _, rawKey := range set.Keys {
@@ -233,37 +217,7 @@ func parseKeys(raw []byte) ([]jose.JSONWebKey, error) {
 		}
 	}
 	if len(usable) == 0 {
-		return nil, errors.New("the JWKS contains no public key for signatures")
-	}
-	return usable, nil
-}
-
-// parsePEM reads public keys in the format of kube-apiserver's --service-account-key-file.
-func parsePEM(raw []byte) ([]jose.JSONWebKey, error) {
-	var usable []jose.JSONWebKey
-	for block, rest := pem.Decode(raw); block != nil; block, rest = pem.Decode(rest) {
-		var key any
-		var err error
-		switch block.Type {
-		case "PUBLIC KEY":
-			key, err = x509.ParsePKIXPublicKey(block.Bytes)
-		case "RSA PUBLIC KEY":
-			key, err = x509.ParsePKCS1PublicKey(block.Bytes)
-		case "CERTIFICATE":
-			var c *x509.Certificate
-			if c, err = x509.ParseCertificate(block.Bytes); err == nil {
-				key = c.PublicKey
-			}
-		default:
-			err = errors.New("write the public key, not the private one")
-		}
-		if err != nil {
-			return nil, fmt.Errorf("block %q: %w", block.Type, err)
-		}
-		usable = append(usable, jose.JSONWebKey{Key: key})
-	}
-	if len(usable) == 0 {
-		return nil, errors.New("no PEM block can be read: copy the file again, with its BEGIN and END lines")
+		return nil, errors.New(`the keys must be a JWKS with a public key for signatures in its list "keys"`)
 	}
 	return usable, nil
 }
