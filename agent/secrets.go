@@ -18,7 +18,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -222,11 +221,7 @@ func headersFromSecretData(data map[string][]byte) (http.Header, error) {
 	}
 	headers := http.Header{}
 	for _, key := range slices.Sorted(maps.Keys(data)) {
-		text, err := plaintext.Decode(data[key])
-		if err != nil {
-			return nil, fmt.Errorf("key %q: %w", key, err)
-		}
-		value := strings.TrimRight(string(text), "\r\n") // files usually end with a line break
+		value := strings.TrimRight(string(data[key]), "\r\n") // files usually end with a line break
 		reserved := slices.Contains([]string{"host", "connection", "content-length", "transfer-encoding"}, strings.ToLower(key))
 		switch {
 		case len(key) > maxHeaderNameLength, reserved, !headerNamePattern.MatchString(key):

@@ -179,6 +179,7 @@ func TestInvalidSecretKeysAreRefused(t *testing.T) {
 		`key "Content-Length" must be`:       {"Content-Length": []byte("1")},
 		`key "a b" must be`:                  {"a b": []byte("1")},
 		`key "A" must hold printable ASCII`:  {"A": []byte("1\nB: 2")},
+		`key "B" must hold printable ASCII`:  {"B": []byte("\ufeff1")},
 		`key "A": the header has 4097 bytes`: {"A": []byte(strings.Repeat("a", 4097))},
 	} {
 		h, err := headersFromSecretData(data)
@@ -186,7 +187,7 @@ func TestInvalidSecretKeysAreRefused(t *testing.T) {
 			t.Errorf("%v, %v; want an error with %q", h, err, want)
 		}
 	}
-	h, err := headersFromSecretData(map[string][]byte{"x-token": []byte("\ufeffa b\r\n"), "Cookie": []byte("c=d")})
+	h, err := headersFromSecretData(map[string][]byte{"x-token": []byte("a b\r\n"), "Cookie": []byte("c=d")})
 	if err != nil || h.Get("X-Token") != "a b" || h.Get("Cookie") != "c=d" || len(h) != 2 {
 		t.Errorf("%v, %v", h, err)
 	}

@@ -1,11 +1,11 @@
 package main
 
 import (
+	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
 
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 	"github.com/rollcall-dev/rollcall/server/access"
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
@@ -67,7 +67,7 @@ func (o *authOptions) staticAuthenticator() (auth.Authenticator, error) {
 	if o.tokensFile == "" {
 		return auth.ReadTokens("", o.allowAnonymous)
 	}
-	text, err := plaintext.ReadFile(o.tokensFile)
+	text, err := os.ReadFile(o.tokensFile)
 	if err != nil {
 		return nil, err
 	}

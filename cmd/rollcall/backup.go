@@ -4,9 +4,10 @@ import (
 	"context"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/maintenance"
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -43,7 +44,8 @@ pause, Rollcall is paused again. You can restore while Rollcall is running, and 
 the command.`,
 		Example: `  kubectl exec -i -n rollcall-system deploy/rollcall-controller -- /rollcall restore < rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			input := plaintext.NewReader(cmd.InOrStdin())
+			// PowerShell saves the output of "rollcall backup" as UTF-16, with a byte-order mark.
+			input := transform.NewReader(cmd.InOrStdin(), unicode.BOMOverride(transform.Nop))
 			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *maintenance.Watchdog) error {
 				return maintenance.Restore(ctx, s, watchdog, input, cmd.ErrOrStderr())
 			})

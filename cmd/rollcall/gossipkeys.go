@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
 // gossipKeysReloadInterval is how often the agent rereads --gossip-key-file. The kubelet updates the file up
@@ -19,7 +19,7 @@ func readGossipKeys(path string) (gossip.Keys, error) {
 	if path == "" {
 		return nil, nil
 	}
-	raw, err := plaintext.ReadFile(path)
+	raw, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("--gossip-key-file: %w", err)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,8 +12,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"sigs.k8s.io/yaml"
-
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
 // envPrefix is the prefix of the environment variables that set flags. For example, ROLLCALL_LOG_LEVEL sets
@@ -60,7 +59,7 @@ func setFlagsFromEnvAndConfig(flags *pflag.FlagSet, environ []string, otherComma
 	if err != nil || path == "" {
 		return err
 	}
-	raw, err := plaintext.ReadFile(path)
+	raw, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("--config: %w", err)
 	}

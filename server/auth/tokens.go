@@ -7,10 +7,9 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"unicode"
-
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
 // Tokens is an Authenticator that knows static tokens from a file.
@@ -37,7 +36,7 @@ func ReadTokens(file string, allowAnonymous bool) (*Tokens, error) {
 		}
 		return &Tokens{allowAnonymous: true}, nil
 	}
-	text, err := plaintext.ReadFile(file)
+	text, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
@@ -52,6 +51,9 @@ func ReadTokens(file string, allowAnonymous bool) (*Tokens, error) {
 // The warnings describe lines that are valid but probably mistaken. Warnings and errors never contain a
 // token.
 func ParseTokens(name string, text []byte, allowAnonymous bool) (t *Tokens, warnings []string, err error) {
+	if bytes.ContainsAny(text, "\ufeff\x00") { // a mark would become part of a token, and UTF-16 has zero bytes
+		return nil, nil, fmt.Errorf("%s must be UTF-8 without a byte-order mark", name)
+	}
 	t = &Tokens{allowAnonymous: allowAnonymous}
 	lineByHash := map[[sha256.Size]byte]int{}
 	n := 0

@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
 const (
@@ -72,10 +71,8 @@ func (r keyRotationState) nextState(now time.Time, requested bool, newKey []byte
 func rotationStateFromSecret(s *corev1.Secret) (keyRotationState, error) {
 	var r keyRotationState
 	if raw := s.Data[gossipKeysDataKey]; len(raw) > 0 {
-		text, err := plaintext.Decode(raw)
-		if err == nil {
-			r.keys, err = gossip.ParseKeys(string(text))
-		}
+		var err error
+		r.keys, err = gossip.ParseKeys(string(raw))
 		if err != nil {
 			// Don't replace invalid keys automatically, because agents couldn't talk to each other until all
 			// of them had the new key. An administrator must decide that.

@@ -3,6 +3,7 @@
 package certificate
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -12,8 +13,6 @@ import (
 	"os"
 	"sync"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
 // reloadCheckInterval is the shortest time between two checks whether the files have changed.
@@ -127,11 +126,11 @@ func (f *Reloader) loadFiles(infos [3]os.FileInfo) error {
 	var pair *tls.Certificate
 	var pool *x509.CertPool
 	if f.cfg.CertFile != "" {
-		cert, err := plaintext.ReadFile(f.cfg.CertFile)
+		cert, err := readPEM(f.cfg.CertFile)
 		if err != nil {
 			return err
 		}
-		key, err := plaintext.ReadFile(f.cfg.KeyFile)
+		key, err := readPEM(f.cfg.KeyFile)
 		if err != nil {
 			return err
 		}
@@ -142,7 +141,7 @@ func (f *Reloader) loadFiles(infos [3]os.FileInfo) error {
 		pair = &p
 	}
 	if f.cfg.CAFile != "" {
-		pem, err := plaintext.ReadFile(f.cfg.CAFile)
+		pem, err := readPEM(f.cfg.CAFile)
 		if err != nil {
 			return err
 		}
@@ -153,6 +152,16 @@ func (f *Reloader) loadFiles(infos [3]os.FileInfo) error {
 	}
 	f.fileInfos, f.keyPair, f.caPool = infos, pair, pool
 	return nil
+}
+
+// readPEM rejects a byte-order mark, because encoding/pem would silently skip the block that follows it. It also
+// rejects the zero bytes of UTF-16.
+func readPEM(path string) ([]byte, error) {
+	text, err := os.ReadFile(path)
+	if bytes.ContainsAny(text, "\ufeff\x00") {
+		return nil, fmt.Errorf("%s must be UTF-8 without a byte-order mark", path)
+	}
+	return text, err
 }
 
 // ClientConfigForAddress returns the TLS settings for connecting to address. If config has no ServerName, the

@@ -20,8 +20,6 @@ import (
 	"net"
 	"slices"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
 // Lifetimes of certificates. They are renewed in the last third of their lifetime. That leaves
@@ -203,15 +201,7 @@ func needsRenewal(cert *x509.Certificate, now time.Time) bool {
 }
 
 func (p KeyPair) parse() (*x509.Certificate, crypto.Signer, error) {
-	cert, err := plaintext.Decode(p.Cert)
-	if err != nil {
-		return nil, nil, fmt.Errorf("the certificate: %w", err)
-	}
-	private, err := plaintext.Decode(p.Key)
-	if err != nil {
-		return nil, nil, fmt.Errorf("the key: %w", err)
-	}
-	pair, err := tls.X509KeyPair(cert, private)
+	pair, err := tls.X509KeyPair(p.Cert, p.Key)
 	if err != nil {
 		return nil, nil, err
 	}
