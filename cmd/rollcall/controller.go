@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
@@ -18,7 +19,6 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/nodedirectory"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 )
 
 // etcdStartupTimeout is how long a starting controller waits for etcd. After that, it sets the readiness
@@ -82,9 +82,13 @@ func controllerCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			memtrim.FitContainer()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				log, metrics := o.newLogger(), newMetricsRegistry()
+				// Collect garbage more often near 90 % of the container's memory limit, unless GOMEMLIMIT is set.
+				// Otherwise, the heap grows to twice its live size.
+				if _, err := memlimit.Set(); err != nil {
+					log.Debug("Could not read the memory limit of the container", "error", err)
+				}
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				if err := httpServer.reviewTokens(config, log); err != nil {
 					return err

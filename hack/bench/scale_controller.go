@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
@@ -43,7 +42,7 @@ func (c scaleConfig) startController(ctx context.Context, chart renderedChart, p
 	command := exec.Command(c.rollcallBinary, append(args, "--id", "controller-0", "--namespace", rollcallNamespace,
 		"--etcd", etcd.Endpoint(), "--kubeconfig", kubeconfig, "--http", address, "--log-level", "error")...)
 	// The controller sets the same limit in its container.
-	command.Env = append(os.Environ(), fmt.Sprint("GOMEMLIMIT=", memtrim.SoftLimit(chart.memoryLimit)), "PROFILER_ADDRESS="+p.profilerAddress)
+	command.Env = append(os.Environ(), fmt.Sprint("GOMEMLIMIT=", chart.memoryLimit/100*90), "PROFILER_ADDRESS="+p.profilerAddress)
 	p.serverProcess, err = startServerProcess(ctx, command, address, nil)
 	return p, err
 }
