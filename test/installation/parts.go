@@ -196,7 +196,7 @@ func (w *Installation) spawn(name string, stdout io.Writer, cmd *exec.Cmd) error
 	w.closeBlackhole(name)
 	p, err := w.spawner.Start(cmd)
 	if err != nil {
-		return fmt.Errorf("starting %s: %w (to build it, run make build)", name, err)
+		return fmt.Errorf("starting %s: %w (make build builds rollcall, and make demo builds the crowd)", name, err)
 	}
 	if w.processes[name] == nil {
 		w.logFiles = append(w.logFiles, path)
