@@ -3,23 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/etcdpods"
-	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
-)
-
-const (
-	// If a copy of this program is named etcdLauncher, it only starts etcdProgram. It first allows the kernel to fire
-	// etcd's timers slightly late, which saves CPU time.
-	etcdLauncher = "start-etcd"
-	// etcdProgram is a path in etcd's image.
-	etcdProgram = "/usr/local/bin/etcd"
 )
 
 func etcdCommand() *cobra.Command {
@@ -37,10 +27,7 @@ runs this in an init container.
 
 The command writes etcd's configuration file. With it, etcd continues with the data in
 the pod, joins the other members, or starts a new cluster if most of them have lost
-their data. The command waits until one of these is possible.
-
-Beside that file, it puts the program start-etcd, which runs etcd with less exact timers.
-An idle etcd then wakes less often.`,
+their data. The command waits until one of these is possible.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var c flagValidator
 			o.commonOptions.validate(&c)
@@ -75,10 +62,6 @@ An idle etcd then wakes less often.`,
 				client, err := kubernetes.NewForConfig(config)
 				if err != nil {
 					return err
-				}
-				launcher := filepath.Join(filepath.Dir(o.outputConfigFile), etcdLauncher)
-				if err := idle.InstallLauncher(ctx, launcher, etcdProgram, []string{"version"}, log); err != nil {
-					return fmt.Errorf("installing etcd's launcher: %w", err)
 				}
 				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
 					MemberSettings: etcdConfigYAML, EtcdConfigPath: o.outputConfigFile, Logger: log,

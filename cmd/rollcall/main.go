@@ -8,14 +8,12 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"runtime"
 	"syscall"
 
 	"github.com/spf13/cobra"
 	_ "golang.org/x/crypto/x509roots/fallback" // public certificate authorities, because the image has no file with them
 
-	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/version"
 )
 
@@ -28,11 +26,6 @@ const (
 var memProfileRate int
 
 func main() {
-	if filepath.Base(os.Args[0]) == etcdLauncher {
-		err := idle.Exec(etcdProgram, os.Args[1:])
-		fmt.Fprintf(os.Stderr, "rollcall: starting %s: %v\n", etcdProgram, err)
-		os.Exit(exitFailed)
-	}
 	runtime.MemProfileRate = memProfileRate
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -5202,8 +5202,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          # The init container etcd-member writes this program. It runs etcd with less exact timers, to save wake-ups.
-          command: [/var/lib/etcd/start-etcd]
+          command: [/usr/local/bin/etcd]
           args:
             - --config-file=/var/lib/etcd/etcd.yaml
           env:

@@ -1,8 +1,6 @@
 package idle
 
 import (
-	"os"
-	"runtime"
 	"syscall"
 	"time"
 
@@ -28,12 +26,4 @@ func loosenTimers(isLoose bool) error {
 		return errno
 	}
 	return nil
-}
-
-// Exec replaces this process with a program that has the timer slack of an idle process. It returns only if it fails.
-func Exec(program string, args []string) error {
-	runtime.LockOSThread() // the program inherits the slack of the thread that starts it
-	defer runtime.UnlockOSThread()
-	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0) // the program also works with exact timers
-	return syscall.Exec(program, append([]string{program}, args...), os.Environ())
 }

@@ -10,6 +10,3 @@ import (
 func cpuTime() time.Duration     { return 0 }
 func loosenTimers(bool) error    { return errors.ErrUnsupported }
 func dropExecutablePages() error { return errors.ErrUnsupported }
-
-// Exec needs Linux.
-func Exec(string, []string) error { return errors.ErrUnsupported }

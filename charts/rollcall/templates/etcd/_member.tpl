@@ -88,12 +88,7 @@ other containers and ends after them. */}}
   terminationMessagePolicy: FallbackToLogsOnError
   securityContext:
     {{- include "rollcall.containerSecurity" . | nindent 4 }}
-  {{- if include "rollcall.small" . }}
-  # The init container etcd-member writes this program. It runs etcd with less exact timers, to save wake-ups.
-  command: [/var/lib/etcd/start-etcd]
-  {{- else }}
   command: [/usr/local/bin/etcd]
-  {{- end }}
   args:
     {{- if include "rollcall.small" . }}
     - --config-file=/var/lib/etcd/etcd.yaml
