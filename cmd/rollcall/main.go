@@ -89,7 +89,7 @@ func rootCommand(environ []string) *cobra.Command {
 	for _, c := range []*cobra.Command{pauseCommand(), resumeCommand(), backupCommand(), restoreCommand()} {
 		add(adminGroup, c, components...)
 	}
-	for _, c := range []*cobra.Command{certificatesCommand(), etcdCommand(), uninstallCommand()} {
+	for _, c := range []*cobra.Command{certificatesCommand(), etcdCommand()} {
 		add(chartGroup, c, components...)
 	}
 	for _, c := range []*cobra.Command{checkCommand(), checkPodCommand(), smokeTestCommand()} {

@@ -3,8 +3,7 @@
 // sets the status of the others to "not running".
 //
 // Normally the controllers clean up themselves (see Around). If they can't, the user does it
-// afterwards (see Finish). Charts up to 0.1.0 have a Job instead, which stops the controllers
-// first (see Run).
+// afterwards (see Finish).
 package uninstall
 
 import (
@@ -24,11 +23,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/client-go/kubernetes"
 	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/util/retry"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -41,10 +37,6 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
 )
 
-// controllerStopTimeout limits the wait for the controllers to stop. A controller on a failed node never
-// reports that it has stopped.
-const controllerStopTimeout = 45 * time.Second
-
 // readinessGateRoleBinding is the name of a RoleBinding. New pods get Rollcall's readiness gate only while it exists.
 const readinessGateRoleBinding = "rollcall-gates"
 
@@ -52,24 +44,9 @@ const readinessGateRoleBinding = "rollcall-gates"
 type Config struct {
 	RestConfig   *rest.Config
 	Installation v1alpha1.Installation
-	// Deployment is the name of the controllers' Deployment. Only Run needs it.
-	Deployment string
-	Logger     *slog.Logger
+	Logger       *slog.Logger
 	// needsAllPermissions turns a refusal into an error. A controller lacks some permissions on purpose.
 	needsAllPermissions bool
-}
-
-// Run stops the controllers and then undoes their changes. In the other order, the controllers
-// could make the changes again. Run can safely be repeated.
-func Run(ctx context.Context, cfg Config) error {
-	if err := stopControllers(ctx, cfg); err != nil {
-		return fmt.Errorf("stopping the controllers: %w", err)
-	}
-	api, err := newClient(cfg)
-	if err != nil {
-		return err
-	}
-	return undoClusterChanges(ctx, api, cfg)
 }
 
 func newClient(cfg Config) (client.Client, error) {
@@ -147,40 +124,6 @@ func forEachParallel[T any](items []T, do func(*T) error) error {
 	}
 	_ = group.Wait()
 	return errors.Join(failures...)
-}
-
-// stopControllers scales the Deployment to 0 and waits until its pods are gone.
-func stopControllers(ctx context.Context, cfg Config) error {
-	clientset, err := kubernetes.NewForConfig(cfg.RestConfig)
-	if err != nil {
-		return err
-	}
-	deployments := clientset.AppsV1().Deployments(cfg.Installation.Namespace)
-	var selector string
-	err = retry.RetryOnConflict(retry.DefaultBackoff, func() error {
-		scale, err := deployments.GetScale(ctx, cfg.Deployment, metav1.GetOptions{})
-		if err != nil {
-			return err
-		}
-		selector, scale.Spec.Replicas = scale.Status.Selector, 0
-		_, err = deployments.UpdateScale(ctx, cfg.Deployment, scale, metav1.UpdateOptions{})
-		return err
-	})
-	if apierrors.IsNotFound(err) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	err = wait.PollUntilContextTimeout(ctx, 500*time.Millisecond, controllerStopTimeout, true, func(ctx context.Context) (bool, error) {
-		pods, err := clientset.CoreV1().Pods(cfg.Installation.Namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
-		return err == nil && len(pods.Items) == 0, err
-	})
-	if wait.Interrupted(err) && ctx.Err() == nil {
-		cfg.Logger.Warn("A controller is still running. It may repeat changes that are undone now", "waited", controllerStopTimeout)
-		return nil
-	}
-	return err
 }
 
 // removeNodeTaints removes the taint of this installation from every node.

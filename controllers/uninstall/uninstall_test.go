@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -91,6 +90,21 @@ func (c testCluster) createTaintedNode(name, taintedBy string) *corev1.Node {
 	return n
 }
 
+// mustUndoChanges undoes the changes of the installation in a namespace.
+func (c testCluster) mustUndoChanges(namespace string) {
+	c.t.Helper()
+	cfg := Config{
+		RestConfig: controlplane.ForTest(c.t).AdminConfig(), Installation: v1alpha1.Installation{Namespace: namespace, LabelledOnly: true}, Logger: slog.New(slog.DiscardHandler),
+	}
+	api, err := newClient(cfg)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	if err := undoClusterChanges(c.t.Context(), api, cfg); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 // newTestCluster returns a client of a real API server.
 func newTestCluster(t *testing.T) testCluster {
 	t.Helper()
@@ -123,12 +137,7 @@ func TestUninstallDeletesDerivedPresencesAndFollowsServices(t *testing.T) {
 	theirs, unresolved := create("other.derived", otherInstallation, "true", nil), create("chat", home, "", &v1alpha1.ServiceSettings{Service: "chat"})
 	out, unselected := c.createOutOfServicePod(tenant, "chat-0", "chat"), c.createOutOfServicePod(tenant, "web-0", "web")
 
-	err := Run(t.Context(), Config{
-		RestConfig: cp.AdminConfig(), Installation: v1alpha1.Installation{Namespace: home, LabelledOnly: true}, Deployment: "none", Logger: slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c.mustUndoChanges(home)
 	if err := c.Get(t.Context(), client.ObjectKeyFromObject(derived), derived); !apierrors.IsNotFound(err) {
 		t.Errorf("the derived Presence still exists: %v", err)
 	}
@@ -144,19 +153,8 @@ func TestUninstallDeletesDerivedPresencesAndFollowsServices(t *testing.T) {
 }
 
 func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
-	c, config := newTestCluster(t), controlplane.ForTest(t).AdminConfig()
+	c := newTestCluster(t)
 	home, tenant, foreign := controlplane.ForTest(t).CreateNamespace(t, "home"), controlplane.ForTest(t).CreateNamespace(t, "tenant"), controlplane.ForTest(t).CreateNamespace(t, "foreign")
-	controllers := &appsv1.Deployment{
-		ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: "controllers"},
-		Spec: appsv1.DeploymentSpec{
-			Replicas: new(int32(2)), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "controllers"}},
-			Template: corev1.PodTemplateSpec{
-				ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "controllers"}},
-				Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "controller", Image: "rollcall"}}},
-			},
-		},
-	}
-	c.mustCreate(controllers)
 	c.createPresence(tenant, home)
 	c.createPresence(foreign, otherInstallation)
 	out, unselected, theirs := c.createOutOfServicePod(tenant, "chat-0", "chat"), c.createOutOfServicePod(tenant, "web-0", "web"), c.createOutOfServicePod(foreign, "chat-0", "chat")
@@ -172,14 +170,8 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	}}
 	c.mustCreate(slice)
 
-	for range 2 { // Run can be repeated.
-		err := Run(t.Context(), Config{
-			RestConfig: config, Installation: v1alpha1.Installation{Namespace: home, LabelledOnly: true}, Deployment: controllers.Name, Logger: slog.New(slog.DiscardHandler),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	c.mustUndoChanges(home)
+	c.mustUndoChanges(home) // it can be repeated
 	if err := c.Get(t.Context(), client.ObjectKeyFromObject(gating), gating); !apierrors.IsNotFound(err) {
 		t.Errorf("new pods still get readiness gates: %v", err)
 	}
@@ -193,11 +185,8 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	if c.mustGet(waiting); v1alpha1.GateOf(waiting) != corev1.ConditionTrue {
 		t.Error("a new pod still waits for its readiness gate")
 	}
-	for _, o := range []client.Object{controllers, out, unselected, theirs, ours, notOurs} {
+	for _, o := range []client.Object{out, unselected, theirs, ours, notOurs} {
 		c.mustGet(o)
-	}
-	if *controllers.Spec.Replicas != 0 {
-		t.Errorf("the Deployment of the controllers has %d replicas, want 0", *controllers.Spec.Replicas)
 	}
 	for _, p := range []struct {
 		what      string
