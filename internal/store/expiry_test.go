@@ -24,34 +24,27 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 		SessionWrite{Key: clientKey("day"), Session: gone(0), TombstoneRetention: 24 * time.Hour},
 		SessionWrite{Key: clientKey("here"), Session: onlineSession(serverA), Bucket: bucket},
 	)
-	// An earlier version didn't store the end of its leases. Leases of other programs must stay.
+	// Leases of other programs must stay.
 	raw := etcd.Client()
-	put := func(key string, ttl int64) {
-		t.Helper()
-		lease := must(raw.Grant(s.ctx, ttl))(t).ID
-		must(raw.Put(s.ctx, key, `{"offline":true}`, clientv3.WithLease(lease)))(t)
-	}
-	put(sessionEtcdKey(clientKey("earlier")), 3*3600)
-	put("/another/program", 3600)
+	foreignLease := must(raw.Grant(s.ctx, 3600))(t).ID
+	must(raw.Put(s.ctx, "/another/program", `{"offline":true}`, clientv3.WithLease(foreignLease)))(t)
 
-	w := tombstoneCollector{store: s.Store, nonTombstoneLeases: map[clientv3.LeaseID]bool{}}
 	for _, c := range []struct {
 		name          string
 		elapsed       time.Duration
 		wantRemaining []string
 	}{
-		{"a record is kept before its retention ends", 30 * time.Minute, []string{"day", "earlier", "here", "hour"}},
-		{"a record is removed when its own retention ends", time.Hour, []string{"day", "earlier", "here"}},
-		{"a record of an earlier version is kept for one retention more at most", 3 * time.Hour, []string{"day", "here"}},
+		{"a record is kept before its retention ends", 30 * time.Minute, []string{"day", "here", "hour"}},
+		{"a record is removed when its own retention ends", time.Hour, []string{"day", "here"}},
 		{"the record of an online client is never removed", 48 * time.Hour, []string{"here"}},
 	} {
 		etcd.Stop()
 		etcd.Restart()
 		s.clockOffset.Add(int64(c.elapsed))
-		if err := w.revokeOverdueLeases(s.ctx); err != nil {
+		if err := s.revokeOverdueLeases(s.ctx, 0); err != nil {
 			t.Fatal(err)
 		}
-		for _, name := range []string{"day", "earlier", "here", "hour"} {
+		for _, name := range []string{"day", "here", "hour"} {
 			kept := false
 			for _, l := range c.wantRemaining {
 				kept = kept || l == name

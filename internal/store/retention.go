@@ -53,13 +53,15 @@ func (r *tombstoneLeasePool) acquire(ctx context.Context, s *Store, retention ti
 	}); err != nil {
 		return 0, err
 	}
+	// No tombstone may use a lease without a stored expiry time. If this write fails, the lease stays empty.
+	if err := s.putLeaseExpiry(ctx, id, now.Add(ttl)); err != nil {
+		return 0, err
+	}
 	if r.byRetention == nil {
 		r.byRetention = make(map[time.Duration]*tombstoneLease)
 	}
 	r.byRetention[retention] = &tombstoneLease{id: id, keyCount: 1, acceptsKeysUntil: now.Add(reuseFor)}
-	// If putLeaseExpiry fails, the next tombstone still uses the lease, and the leader stores its expiry time
-	// later.
-	return id, s.putLeaseExpiry(ctx, id, now.Add(ttl))
+	return id, nil
 }
 
 // forget stops using a lease that has expired.
