@@ -95,7 +95,5 @@ func TestTheStatusShowsTheDeadline(t *testing.T) {
 	if err := env.api.Patch(t.Context(), env.getPresence("web"), client.RawPatch("application/merge-patch+json", patch)); err != nil {
 		t.Fatal(err)
 	}
-	env.eventually("the spec replaces the default", func() bool {
-		return after() == 2*time.Second && env.getPresence("web").Status.Sever.LearnedAt == nil
-	})
+	env.eventually("the spec replaces the default", func() bool { return after() == 2*time.Second })
 }

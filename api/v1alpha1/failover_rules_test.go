@@ -94,7 +94,7 @@ var failoverUpdateCases = []struct {
 	{"changing the server is refused", `{presence: servers, server: server-2}`, `{presence: servers, server: server-1}`, []validationError{{"spec", msgImmutable}}},
 	{"advice can't become Automatic", `{presence: web, server: web-0, reason: Dead, mode: Advise}`, `{presence: web, server: web-0, reason: Dead, mode: Automatic}`, []validationError{{"spec", msgImmutable}}},
 	{"adding a mode is refused", `{presence: web, server: web-0}`, `{presence: web, server: web-0, mode: Automatic}`, []validationError{{"spec", msgImmutable}}},
-	{"a program that doesn't know the mode can update", `{presence: web, server: web-0, reason: Dead, mode: Automatic}`, `{presence: web, server: web-0, reason: Dead}`, nil},
+	{"removing the mode is refused", `{presence: web, server: web-0, reason: Dead, mode: Automatic}`, `{presence: web, server: web-0, reason: Dead}`, []validationError{{"spec", msgImmutable}}},
 	{"adding a count is refused", `{presence: servers, server: server-2}`, `{presence: servers, server: server-2, count: 5}`, []validationError{{"spec", msgImmutable}}},
 	{"changing the targets is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1}]}`, `{presence: servers, server: server-2, targets: [{server: server-0, weight: 2}]}`, []validationError{{"spec", msgImmutable}}},
 	{"removing the targets is refused", `{presence: servers, server: server-2, targets: [{server: server-0, weight: 1}]}`, `{presence: servers, server: server-2}`, []validationError{{"spec", msgImmutable}}},

@@ -36,9 +36,8 @@ type Failover struct {
 
 // IsAdvice reports whether the Failover only records what Rollcall would do. Check it before you act on a Failover.
 //
-// Only the status can tell for a Failover without spec.mode, which a user or an older controller has created. Unless it
-// is a drain, it counts as advice until the status shows that Rollcall carries it out. A program with Go types that
-// lack spec.mode drops it in an update, and should use a patch.
+// Only the status can tell for a Failover without spec.mode, such as one that a user has created. Unless it is a drain,
+// it counts as advice until the status shows that Rollcall carries it out.
 func (f *Failover) IsAdvice() bool {
 	if f.Spec.Mode != "" || f.Spec.Reason == FailoverDrain {
 		return f.Spec.Mode == ModeAdvise
@@ -99,8 +98,6 @@ const (
 )
 
 // FailoverSpec says which clients to move, and where to. It can't be changed.
-// ---
-// The last rule lets an update drop spec.mode. A program with the Go types of 0.6 does so when it adds a finalizer.
 //
 // +kubebuilder:validation:XValidation:rule="!has(self.targets) || self.targets.all(t, t.server != self.server)",message="spec.targets must not contain spec.server, whose clients are moved away: remove it from the targets",fieldPath=".targets"
 // +kubebuilder:validation:XValidation:rule="!has(self.targets) || self.targets.size() == 0 || self.targets.exists(t, t.weight > 0)",message="spec.targets needs a server with a weight above 0: add one, or leave out spec.targets so that the controller chooses",fieldPath=".targets"
@@ -109,7 +106,7 @@ const (
 // +kubebuilder:validation:XValidation:rule="!has(self.reason) || self.reason != 'Stuck' || has(self.count) && !has(self.keep)",message="spec.reason Stuck needs spec.count, and no spec.keep: to move all clients of a pod, leave out spec.reason",fieldPath=".reason"
 // +kubebuilder:validation:XValidation:rule="!has(self.reason) || self.reason != 'Surplus' || has(self.keep)",message="spec.reason Surplus needs spec.keep: to move all clients of a pod, leave out spec.reason",fieldPath=".reason"
 // +kubebuilder:validation:XValidation:rule="!has(self.mode) || self.mode != 'Advise' || has(self.reason) && self.reason != 'Drain'",message="a drain always moves clients: leave out spec.mode",fieldPath=".mode"
-// +kubebuilder:validation:XValidation:rule="self.presence == oldSelf.presence && self.server == oldSelf.server && (has(self.scope) ? has(oldSelf.scope) && self.scope == oldSelf.scope : !has(oldSelf.scope)) && (has(self.incarnation) ? has(oldSelf.incarnation) && self.incarnation == oldSelf.incarnation : !has(oldSelf.incarnation)) && (has(self.reason) ? has(oldSelf.reason) && self.reason == oldSelf.reason : !has(oldSelf.reason)) && (has(self.evidence) ? has(oldSelf.evidence) && self.evidence == oldSelf.evidence : !has(oldSelf.evidence)) && (has(self.clients) ? has(oldSelf.clients) && self.clients == oldSelf.clients : !has(oldSelf.clients)) && (has(self.count) ? has(oldSelf.count) && self.count == oldSelf.count : !has(oldSelf.count)) && (has(self.keep) ? has(oldSelf.keep) && self.keep == oldSelf.keep : !has(oldSelf.keep)) && (has(self.takenOver) ? has(oldSelf.takenOver) && self.takenOver == oldSelf.takenOver : !has(oldSelf.takenOver)) && (has(self.targets) ? has(oldSelf.targets) && self.targets == oldSelf.targets : !has(oldSelf.targets)) && (has(self.detectedAt) ? has(oldSelf.detectedAt) && self.detectedAt == oldSelf.detectedAt : !has(oldSelf.detectedAt)) && (!has(self.mode) || has(oldSelf.mode) && self.mode == oldSelf.mode)",message="the spec of a Failover is immutable: delete the Failover, which cancels it, and create another one"
+// +kubebuilder:validation:XValidation:rule="self.presence == oldSelf.presence && self.server == oldSelf.server && (has(self.scope) ? has(oldSelf.scope) && self.scope == oldSelf.scope : !has(oldSelf.scope)) && (has(self.incarnation) ? has(oldSelf.incarnation) && self.incarnation == oldSelf.incarnation : !has(oldSelf.incarnation)) && (has(self.reason) ? has(oldSelf.reason) && self.reason == oldSelf.reason : !has(oldSelf.reason)) && (has(self.evidence) ? has(oldSelf.evidence) && self.evidence == oldSelf.evidence : !has(oldSelf.evidence)) && (has(self.clients) ? has(oldSelf.clients) && self.clients == oldSelf.clients : !has(oldSelf.clients)) && (has(self.count) ? has(oldSelf.count) && self.count == oldSelf.count : !has(oldSelf.count)) && (has(self.keep) ? has(oldSelf.keep) && self.keep == oldSelf.keep : !has(oldSelf.keep)) && (has(self.takenOver) ? has(oldSelf.takenOver) && self.takenOver == oldSelf.takenOver : !has(oldSelf.takenOver)) && (has(self.targets) ? has(oldSelf.targets) && self.targets == oldSelf.targets : !has(oldSelf.targets)) && (has(self.detectedAt) ? has(oldSelf.detectedAt) && self.detectedAt == oldSelf.detectedAt : !has(oldSelf.detectedAt)) && (has(self.mode) ? has(oldSelf.mode) && self.mode == oldSelf.mode : !has(oldSelf.mode))",message="the spec of a Failover is immutable: delete the Failover, which cancels it, and create another one"
 type FailoverSpec struct {
 	// The Presence that the server belongs to, in the same namespace.
 	// +kubebuilder:validation:MaxLength=63
@@ -405,11 +402,6 @@ type SeverOrder struct {
 	// +kubebuilder:validation:MaxItems=128
 	// +optional
 	RoutedServices []string `json:"routedServices,omitempty"`
-	// Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
-	// nothing over.
-	// +kubebuilder:validation:Minimum=0
-	// +optional
-	HandoversPerSecond int32 `json:"handoversPerSecond,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt metav1.MicroTime `json:"renewedAt"`
 }

@@ -351,9 +351,6 @@ type PresenceCounts struct {
 type SeverStatus struct {
 	// How long a server may answer no client before its connections are closed.
 	After metav1.Duration `json:"after"`
-	// Always absent, because Rollcall learns no deadline.
-	// +optional
-	LearnedAt *metav1.Time `json:"learnedAt,omitempty"`
 }
 
 // Restart is the eviction of a hung pod.

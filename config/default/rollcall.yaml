@@ -534,7 +534,8 @@ spec:
                 (has(self.targets) ? has(oldSelf.targets) && self.targets == oldSelf.targets
                 : !has(oldSelf.targets)) && (has(self.detectedAt) ? has(oldSelf.detectedAt)
                 && self.detectedAt == oldSelf.detectedAt : !has(oldSelf.detectedAt))
-                && (!has(self.mode) || has(oldSelf.mode) && self.mode == oldSelf.mode)'
+                && (has(self.mode) ? has(oldSelf.mode) && self.mode == oldSelf.mode
+                : !has(oldSelf.mode))'
           status:
             description: FailoverStatus shows the progress and result of the move.
             properties:
@@ -1039,13 +1040,6 @@ spec:
                     - receiverUID
                     - requestsPerSecond
                     type: object
-                  handoversPerSecond:
-                    description: |-
-                      Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
-                      nothing over.
-                    format: int32
-                    minimum: 0
-                    type: integer
                   installation:
                     description: The namespace of the severer's Rollcall installation.
                     maxLength: 63
@@ -3415,10 +3409,6 @@ spec:
                   after:
                     description: How long a server may answer no client before its connections
                       are closed.
-                    type: string
-                  learnedAt:
-                    description: Always absent, because Rollcall learns no deadline.
-                    format: date-time
                     type: string
                 required:
                 - after

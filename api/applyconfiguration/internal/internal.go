@@ -1091,9 +1091,6 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: handover
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.HandoverOrder
-    - name: handoversPerSecond
-      type:
-        scalar: numeric
     - name: installation
       type:
         scalar: string
@@ -1151,9 +1148,6 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: after
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
-    - name: learnedAt
-      type:
-        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Time
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.Severed
   map:
     fields:

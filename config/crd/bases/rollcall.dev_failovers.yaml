@@ -248,8 +248,8 @@ spec:
                 == oldSelf.takenOver : !has(oldSelf.takenOver)) && (has(self.targets)
                 ? has(oldSelf.targets) && self.targets == oldSelf.targets : !has(oldSelf.targets))
                 && (has(self.detectedAt) ? has(oldSelf.detectedAt) && self.detectedAt
-                == oldSelf.detectedAt : !has(oldSelf.detectedAt)) && (!has(self.mode)
-                || has(oldSelf.mode) && self.mode == oldSelf.mode)'
+                == oldSelf.detectedAt : !has(oldSelf.detectedAt)) && (has(self.mode)
+                ? has(oldSelf.mode) && self.mode == oldSelf.mode : !has(oldSelf.mode))'
           status:
             description: FailoverStatus shows the progress and result of the move.
             properties:
@@ -758,13 +758,6 @@ spec:
                     - receiverUID
                     - requestsPerSecond
                     type: object
-                  handoversPerSecond:
-                    description: |-
-                      Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
-                      nothing over.
-                    format: int32
-                    minimum: 0
-                    type: integer
                   installation:
                     description: The namespace of the severer's Rollcall installation.
                     maxLength: 63

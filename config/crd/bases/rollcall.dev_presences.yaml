@@ -2249,10 +2249,6 @@ spec:
                     description: How long a server may answer no client before its
                       connections are closed.
                     type: string
-                  learnedAt:
-                    description: Always absent, because Rollcall learns no deadline.
-                    format: date-time
-                    type: string
                 required:
                 - after
                 type: object

@@ -64,9 +64,6 @@ type handoverState struct {
 func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, minWait time.Duration, now time.Time) bool {
 	h, rate := &j.handover, float64(order.Handover.RequestsPerSecond)
 	h.works, h.minWait = false, minWait
-	if rate == 0 && order.HandoversPerSecond > 0 {
-		j.reportHandoverProblem(errOldController)
-	}
 	// If the order names a new receiver, wait until the next check of the pod has found the receiver's endpoints.
 	if rate == 0 || j.target.receivers.uid != order.Handover.ReceiverUID {
 		return false

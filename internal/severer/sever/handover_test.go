@@ -130,19 +130,6 @@ func TestAReceiverIsReadyInTheClientsService(t *testing.T) {
 	}
 }
 
-func TestAnOrderOfAnOlderControllerHandsNothingOver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newUnansweredFixture(t, 3)
-		s.severer.taker, s.receivers = &slowTaker{}, map[uint16]netip.AddrPort{1883: netip.MustParseAddrPort("10.0.0.2:1883")}
-		s.renewOrder(v1alpha1.SeverOrder{HandoversPerSecond: 100})
-		synctest.Wait()
-		s.renewWatchingOrder(0, 2, nil)
-		if s.severed.HandedOver != 0 || s.severed.HandoverProblem != errOldController.Error() {
-			t.Errorf("the severer reports %+v, want no handover and the cause", s.severed)
-		}
-	})
-}
-
 func TestIdleConnectionsOfAServerThatReadsOnGetTheirReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 10)

@@ -13,10 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/routes"
 )
 
-var (
-	errNoReceiver    = errors.New("a Service of this pod must have the receiver ready on the same port, and allow it by its traffic policy and hints. Without handoverToLastPod, one more pod must be ready")
-	errOldController = errors.New("the controller names no receiver, because it is older than the severer")
-)
+var errNoReceiver = errors.New("a Service of this pod must have the receiver ready on the same port, and allow it by its traffic policy and hints. Without handoverToLastPod, one more pod must be ready")
 
 // routesTo returns the routes of those Services that select a pod, or would if it were in service.
 func routesTo(pod *corev1.Pod, services []routes.Service) (all []routes.Route) {

@@ -11,8 +11,6 @@ import (
 // with apply.
 //
 // FailoverSpec says which clients to move, and where to. It can't be changed.
-// ---
-// The last rule lets an update drop spec.mode. A program with the Go types of 0.6 does so when it adds a finalizer.
 type FailoverSpecApplyConfiguration struct {
 	// The Presence that the server belongs to, in the same namespace.
 	Presence *string `json:"presence,omitempty"`

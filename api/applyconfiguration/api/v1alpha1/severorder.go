@@ -52,9 +52,6 @@ type SeverOrderApplyConfiguration struct {
 	Interchangeable *bool `json:"interchangeable,omitempty"`
 	// The Services that an ingress or a gateway balances: see status.routedServices of the Presence.
 	RoutedServices []string `json:"routedServices,omitempty"`
-	// Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
-	// nothing over.
-	HandoversPerSecond *int32 `json:"handoversPerSecond,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt *v1.MicroTime `json:"renewedAt,omitempty"`
 }
@@ -194,14 +191,6 @@ func (b *SeverOrderApplyConfiguration) WithRoutedServices(values ...string) *Sev
 	for i := range values {
 		b.RoutedServices = append(b.RoutedServices, values[i])
 	}
-	return b
-}
-
-// WithHandoversPerSecond sets the HandoversPerSecond field in the declarative configuration to the given value
-// and returns the receiver, so that objects can be built by chaining "With" function invocations.
-// If called multiple times, the HandoversPerSecond field is set to the value of the last call.
-func (b *SeverOrderApplyConfiguration) WithHandoversPerSecond(value int32) *SeverOrderApplyConfiguration {
-	b.HandoversPerSecond = &value
 	return b
 }
 

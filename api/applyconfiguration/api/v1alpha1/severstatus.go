@@ -13,8 +13,6 @@ import (
 type SeverStatusApplyConfiguration struct {
 	// How long a server may answer no client before its connections are closed.
 	After *v1.Duration `json:"after,omitempty"`
-	// Always absent, because Rollcall learns no deadline.
-	LearnedAt *v1.Time `json:"learnedAt,omitempty"`
 }
 
 // SeverStatusApplyConfiguration constructs a declarative configuration of the SeverStatus type for use with
@@ -28,13 +26,5 @@ func SeverStatus() *SeverStatusApplyConfiguration {
 // If called multiple times, the After field is set to the value of the last call.
 func (b *SeverStatusApplyConfiguration) WithAfter(value v1.Duration) *SeverStatusApplyConfiguration {
 	b.After = &value
-	return b
-}
-
-// WithLearnedAt sets the LearnedAt field in the declarative configuration to the given value
-// and returns the receiver, so that objects can be built by chaining "With" function invocations.
-// If called multiple times, the LearnedAt field is set to the value of the last call.
-func (b *SeverStatusApplyConfiguration) WithLearnedAt(value v1.Time) *SeverStatusApplyConfiguration {
-	b.LearnedAt = &value
 	return b
 }

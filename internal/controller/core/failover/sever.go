@@ -110,8 +110,7 @@ func LimitsOf(deadline time.Duration, p v1alpha1.SeverPolicy) policy.Limits {
 }
 
 // handoverOrder returns the order to hand unread requests over to the chosen receiver. The order is empty if there is
-// no receiver, or if something blocks handovers. Don't also set the older field SeverOrder.HandoversPerSecond. A
-// severer of an older release would act on it, and send the requests to all pods instead of the receiver.
+// no receiver, or if something blocks handovers.
 func (s SeverInput) handoverOrder(rate int32) v1alpha1.HandoverOrder {
 	if s.Handover.ReceiverUID == "" || s.Handover.Message != "" {
 		return v1alpha1.HandoverOrder{}

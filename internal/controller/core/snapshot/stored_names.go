@@ -211,6 +211,8 @@ var RemovedFields = map[string][]string{
 	"plan.DecisionHistory":     {"Busy", "Trial", "Relief"},
 	"plan.Policy":              {"Stay"},
 	"plan.ServerState":         {"WaitingClients", "Relief", "HasBacklog"},
+	"v1alpha1.SeverOrder":      {"HandoversPerSecond"},
+	"v1alpha1.SeverStatus":     {"LearnedAt"},
 	"verdict.Observation":      {"Load"},
 	"verdict.ServerEvidence":   {"NodeStalls"},
 	"verdict.ServerPolicy":     {"Patience"}, // with "length length", "length learnedat" and "length recoveredat"
