@@ -1,7 +1,9 @@
 package wire
 
-// The controller tells these cases apart by an observation's Detail, or by that of its Progress. Released
-// agents send the same texts, so don't change them.
+import "strings"
+
+// Agents describe these cases only by an observation's Detail, or by that of its Progress. etcd and recordings store
+// the texts, so don't change them. Only ConnectFailureOf reads them.
 const (
 	// DetailClosedUnanswered is the Detail of ProbeRefused if the server accepts connections and closes them.
 	DetailClosedUnanswered = "it closes connections before it answers"
@@ -12,6 +14,42 @@ const (
 	DetailMetricsUnreachable = "agents can't reach "
 	DetailMetricsRefused     = "nothing listens on "
 )
+
+// ConnectFailure is a way in which an observer fails to connect to a server.
+type ConnectFailure uint8
+
+// The values of ConnectFailure.
+const (
+	// NoConnectFailure also stands for a server that closes its connections, or that can't be reached at all.
+	NoConnectFailure ConnectFailure = iota
+	// ConnectRejected means that the server's kernel or a firewall refuses connections.
+	ConnectRejected
+	// OnlyNewConnectionsFail means that new connections get no answer, while an existing one works.
+	OnlyNewConnectionsFail
+	// MetricsUnreachable means that connections to the port of the metrics get no answer.
+	MetricsUnreachable
+	// MetricsRefused means that connections to the port of the metrics are refused.
+	MetricsRefused
+)
+
+// ConnectFailureOf decodes the Result, the Detail and the Progress of an observation.
+func ConnectFailureOf(result ProbeResult, detail string, progress WorkProgress) ConnectFailure {
+	// Without a health check, the reason for missing metrics is the Detail of the whole observation.
+	hasMetricsDetail := func(prefix string) bool {
+		return strings.HasPrefix(progress.Detail, prefix) || result == ProbeMisconfigured && strings.HasPrefix(detail, prefix)
+	}
+	switch {
+	case result == ProbeRefused && detail != DetailClosedUnanswered:
+		return ConnectRejected
+	case result == ProbeUnreachable && strings.HasPrefix(detail, DetailOnlyNewConnections):
+		return OnlyNewConnectionsFail
+	case hasMetricsDetail(DetailMetricsUnreachable):
+		return MetricsUnreachable
+	case hasMetricsDetail(DetailMetricsRefused):
+		return MetricsRefused
+	}
+	return NoConnectFailure
+}
 
 // RedisBusyError is the error response of a Redis server that runs an endless script.
 const RedisBusyError = "BUSY"

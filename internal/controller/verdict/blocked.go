@@ -1,7 +1,6 @@
 package verdict
 
 import (
-	"strings"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
@@ -19,12 +18,10 @@ func (v Verdict) IsProbeBlocked(now time.Time) bool {
 }
 
 // AreMetricsRefused reports whether the observer is refused a connection to the port of the metrics.
-func (o *Observation) AreMetricsRefused() bool { return o.hasMetricsDetail(wire.DetailMetricsRefused) }
+func (o *Observation) AreMetricsRefused() bool { return o.connectFailure() == wire.MetricsRefused }
 
-// hasMetricsDetail reports whether the observer's reason for missing metrics begins with prefix. Without a
-// health check, this reason is the Detail of the whole observation.
-func (o *Observation) hasMetricsDetail(prefix string) bool {
-	return strings.HasPrefix(o.Progress.Detail, prefix) || o.Result == string(wire.ProbeMisconfigured) && strings.HasPrefix(o.Detail, prefix)
+func (o *Observation) connectFailure() wire.ConnectFailure {
+	return wire.ConnectFailureOf(wire.ProbeResult(o.Result), o.Detail, o.Progress)
 }
 
 // knowsSockets reports whether the severer can tell in which state the server's sockets are.
@@ -158,12 +155,12 @@ func describeBlock(knowsSockets, rejected bool) string {
 
 // countConnectFailure notes in which way an observer fails to connect, if it does.
 func (v *voteTally) countConnectFailure(o *Observation) {
-	switch result := wire.ProbeResult(o.Result); {
-	case result == wire.ProbeRefused && o.Detail != wire.DetailClosedUnanswered:
+	switch o.connectFailure() {
+	case wire.ConnectRejected:
 		v.rejectedCount++
-	case result == wire.ProbeUnreachable && strings.HasPrefix(o.Detail, wire.DetailOnlyNewConnections):
+	case wire.OnlyNewConnectionsFail:
 		v.onlyNewConnectionsFailCount++
-	case o.hasMetricsDetail(wire.DetailMetricsUnreachable):
+	case wire.MetricsUnreachable:
 		v.metricsUnreachableCount++
 	}
 }
