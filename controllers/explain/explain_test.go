@@ -235,11 +235,12 @@ func TestReportsExplainWhyObserversWait(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 	x.Evidence.Kernel = verdict.KernelObservation{Result: "busy", ObserverOnline: true, ObserverHealthy: true}
+	x.Evidence.Kernel.Waits.IsMeasured = true
 	const waits = "the server's workers are all busy, so it has to wait"
 	if got, want := ignoreReasons(), waits+"|"+waits+"|"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	x.Evidence.Kernel.Waits.IsMeasured, x.Verdict.State = true, verdict.Overloaded
+	x.Verdict.State = verdict.Overloaded
 	if got := Of(x).Evidence.Observers[0].Ignored; got != "" {
 		t.Errorf("a probe of a pod that is much slower than its peers is ignored: %s", got)
 	}

@@ -227,7 +227,7 @@ func observationIgnoreReason(o *verdict.Observation, e *verdict.ServerEvidence, 
 		return "it observed another process of this server"
 	}
 	result := wire.ProbeResult(o.Result)
-	isExcused := e.Kernel.ObserverOnline && e.Kernel.ObserverHealthy && e.Kernel.Result == string(wire.ProbeWorkersBusy) && (!e.Kernel.MeasuresWaits() || !state.IsFailed())
+	isExcused := e.Kernel.ObserverHealthy && e.Kernel.ShowsBacklog() && !state.IsFailed()
 	isWaiting := (result == wire.ProbeHung || result == wire.ProbeSlow) && wire.ErrorResponseOf(result, o.Detail) == ""
 	switch {
 	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && isExcused:

@@ -102,10 +102,7 @@ func (e *Evidence) hasOwnRule() bool {
 // ExcusesLateProbes reports whether probes are late only because they wait for their turn among clients that the pod
 // answers. It doesn't read e.Probes, so the caller can ask before it counts the agents' reports.
 func (s *Service) ExcusesLateProbes(e *Evidence) bool {
-	if !e.IsMeasured { // the severer of an older release reports only the backlog
-		return e.Kernel.ShowsBacklog && e.Kernel.IsCurrent
-	}
-	return e.Kernel.ShowsBacklog && !e.HasFailed && (e.IsJudgedByClients() || !s.hasLongQueue(e.Pod))
+	return e.IsMeasured && e.Kernel.ShowsBacklog && !e.HasFailed && (e.IsJudgedByClients() || !s.hasLongQueue(e.Pod))
 }
 
 // IsJudgedByClients reports whether the pod's answers to clients are counted, so that Slowness judges it. A probe that

@@ -11,7 +11,7 @@ const MaxPeers = 32
 
 // HangFindings is what a severer has found out about a pod while a server of its Presence may hang.
 type HangFindings struct {
-	// CanLook is true in every report of a severer that can diagnose the cause of a hang. Older severers can't.
+	// CanLook is true in every report of a severer. Only controllers of 0.7.0 read it: without it, they ignore the rest.
 	CanLook bool `json:"canLook,omitempty"`
 	// HasLooked is true once the severer has listed the pod's connections. It is false while no server is suspect.
 	HasLooked bool `json:"looked,omitempty"`

@@ -37,7 +37,6 @@ func newExplainingCluster(t *testing.T, mode v1alpha1.FailoverMode) *restartClus
 }
 
 func (w *restartCluster) reportFindings(f wire.HangFindings, pods ...int) {
-	f.CanLook = true
 	for _, i := range pods {
 		w.reportKernel(w.running[i], wire.Observation{Hang: f})
 	}
@@ -167,11 +166,9 @@ func TestDiversionEndsIfThePeerTurnsOutToBeShared(t *testing.T) {
 
 func TestConnectionsOfAProcessThatWaitsForASharedPeerStayOpen(t *testing.T) {
 	w := newExplainingCluster(t, v1alpha1.ModeAutomatic)
-	w.reportKernel(w.running[0], wire.Observation{Stuck: hungWorker, Hang: wire.HangFindings{CanLook: true}})
+	w.reportKernel(w.running[0], wire.Observation{Stuck: hungWorker})
 	w.runFor(time.Second)
-	found := waitsForPostgres
-	found.CanLook = true
-	w.reportKernel(w.running[0], wire.Observation{Stuck: hungWorker, Hang: found})
+	w.reportKernel(w.running[0], wire.Observation{Stuck: hungWorker, Hang: waitsForPostgres})
 	w.reportFindings(usesPostgres, 1, 2)
 	w.runFor(time.Minute)
 	w.wantFailover(v1alpha1.ReasonCancelled, "other pods use too")
@@ -217,14 +214,10 @@ func TestFailoverDoesNotGetTheCauseOfALaterHang(t *testing.T) {
 }
 
 func TestCauseIsUnknownAtOnceIfNoSevererLooks(t *testing.T) {
-	for words, w := range map[string]*restartCluster{
-		"no severer reports": newRestartCluster(t, restartSetup{pods: 3}),
-		"older release":      newSeveringCluster(t, 3, v1alpha1.ModeAutomatic),
-	} {
-		w.report(w.running[0], wire.ProbeHung)
-		w.runFor(time.Second)
-		w.wantCause(v1alpha1.CauseUnknown, words)
-	}
+	w := newRestartCluster(t, restartSetup{pods: 3})
+	w.report(w.running[0], wire.ProbeHung)
+	w.runFor(time.Second)
+	w.wantCause(v1alpha1.CauseUnknown, "no severer reports")
 }
 
 func TestCauseKeepsToTheLimitOfTheAPI(t *testing.T) {

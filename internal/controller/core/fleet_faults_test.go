@@ -78,21 +78,21 @@ func (f *faultyFleet) hangFault() (undo func()) {
 	for _, name := range f.podNames() {
 		if p := f.pods[name]; p.Labels["app"] == hung.Labels["app"] {
 			all = append(all, p)
-			findings := wire.HangFindings{CanLook: true, HasLooked: f.rand.IntN(4) > 0, Peers: pick(f, peer, peer, "")}
+			findings := wire.HangFindings{HasLooked: f.rand.IntN(4) > 0, Peers: pick(f, peer, peer, "")}
 			f.reportKernel(p, wire.Observation{Result: wire.ProbeOK, Connections: new(10), Hang: findings})
 		}
 	}
 	f.reportPod(hung, pick(f, 0, 1, 3, 3), wire.Observation{Result: wire.ProbeHung})
 	f.reportKernel(hung, wire.Observation{Result: pick(f, wire.ProbeInputUnread, wire.ProbeInputUnread, wire.ProbeOK), Connections: new(10), Hang: pick(f,
-		wire.HangFindings{CanLook: true},
-		wire.HangFindings{CanLook: true, HasLooked: true, AwaitedPeer: peer},
-		wire.HangFindings{CanLook: true, HasLooked: true, AwaitedPeer: peer, Reason: string(v1alpha1.CauseWaitsForPeer)},
-		wire.HangFindings{CanLook: true, HasLooked: true, Reason: string(v1alpha1.CauseUnknown), Message: "The cause is unknown."},
+		wire.HangFindings{},
+		wire.HangFindings{HasLooked: true, AwaitedPeer: peer},
+		wire.HangFindings{HasLooked: true, AwaitedPeer: peer, Reason: string(v1alpha1.CauseWaitsForPeer)},
+		wire.HangFindings{HasLooked: true, Reason: string(v1alpha1.CauseUnknown), Message: "The cause is unknown."},
 	)})
 	return func() {
 		f.reportPod(hung, 3, goodAnswer)
 		for _, p := range all {
-			f.reportKernel(p, wire.Observation{Result: wire.ProbeOK, Connections: new(10), Hang: wire.HangFindings{CanLook: true}})
+			f.reportKernel(p, wire.Observation{Result: wire.ProbeOK, Connections: new(10)})
 		}
 	}
 }

@@ -60,6 +60,7 @@ func TestAHangIsListedAtOnceAndOutlastsItsLeader(t *testing.T) {
 	w := newSeveringCluster(t, 3, v1alpha1.ModeAdvise)
 	w.runFor(time.Minute)
 	pod, began, before := w.running[0], w.now, w.presenceUpdates()
+	w.reportFindings(hasNoPeers, 0)
 	w.report(pod, wire.ProbeHung)
 	w.runFor(250 * time.Millisecond)
 	w.wantHangs("app-0 open Advised")

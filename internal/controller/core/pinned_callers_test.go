@@ -29,7 +29,7 @@ func (w *webCluster) reportPinned(counts wire.RequestCounts) {
 
 func (w *webCluster) hangPinned() {
 	w.hang("web-0")
-	w.reportKernel(w.pods["web-0"], wire.Observation{Result: wire.ProbeInputUnread, Connections: new(10), HasPinnedCallers: true})
+	w.reportKernel(w.pods["web-0"], wire.Observation{Result: wire.ProbeInputUnread, Connections: new(10), HasPinnedCallers: true, Hang: hasNoPeers})
 }
 
 func (w *webCluster) wake() {

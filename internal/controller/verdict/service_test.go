@@ -99,6 +99,7 @@ func TestServiceStateFollowsItsAnswers(t *testing.T) {
 	neverAnswered, broken := hung, fails
 	neverAnswered.ServerHasAnswered, broken.ServerHasAnswered = false, false
 	busy := verdict.KernelObservation{Result: string(wire.ProbeWorkersBusy), ObserverOnline: true, ObserverHealthy: true, Detail: "it answers the 1 connection"}
+	busy.Waits.IsMeasured = true
 	for _, tt := range []struct {
 		name    string
 		kernel  verdict.KernelObservation

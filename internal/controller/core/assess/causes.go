@@ -83,8 +83,6 @@ func unknownCauseIfUninspectable(k *verdict.KernelObservation) *v1alpha1.HangCau
 		return unknownCause("no severer reports from the pod's node")
 	case k.Result == string(wire.ProbeSocketsUnreadable):
 		return unknownCause("the severer can't see the pod's sockets")
-	case !k.Hang.CanLook:
-		return unknownCause("the severer or the heartbeat servers are of an older release")
 	}
 	return nil
 }
