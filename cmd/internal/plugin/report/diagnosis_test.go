@@ -214,10 +214,6 @@ func TestWhyNamesTheRootCauseOfANamespace(t *testing.T) {
 			}
 		}},
 		{"no controller has written a status", func(s *shop) { s.presenceOf("cart").Status = v1alpha1.PresenceStatus{} }},
-		{"an older controller reports a trial", func(s *shop) {
-			s.condition("cart", v1alpha1.ConditionHealthy, metav1.ConditionTrue, slow.Reason, "The pod shop/cart-0 is out of service on trial, because it was slow.")
-			s.failover("cart-0", v1alpha1.FailoverSlow, 40*time.Second, v1alpha1.ReasonMoving, "").Spec.Evidence = slowEvidence
-		}},
 		{"a heartbeat server is overloaded", func(s *shop) {
 			s.notAlive("server-2", "Overloaded", hangEvidence)
 			s.failover("server-2", v1alpha1.FailoverOverloaded, 10*time.Second, v1alpha1.ReasonMoving, "").Spec.Presence = "servers"

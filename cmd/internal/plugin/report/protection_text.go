@@ -84,7 +84,7 @@ func (r *Protections) hints(isWide bool) (hints []string) {
 		hints = append(hints, "With the Helm value controller.watchServices=true, each Service with a TCP port gets a Presence.")
 	}
 	if lacksStatus {
-		hints = append(hints, "A Service gets its status up to 10 s after a pod is ready, unless the controller is older than this plugin.")
+		hints = append(hints, "A Service gets its status up to 10 s after a pod is ready.")
 	}
 	if needsLabel {
 		service := "SERVICE"

@@ -8,11 +8,9 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
-	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // These symptoms stand in for those of the API if only the state of a pod is known.
@@ -21,40 +19,23 @@ const (
 	SymptomSuspect    = v1alpha1.Symptom(verdict.Suspect)
 )
 
-// TroubledPods returns status.troubledPods. Heartbeat servers and older controllers have none, so it then infers them
-// from the rest of the status, and from the Failovers of the Presence's namespace.
+// TroubledPods returns status.troubledPods. Heartbeat servers have none, so it then infers them from status.notAlive,
+// and from the Failovers of the Presence's namespace.
 func TroubledPods(p *v1alpha1.Presence, failovers []v1alpha1.Failover) []v1alpha1.TroubledPod {
 	if len(p.Status.TroubledPods) > 0 || p.Spec.Servers == nil {
 		return p.Status.TroubledPods
 	}
 	var all []v1alpha1.TroubledPod
-	add := func(t v1alpha1.TroubledPod) {
-		if t.Name == "" || t.Symptom == "" || slices.ContainsFunc(all, func(o v1alpha1.TroubledPod) bool { return o.Name == t.Name }) {
-			return
+	for _, m := range p.Status.NotAlive {
+		t := v1alpha1.TroubledPod{Name: m.Name, Symptom: symptomOfState(p, m), Since: m.Since, Message: m.Message}
+		if t.Symptom == "" {
+			continue
 		}
 		if fo := FailoverOfTrouble(p, &t, failovers); fo != nil && takesPodOutOfService(fo) {
 			t.OutOfService, t.Message = true, cmp.Or(t.Message, fo.Spec.Evidence)
 		}
 		all = append(all, t)
 	}
-	for _, m := range p.Status.NotAlive {
-		add(v1alpha1.TroubledPod{Name: m.Name, Symptom: symptomOfState(p, m), Since: m.Since, Message: m.Message})
-	}
-	c := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
-	if c == nil {
-		return all
-	}
-	symptom := map[string]v1alpha1.Symptom{
-		v1alpha1.ReasonStuckConnections: v1alpha1.SymptomHangs, v1alpha1.ReasonRequestsFail: v1alpha1.SymptomRequestsFail, v1alpha1.ReasonSlowAnswers: v1alpha1.SymptomSlow,
-	}[c.Reason]
-	t := v1alpha1.TroubledPod{Name: PodNamedIn(c.Message, p.Namespace), Symptom: symptom, Message: problem.OfCondition(&p.Status, c).Cause}
-	if h := OpenHang(p, t.Name); h != nil {
-		t.Since = h.StartedAt
-	}
-	if fo := newestFailover(p, t.Name, failovers); fo != nil && fo.Spec.Reason == v1alpha1.FailoverSlow && strings.Contains(c.Message, "on trial") {
-		t.Since, t.Message = metav1.NewMicroTime(fo.CreationTimestamp.Time), ""
-	}
-	add(t)
 	return all
 }
 

@@ -50,7 +50,7 @@ type Pod struct {
 	Requests     *traffic.Summary `json:"requests,omitempty"`
 	// Missing says why there are no figures.
 	Missing string `json:"missing,omitempty"`
-	// Callers are the addresses that have recently connected to the pod. Older severers send none.
+	// Callers are the addresses that have recently connected to the pod.
 	Callers []netip.Addr `json:"-"`
 }
 

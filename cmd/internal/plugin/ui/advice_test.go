@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
-// The statuses are those of an older controller, which writes no status.problems.
+// The statuses have no status.problems, so the advice is the usual one for each reason.
 func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 	alive := plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "")
 	for _, tt := range []struct {
@@ -57,14 +57,6 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 	}
 }
 
-func TestPageShowsAnObstacleThatAnOlderControllerReports(t *testing.T) {
-	p := plugintest.ServicePresence("web", v1alpha1.ModeAutomatic)
-	p.Status.Reason = v1alpha1.ReasonNoHeadroom
-	if got := failoverBlockedIssue(p); got == nil || !strings.Contains(got.NextStep, "Add pods") {
-		t.Errorf("got %+v, want the fix for NoHeadroom", got)
-	}
-}
-
 func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 	presence := func(name, derived string, from *v1alpha1.ServiceSettings) v1alpha1.Presence {
 		return v1alpha1.Presence{
@@ -102,7 +94,7 @@ func TestPageShowsTheCauseOfThePresentHang(t *testing.T) {
 	}{
 		{"a cause comes with advice", plugintest.FailoverWithCause(plugintest.HangBegan, throttled), nil, "The pod is throttled. Raise its CPU limit, or add pods."},
 		{"a reason of a later release gets general advice", plugintest.FailoverWithCause(plugintest.HangBegan, &v1alpha1.HangCause{Reason: "New", Message: "It naps."}), nil, "It naps. Look at the pod's logs. If this lasts, restart the pod."},
-		{"an older controller writes no cause", plugintest.FailoverWithCause(plugintest.HangBegan, nil), nil, "Find out why the server failed. If this lasts, restart the pod."},
+		{"the cause isn't known yet", plugintest.FailoverWithCause(plugintest.HangBegan, nil), nil, "Find out why the server failed. If this lasts, restart the pod."},
 		{"an earlier hang doesn't count", plugintest.FailoverWithCause(plugintest.HangBegan.Add(-time.Hour), throttled), &presenceIssue{NextStep: "Check postgres."}, "Check postgres."},
 	} {
 		if got := unhealthyIssue(p, &metav1.Condition{Reason: "Overloaded"}, c.inactive, []v1alpha1.Failover{c.failover}).NextStep; got != c.want {

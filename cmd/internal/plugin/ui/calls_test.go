@@ -33,7 +33,7 @@ func TestCallersBecomeCallsBetweenServices(t *testing.T) {
 		{"unknown addresses are one outside client", "10.9.9.8 10.9.9.9", "[]"},
 		{"an address that Services share belongs to none", "192.0.2.1", "[]"},
 		{"a Service that calls itself has no arrow", "10.0.0.3", ""},
-		{"an older severer reports no callers", "", ""},
+		{"a pod without callers has no arrow", "", ""},
 	} {
 		callee := top.Pod{Name: "bank/db-0", Presence: "bank/db"}
 		for address := range strings.FieldsSeq(tt.callers) {
