@@ -24,8 +24,8 @@ import (
 )
 
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=get;list;watch
-// +kubebuilder:rbac:groups="",resources=pods;nodes,verbs=get;list;watch
-// +kubebuilder:rbac:groups="",resources=configmaps,verbs=list;watch
+// +kubebuilder:rbac:groups="",resources=nodes,verbs=get;list;watch
+// +kubebuilder:rbac:groups="",namespace=rollcall-system,resources=pods;configmaps,verbs=list;watch
 
 // GossipPort is the name of the container port on which agents gossip.
 const GossipPort = "gossip"

@@ -13,7 +13,7 @@ import (
 // A user is online while one of its devices is.
 //
 // Change.Client is the user's name. A Change follows when a device comes online or goes offline. It has only Online,
-// Revision, DeviceCount, Devices and LastSeen. Servers of Rollcall 0.6 or older refuse the watch.
+// Revision, DeviceCount, Devices and LastSeen.
 func (c *Client) WatchUser(ctx context.Context, presence, user string) iter.Seq2[Change, error] {
 	return c.watch(ctx, presence, user, wire.UserTopic)
 }

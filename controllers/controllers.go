@@ -345,7 +345,7 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 }
 
 // kindsToWatch returns the kinds that the core needs. It includes EndpointSlices and Namespaces only with
-// DivertsInSlices, because the roles of older installations may not allow watching them.
+// DivertsInSlices.
 func (c *Controllers) kindsToWatch() []client.Object {
 	all := []client.Object{&v1alpha1.Presence{}, &corev1.Pod{}, &corev1.Node{}, &corev1.Service{}, &v1alpha1.Failover{}}
 	if c.cfg.DivertsInSlices {

@@ -11,8 +11,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// OfCondition returns what a condition of a Presence reports. An older controller writes no status.problems, so the
-// problem then comes from OfMessage.
+// OfCondition returns what a condition of a Presence reports. If status.problems has no entry for the condition, the
+// problem comes from OfMessage.
 func OfCondition(s *v1alpha1.PresenceStatus, c *metav1.Condition) Problem {
 	if i := slices.IndexFunc(s.Problems, func(p v1alpha1.Problem) bool { return p.Condition == c.Type }); i >= 0 {
 		return fromAPI(s.Problems[i])

@@ -22,8 +22,8 @@ func TestProblemOfAReason(t *testing.T) {
 	}{
 		{"the status lists it", []metav1.Condition{calibrating}, []v1alpha1.Problem{listed}, fromAPI(listed)},
 		{"an obstacle wins", []metav1.Condition{calibrating, notFrozen}, []v1alpha1.Problem{listed, obstacle}, fromAPI(obstacle)},
-		{"an older controller lists none", []metav1.Condition{calibrating}, nil, Problem{reason, calibrating.Message, UsualFix(reason)}},
-		{"an older message has the usual fix", []metav1.Condition{{Reason: reason, Message: "It is slow. " + UsualFix(reason)}}, nil, New(reason, "It is slow.")},
+		{"the status lists none", []metav1.Condition{calibrating}, nil, Problem{reason, calibrating.Message, UsualFix(reason)}},
+		{"the message has the usual fix", []metav1.Condition{{Reason: reason, Message: "It is slow. " + UsualFix(reason)}}, nil, New(reason, "It is slow.")},
 		{"no condition has the reason", nil, nil, Problem{reason, "Rollcall reports AnswerTimeTooShort.", UsualFix(reason)}},
 	} {
 		if got := OfReason(&v1alpha1.PresenceStatus{Conditions: c.conditions, Problems: c.problems}, reason); got != c.want {

@@ -9,7 +9,7 @@ const LateLimits = 10
 func LateLimit(i int) time.Duration { return 32 * time.Millisecond << i }
 
 // AnswerTimes says how long the clients of a server have waited for their answers in the last RequestWindow. It is
-// zero if there was no answer, and in the reports of older severers.
+// zero if there was no answer.
 type AnswerTimes struct {
 	// Count is the number of answers. Late[i] of them took longer than LateLimit(i).
 	Count int               `json:"answerCount"`

@@ -83,7 +83,7 @@ type PresenceState struct {
 	OnlineClients int `json:"online,omitempty"`
 }
 
-// MaxSubscriptions is how many subscriptions of one connection a server accepts. Servers of 0.5 or older accept 16.
+// MaxSubscriptions is how many subscriptions of one connection a server accepts.
 const MaxSubscriptions = 10_000
 
 // PresenceTopic returns the topic of a client ID, of EndOfClientList or of AllClients.

@@ -54,7 +54,7 @@ type Observation struct {
 	// server's node reports it.
 	Pressure ResourcePressure `json:"strain,omitzero"`
 	// Progress is the result of the progress probe, which reads the server's metrics. Result takes it into
-	// account, so older controllers can ignore it. Zero: no request waits, or there is no progress probe.
+	// account. Zero: no request waits, or there is no progress probe.
 	Progress WorkProgress `json:"progress,omitzero"`
 	// CannotCloseConnections is true if the kernel of the server's node doesn't support closing the server's
 	// connections. Only the severer on that node reports it.
@@ -101,7 +101,7 @@ type Observation struct {
 
 // ClientWaits says how long the clients of a server wait. Its times are rounded, so that they change rarely.
 type ClientWaits struct {
-	// IsMeasured is false in the reports of older severers.
+	// IsMeasured is false if no severer has measured the waits.
 	IsMeasured bool          `json:"measured"`
 	Longest    time.Duration `json:"longest,omitempty"`
 	// Silence is how long clients have waited without an answer to any of them. UsualSilence is the longest recent
@@ -308,15 +308,14 @@ const (
 	// connections.
 	NodeAgentDown NodeState = "agentDown"
 	// NodeSilent means that the agent doesn't answer, and that the reporter can't tell whether the machine
-	// runs, because it has never been able to connect to any port there. Older controllers ignore this state.
+	// runs, because it has never been able to connect to any port there.
 	NodeSilent NodeState = "silent"
 	// NodeUDPBlocked means that the agent answers over TCP and not over UDP. Detail names the port.
-	// Older controllers ignore it.
 	NodeUDPBlocked NodeState = "noUDP"
 	// NodeLeft means that the agent has announced its shutdown.
 	NodeLeft NodeState = "left"
 	// NodeSweepReportOnly marks a Suspicion that only carries a SweepReport, and says nothing about the
-	// node's health. Older controllers ignore this state.
+	// node's health.
 	NodeSweepReportOnly NodeState = "sweep"
 )
 

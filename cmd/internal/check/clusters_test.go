@@ -172,9 +172,9 @@ func TestEachStepRunsIfItCanAndTheOthersNameTheirCause(t *testing.T) {
 			properties{observingOnly, noNamespaces},
 			"off diverted * warn closed Not tried, but it would fail. no network namespace* fix: * - served again not tried",
 		},
-		"the client of an older image gives up after the open connection": {
-			properties{cannotClose, func(f *fakeCluster) { f.clientResult = testapp.Result{HasHung: true, Error: "still open"} }},
-			"FAIL closed * - served again not tried, because the client hasn't finished: still open ok nodes",
+		"the client ends before it tries new connections": {
+			properties{cannotClose, func(f *fakeCluster) { f.clientResult = testapp.Result{HasHung: true, Error: "interrupted"} }},
+			"FAIL closed * - served again not tried, because the client hasn't finished: interrupted ok nodes",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -234,8 +234,7 @@ func (c *checker) waitForClient(ctx context.Context) error {
 	return err
 }
 
-// requireAllRequests returns a fault unless the client has got as far as its new connections. The client of an older
-// image gives up if its connection stays open.
+// requireAllRequests returns a fault unless the client has got as far as its new connections.
 func (c *checker) requireAllRequests(ctx context.Context) error {
 	if err := c.waitForClient(ctx); err != nil {
 		return err

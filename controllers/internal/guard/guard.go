@@ -157,7 +157,7 @@ func (g *Guard) serve(w http.ResponseWriter, r *http.Request, routes http.Handle
 	case readers.Answer:
 		routes.ServeHTTP(w, r)
 	case readers.Repeat:
-		// Released plugins follow a redirect. The location is relative, because proxies put a prefix before the path.
+		// The plugin follows a redirect. The location is relative, because proxies put a prefix before the path.
 		query := r.URL.Query()
 		query.Set(repeatsParameter, strconv.Itoa(request.Repeats+1))
 		w.Header().Set("Location", "?"+query.Encode())

@@ -61,7 +61,7 @@ func TestWhichPodsGetACollector(t *testing.T) {
 			h.pod.Spec.Containers = append([]corev1.Container{{Name: "proxy", Image: "proxy"}}, h.pod.Spec.Containers...)
 			h.pod.Annotations[containerAnnotation] = "web"
 		}},
-		{name: "a running Failover of an older controller", collectors: 1, change: func(h *hang) {
+		{name: "a running Failover without a mode", collectors: 1, change: func(h *hang) {
 			h.failover.Spec.Mode = ""
 			h.failover.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: "True", Reason: v1alpha1.ReasonMoving, LastTransitionTime: metav1.Now()}}
 		}},

@@ -81,7 +81,7 @@ func TestAFailoverSaysFromItsCreationWhetherItIsAdvice(t *testing.T) {
 	}
 }
 
-// Users and older controllers create Failovers without a mode.
+// Users create Failovers without a mode.
 func TestThePresenceLimitsAFailoverThatOthersCreate(t *testing.T) {
 	const automatic, advise = v1alpha1.ModeAutomatic, v1alpha1.ModeAdvise
 	for _, c := range []struct {

@@ -17,8 +17,8 @@ const (
 	// MaxBatchedReports is how many failed nodes a severer reports on at a time, if their orders are batched. Each report
 	// is a record in etcd.
 	MaxBatchedReports = 32
-	// maxReports keeps a severer's packet under the 256 KiB that heartbeat servers accept. Only older controllers give
-	// that many orders without batching them.
+	// maxReports keeps a severer's packet under the 256 KiB that heartbeat servers accept, even if many orders
+	// aren't batched.
 	maxReports = 256
 )
 

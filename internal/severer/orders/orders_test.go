@@ -1,9 +1,7 @@
 package orders_test
 
 import (
-	"encoding/json"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -101,24 +99,5 @@ func TestWhatASevererReportsOnAZone(t *testing.T) {
 				t.Errorf("%d reports stay after their orders", len(sent))
 			}
 		})
-	}
-}
-
-func TestTheReportsForAnOlderControllerFitIntoOnePacket(t *testing.T) {
-	sent := reports{}
-	b := orders.NewBook(sent)
-	for node := range zoneSize {
-		b.Follow(failover(node, nil))
-		b.Follow(failover(node, &v1alpha1.SweepOrder{Round: 1}))
-	}
-	passWith(b, wire.SweepReport{SweepFailureReason: v1alpha1.ReasonNoConntrack, Detail: strings.Repeat("x", 500)})
-	if packet, err := json.Marshal(wire.AgentReport{NodeSuspicions: sent}); err != nil || len(sent) < 100 || len(packet) > 208<<10 {
-		t.Errorf("The reports on %d nodes have %d bytes (%v)", len(sent), len(packet), err)
-	}
-	for node := range zoneSize {
-		b.Forget(failover(node, nil).UID)
-	}
-	if len(sent) > 0 {
-		t.Errorf("%d reports stay after their Failovers", len(sent))
 	}
 }

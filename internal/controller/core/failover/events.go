@@ -17,7 +17,7 @@ import (
 const maxEventNoteLength = 700
 
 // createdEvent returns the Event that announces a new Failover on its Presence. mode is the spec.mode that the controller
-// has asked for, which an older CRD drops.
+// has asked for, because fo lacks it in a replay of a recording from before 0.7.0.
 func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, mode v1alpha1.FailoverMode) effect.Event {
 	e := effect.Event{
 		Regarding: effect.RefOf("Presence", presence), Related: effect.RefOf("Failover", fo),

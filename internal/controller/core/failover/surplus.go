@@ -163,7 +163,7 @@ func (s Step) orderClosingSurplusConns(fo *v1alpha1.Failover, in StepInput) Step
 	}
 	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))}
 	switch {
-	case IsRelief(fo): // without ClientsPerSecond, not even an older severer resets a connection
+	case IsRelief(fo): // without ClientsPerSecond, the severer resets no connection
 		order = v1alpha1.SeverOrder{Drain: v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}}
 	case in.Sever.DrainsConnections:
 		order.Drain = v1alpha1.DrainOrder{ConnectionsPerSecond: max(1, order.ClientsPerSecond), ToAnyPod: true}

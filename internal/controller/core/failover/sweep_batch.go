@@ -188,7 +188,7 @@ func (t *Tracker) skipHeldTime(now time.Time, b *SweepBatch) {
 }
 
 // longestUnrenewed chooses the order that carries a renewal, among those without a write in progress. The orders take
-// turns, because an older severer uses only that one.
+// turns, so that one Failover whose writes fail can't stop the renewals of all.
 func (t *Tracker) longestUnrenewed(all []*v1alpha1.Failover) (oldest *v1alpha1.Failover) {
 	var oldestAt time.Time
 	for _, fo := range all {

@@ -46,8 +46,6 @@ type zoneSeverer struct {
 	node    string
 	book    *orders.Book
 	reports map[string]wire.SweepReport
-	// isReleased makes the severer ignore batches, as older ones do.
-	isReleased bool
 }
 
 func (s *zoneSeverer) ReportSweep(node string, r wire.SweepReport) {
@@ -69,10 +67,7 @@ func (s *zoneSeverer) ForgetSweep(node string) {
 }
 
 func (s *zoneSeverer) follow(fo *v1alpha1.Failover) {
-	if fo = fo.DeepCopy(); s.isReleased && orderOf(fo) != nil {
-		orderOf(fo).Batched, orderOf(fo).RenewsBatch = false, 0
-	}
-	if !s.book.Follow(fo) {
+	if !s.book.Follow(fo.DeepCopy()) {
 		return
 	}
 	pass := s.book.BeginPass()
@@ -248,14 +243,6 @@ func TestTheFailoversOfAZoneSayWhatTheyMayHaveMissed(t *testing.T) {
 			z.wantAll("NotCounted", phrase)
 		})
 	}
-}
-
-func TestAReleasedSevererConfirmsBatchedOrdersOneByOne(t *testing.T) {
-	z := newSweptZone(t, 6)
-	z.severers["node-1"].isReleased = true
-	z.runUntilOrdered()
-	z.run(6 * second)
-	z.wantAll("Moved", "")
 }
 
 func TestCountsThatASevererOmitsAreNotCalledComplete(t *testing.T) {
