@@ -23,7 +23,11 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 	log := x.cfg.Logger
 	switch e := e.(type) {
 	case effect.PutDirective:
-		if err = t.PutDirective(ctx, e.Server, e.Directive); err == nil {
+		write := t.PutDirective
+		if e.IsUpdate {
+			write = t.UpdateDirective
+		}
+		if err = write(ctx, e.Server, e.Directive); err == nil {
 			x.metrics.observeDirectiveLatency(e.FailureDetectedAt)
 			d := e.Directive
 			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.ClientsToMove,

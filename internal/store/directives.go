@@ -16,6 +16,16 @@ import (
 // PutDirective writes the directive for a server, unless an equal one is stored already. If the stored
 // directive belongs to a Failover, only a directive that also belongs to a Failover can replace it.
 func (l *Leadership) PutDirective(ctx context.Context, server string, d record.Directive) error {
+	return l.writeDirective(ctx, server, d, func(stored record.Directive) bool { return d.Failover != "" || stored.Failover == "" })
+}
+
+// UpdateDirective is PutDirective, but only replaces a directive of the same Failover.
+func (l *Leadership) UpdateDirective(ctx context.Context, server string, d record.Directive) error {
+	return l.writeDirective(ctx, server, d, func(stored record.Directive) bool { return stored.Failover == d.Failover })
+}
+
+// writeDirective passes the zero value to mayReplace if no readable directive is stored.
+func (l *Leadership) writeDirective(ctx context.Context, server string, d record.Directive, mayReplace func(stored record.Directive) bool) error {
 	if err := validateServerName(server); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
@@ -26,11 +36,14 @@ func (l *Leadership) PutDirective(ctx context.Context, server string, d record.D
 	}
 	path := directivesPrefix + server
 	return l.readModifyWrite(ctx, opWriteDirective, []string{path}, func(found []*mvccpb.KeyValue) ([]clientv3.Op, error) {
+		var stored record.Directive
 		if found[0] != nil {
-			current, ok := decodeRecord[record.Directive](l.store, kindDirective, found[0])
-			if ok && (reflect.DeepEqual(current, d) || d.Failover == "" && current.Failover != "") {
-				return nil, nil
+			if decoded, ok := decodeRecord[record.Directive](l.store, kindDirective, found[0]); ok {
+				stored = decoded
 			}
+		}
+		if reflect.DeepEqual(stored, d) || !mayReplace(stored) {
+			return nil, nil
 		}
 		return []clientv3.Op{clientv3.OpPut(path, string(value))}, nil
 	})

@@ -247,7 +247,15 @@ func TestInterchangeableReachesARunningFailover(t *testing.T) {
 }
 
 func TestAUsersDrainTakesAPinnedPodOut(t *testing.T) {
-	for name, before := range map[string]func(*webCluster){"it works": (*webCluster).wake, "it hangs": (*webCluster).hangPinned} {
+	for name, before := range map[string]func(*webCluster){
+		"it works": (*webCluster).wake,
+		"it hangs": (*webCluster).hangPinned,
+		// The Failover begins a moment later, so the drain arrives just when that Failover changes its rate.
+		"its Failover writes at the same time": func(w *webCluster) {
+			w.hang("web-0")
+			w.reportKernel(w.pods["web-0"], wire.Observation{Result: wire.ProbeInputUnread, Connections: new(10), HasPinnedCallers: true})
+		},
+	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
 			before(w)

@@ -33,6 +33,9 @@ func NewEtcd() *Etcd {
 func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 	switch eff := eff.(type) {
 	case effect.PutDirective:
+		if eff.IsUpdate && e.Directives[eff.Server].Failover != eff.Directive.Failover {
+			return nil
+		}
 		return []core.Input{putRecord(e.Directives, eff.Server, eff.Directive)}
 	case effect.DeleteDirective:
 		return e.withdrawDirective(now, eff)

@@ -101,6 +101,9 @@ type PutDirective struct {
 	// FailureDetectedAt is when the server's failure was first observed. It is zero unless this directive
 	// starts a Failover.
 	FailureDetectedAt time.Time `json:"Detected,omitzero"`
+	// IsUpdate is true if the directive may only replace one of the same Failover. Another Failover may just have
+	// taken over.
+	IsUpdate bool `json:"IsUpdate,omitempty"`
 }
 
 // DeleteDirective deletes the directive of a server.

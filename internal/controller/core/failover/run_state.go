@@ -110,7 +110,7 @@ func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 	if s.DeleteDirective {
 		return deleteDirectiveOf(fo)
 	}
-	d := effect.PutDirective{Server: serverOf(fo), Directive: *s.PutDirective}
+	d := effect.PutDirective{Server: serverOf(fo), Directive: *s.PutDirective, IsUpdate: s.OnlyRateOrTargetsChanged}
 	if fo.Spec.DetectedAt != nil && !s.OnlyRateOrTargetsChanged && !IsRelief(fo) {
 		d.FailureDetectedAt = fo.Spec.DetectedAt.Time
 	}
