@@ -114,7 +114,7 @@ linters:
         pure:
           # They turn data into data: all of it can be replayed and explained.
           # Reading scenario files is for tests alone, which test/rules checks.
-          files: ["**/internal/controller/verdict/**", "**/internal/controller/plan/**", "**/internal/record/**", "**/internal/policy/**", "**/internal/severer/meter/**", "**/internal/probe/*.go", "**/internal/probe/progress/**", "**/internal/agent/suspicion/**", "**/internal/mqtt/**", "**/internal/server/datagram/**", "**/internal/server/proxyproto/**", "!$test", "!**/internal/controller/verdict/scenario/**"]
+          files: ["**/decision/verdict/**", "**/decision/plan/**", "**/internal/record/**", "**/decision/policy/**", "**/severer/meter/**", "**/agent/probe/*.go", "**/agent/progress/**", "**/agent/suspicion/**", "**/internal/mqtt/**", "**/internal/datagram/**", "**/server/proxyproto/**", "!$test", "!**/decision/verdict/scenario/**"]
           deny:
             - {pkg: os, desc: pure packages do no I/O}
             - {pkg: net$, desc: pure packages do no I/O}
@@ -130,7 +130,7 @@ linters:
             - {pkg: github.com/rollcall-dev/rollcall/internal/store, desc: pure packages do no I/O}
         decisions:
           # The simulator runs them, and a recording leads to the same decisions again.
-          files: ["**/internal/controller/core/**", "**/internal/controller/verdict/**", "**/internal/controller/plan/**", "!$test", "!**/internal/controller/verdict/scenario/**"]
+          files: ["**/decision/**", "!$test", "!**/decision/replay/**", "!**/decision/verdict/scenario/**"]
           deny:
             - {pkg: context$, desc: decisions wait for nothing}
             - {pkg: sync, desc: decisions need no locks}
@@ -141,12 +141,6 @@ linters:
           files: ["!**/internal/store/**", "!**/test/**", "!$test"]
           deny:
             - {pkg: go.etcd.io, desc: only internal/store knows etcd}
-        # The commands and the controllers are the shells that talk to Kubernetes, also in their private packages.
-        kubernetes:
-          files: ["**/internal/**", "!**/cmd/internal/**", "!**/controllers/internal/**", "!**/internal/severer/sampler/**", "!**/internal/severer/sever/**", "!**/internal/severer/channel/**", "!**/internal/sim/services/**", "!$test"]
-          deny:
-            - {pkg: k8s.io/client-go, desc: only the severer's shells under internal/ know the Kubernetes client}
-            - {pkg: sigs.k8s.io/controller-runtime, desc: only the severer's shells under internal/ know the Kubernetes client}
 
   exclusions:
     generated: strict
@@ -154,7 +148,7 @@ linters:
       # Clocks and chance are forbidden in what decides. That no test sleeps is kept
       # by test/rules, which can tell a synctest bubble from the real world.
       - linters: [forbidigo]
-        path-except: internal/((controller/verdict|controller/plan|probe/progress)/[^/]*|controller/core/.*)\.go$
+        path-except: (decision|agent/progress)/.*\.go$
       - linters: [forbidigo]
         path: _test\.go
       # A test says what it checks in its name and its messages.

@@ -45,7 +45,7 @@ build: ## Build bin/rollcall and bin/kubectl-presence.
 demo: ## Run Rollcall on this machine: a server hangs, and its clients move. ARGS=--once ends by itself.
 	@# exec, so that the demo itself receives Ctrl-C and cleans up.
 	@dir=$$($(ASSETS)) && \
-		hack/build "Rollcall and its demo" -o $(BIN)/ ./cmd/... ./hack/demo ./test/crowd && \
+		hack/build "Rollcall and its demo" -o $(BIN)/ ./cmd/... ./hack/demo ./test/crowd/cmd/crowd && \
 		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/demo $(ARGS)
 
 .PHONY: assets
@@ -172,7 +172,7 @@ measure: ## Run the benchmark NAME, and replace its table in test/results. Witho
 .PHONY: sim
 sim: ## Run the simulator's scenarios, and 1,000 random ones.
 	go run ./hack/sim $(ARGS)
-	go test ./internal/sim/heartbeats -count 1 -timeout 1h -run TestProperties -rapid.checks 1000
+	go test ./test/sim/heartbeats -count 1 -timeout 1h -run TestProperties -rapid.checks 1000
 
 .PHONY: image
 image: ## Build the image with docker, podman or buildah, or else into bin/rollcall-image.tar. Takes ARCH=arm64.

@@ -24,11 +24,11 @@ import (
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
 	"github.com/rollcall-dev/rollcall/agent/peers"
-	"github.com/rollcall-dev/rollcall/internal/agent/report"
-	"github.com/rollcall-dev/rollcall/internal/agent/reporter"
-	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
-	"github.com/rollcall-dev/rollcall/internal/probe/progress"
+	"github.com/rollcall-dev/rollcall/agent/prober"
+	"github.com/rollcall-dev/rollcall/agent/progress"
+	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
+	"github.com/rollcall-dev/rollcall/internal/reporter"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

@@ -17,20 +17,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 
+	"github.com/rollcall-dev/rollcall/agent/agenttest"
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/agent/probe"
+	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
-	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
 	"github.com/rollcall-dev/rollcall/test/harness"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 const agentPassword = "agent"
@@ -338,7 +338,7 @@ func expectNoAgentGoroutines(t *testing.T) {
 		var left []string
 		for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
 			calls := stackFunctions(g)
-			for _, pkg := range []string{"rollcall/agent/gossip", "rollcall/agent/peers", "rollcall/agent.(*Agent)", "rollcall/internal/probe/prober", "rollcall/internal/agent/report", "rollcall/client.", "hashicorp/memberlist"} {
+			for _, pkg := range []string{"rollcall/agent/gossip", "rollcall/agent/peers", "rollcall/agent.(*Agent)", "rollcall/agent/prober", "rollcall/internal/report", "rollcall/client.", "hashicorp/memberlist"} {
 				if strings.Contains(calls, pkg) && !strings.Contains(calls, "agenttest") {
 					left = append(left, g)
 					break

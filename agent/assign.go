@@ -7,9 +7,9 @@ import (
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
 	"github.com/rollcall-dev/rollcall/agent/peers"
-	"github.com/rollcall-dev/rollcall/internal/agent/report"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/agent/prober"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

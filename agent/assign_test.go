@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/agent/prober"
 )
 
 // fakeCluster has the state that a test sets.

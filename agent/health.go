@@ -5,8 +5,8 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/agent/probe"
+	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 )
 
 // The reports of an agent don't count while it is unhealthy, so it must recover soon.

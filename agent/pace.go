@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
 // rareProbeInterval returns probe.interval, or zero if agents always probe quickly.

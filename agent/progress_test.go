@@ -10,9 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/rollcall-dev/rollcall/agent/prober"
+	"github.com/rollcall-dev/rollcall/agent/progress"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
-	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 	"github.com/rollcall-dev/rollcall/internal/probelist"
 )
 

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

@@ -7,13 +7,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/rollcall-dev/rollcall/agent/agenttest"
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
-	"github.com/rollcall-dev/rollcall/internal/testport"
+	"github.com/rollcall-dev/rollcall/agent/probe"
+	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 func TestStarvedAgentConnectsButObservesOnlyAfterwards(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/eclipse/paho.golang/paho"
 	"github.com/eclipse/paho.golang/paho/log"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

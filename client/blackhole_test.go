@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/test/servers"
 )
 

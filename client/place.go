@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/advice"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/server/advice"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/agent/agenttest"
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 )
 
 // issueCertificate returns a certificate, and the authority that has signed it.

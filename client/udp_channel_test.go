@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/server/datagram"
+	"github.com/rollcall-dev/rollcall/internal/datagram"
 )
 
 // The client's clock stood still for a minute. The client sends the heartbeat again, once,

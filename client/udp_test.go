@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/servers"
 )

@@ -16,7 +16,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/defaults"
 	"github.com/rollcall-dev/rollcall/controllers/derive"
-	"github.com/rollcall-dev/rollcall/controllers/internal/spread"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
+	"github.com/rollcall-dev/rollcall/controllers/spread"
 	"github.com/rollcall-dev/rollcall/controllers/webhook"
 )
 

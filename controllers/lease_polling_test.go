@@ -12,10 +12,10 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/core"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/decision/assess"
+	"github.com/rollcall-dev/rollcall/decision/cluster"
+	"github.com/rollcall-dev/rollcall/decision/core"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 

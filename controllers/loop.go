@@ -7,14 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/controllers/dispatch"
 	"github.com/rollcall-dev/rollcall/controllers/execute"
-	"github.com/rollcall-dev/rollcall/controllers/internal/dispatch"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
 	"github.com/rollcall-dev/rollcall/controllers/pause"
 	"github.com/rollcall-dev/rollcall/controllers/probelists"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/internal/controller/core"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
+	"github.com/rollcall-dev/rollcall/decision/assess"
+	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )

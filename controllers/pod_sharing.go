@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/decision/cluster"
 )
 
 // maxSharedTemplates limits the number of workloads that a podSlimmer remembers. At the limit, the podSlimmer forgets

@@ -10,10 +10,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/derivation"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/decision/assess"
+	"github.com/rollcall-dev/rollcall/decision/derivation"
+	"github.com/rollcall-dev/rollcall/decision/failover"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
 const (

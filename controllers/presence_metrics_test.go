@@ -10,9 +10,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/decision/assess"
+	"github.com/rollcall-dev/rollcall/decision/cluster"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
 // judgementOfShop has two Presences of servers, each with the given brake.

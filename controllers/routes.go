@@ -11,10 +11,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/controllers/internal/guard"
-	"github.com/rollcall-dev/rollcall/controllers/internal/relay"
+	"github.com/rollcall-dev/rollcall/controllers/guard"
+	"github.com/rollcall-dev/rollcall/controllers/readers"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/internal/controller/readers"
+	"github.com/rollcall-dev/rollcall/controllers/relay"
 )
 
 // Handle adds the HTTP routes of packages explain and recording. They answer only the API server, localhost and

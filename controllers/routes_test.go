@@ -23,7 +23,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/severer/traffic"
+	"github.com/rollcall-dev/rollcall/internal/traffic"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 

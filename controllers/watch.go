@@ -17,8 +17,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
-	"github.com/rollcall-dev/rollcall/internal/controller/core"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/decision/core"
+	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/timing"

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"

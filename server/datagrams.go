@@ -11,11 +11,11 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/server/datagram"
-	"github.com/rollcall-dev/rollcall/internal/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/presences"
+	"github.com/rollcall-dev/rollcall/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 	"github.com/rollcall-dev/rollcall/server/transport"

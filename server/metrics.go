@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/server/datagram"
+	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 

@@ -34,11 +34,11 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/presences"
+	"github.com/rollcall-dev/rollcall/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
+	"github.com/rollcall-dev/rollcall/severer/sockets/namespacetest"
 )
 
 // A client without a keep-alive is online as long as its connection. If its machine fails,

@@ -14,9 +14,9 @@ import (
 	"github.com/eclipse/paho.golang/packets"
 	"github.com/eclipse/paho.golang/paho"
 
+	"github.com/rollcall-dev/rollcall/internal/certificate"
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/transport"
 )

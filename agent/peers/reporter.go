@@ -1,5 +1,5 @@
 // Package peers observes the nodes that are assigned to this agent. It pings their agents, dials their ports,
-// and reports the node states that internal/agent/suspicion derives.
+// and reports the node states that agent/suspicion derives.
 package peers
 
 import (
@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/agent/suspicion"
-	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/agent/suspicion"
+	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )

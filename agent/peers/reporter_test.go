@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/internal/agent/suspicion"
-	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/agent/suspicion"
+	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client/adaptive"
-	"github.com/rollcall-dev/rollcall/internal/client/nat"
+	"github.com/rollcall-dev/rollcall/test/nat"
 )
 
 // `make measure NAME=adaptive` runs the complete comparison.

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rollcall-dev/rollcall/client/adaptive"
-	"github.com/rollcall-dev/rollcall/internal/client/nat"
+	"github.com/rollcall-dev/rollcall/test/nat"
 )
 
 // boundedStrategy is a strategy with its shortest and longest interval.

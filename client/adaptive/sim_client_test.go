@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client/adaptive"
-	"github.com/rollcall-dev/rollcall/internal/client/nat"
+	"github.com/rollcall-dev/rollcall/test/nat"
 )
 
 // simClient simulates a client step by step.

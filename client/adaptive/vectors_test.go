@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client/adaptive"
-	"github.com/rollcall-dev/rollcall/internal/client/nat"
+	"github.com/rollcall-dev/rollcall/test/nat"
 )
 
 var rewrite = flag.Bool("rewrite", false, "renew the test vectors")

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/adopter"
+	"github.com/rollcall-dev/rollcall/plugin/adopter"
 )
 
 func (p *plugin) adoptCommand() *cobra.Command {

@@ -13,9 +13,9 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/adopter"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 	"github.com/rollcall-dev/rollcall/internal/adoption"
+	"github.com/rollcall-dev/rollcall/plugin/adopter"
+	"github.com/rollcall-dev/rollcall/plugin/plugintest"
 )
 
 // adoptEnv is a testEnv with the Service web, the Deployment web and its two pods.

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/check"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 func (p *plugin) checkCommand() *cobra.Command {

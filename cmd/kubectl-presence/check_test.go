@@ -13,9 +13,9 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
-	"github.com/rollcall-dev/rollcall/internal/protection"
+	"github.com/rollcall-dev/rollcall/decision/protection"
+	"github.com/rollcall-dev/rollcall/plugin/plugintest"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
+	"github.com/rollcall-dev/rollcall/plugin/output"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 // hangsOptions are the flags and the argument of kubectl presence hangs.

@@ -13,10 +13,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 	"github.com/rollcall-dev/rollcall/controllers/execute"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/decision/effect"
+	"github.com/rollcall-dev/rollcall/plugin/plugintest"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 func withEvidence(h v1alpha1.Hang, waiting int32, reason v1alpha1.CauseReason, message string) v1alpha1.Hang {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/adopter"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
+	"github.com/rollcall-dev/rollcall/plugin/adopter"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/exit"
 )
 
 func (p *plugin) leftoversCommand() *cobra.Command {

@@ -21,10 +21,10 @@ import (
 	_ "k8s.io/client-go/plugin/pkg/client/auth" // supports auth-provider in a kubeconfig
 	ctrllog "sigs.k8s.io/controller-runtime/pkg/log"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/internal/version"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // Exit statuses: exitFailed if the command failed, exitUsage if it was called incorrectly.

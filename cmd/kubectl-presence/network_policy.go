@@ -17,11 +17,11 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/networkpolicy"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/problem"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/networkpolicy"
 )
 
 // networkPolicyOptions holds the flags of kubectl presence network-policy.

@@ -14,10 +14,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 const pauseWithoutAPIHelp = `

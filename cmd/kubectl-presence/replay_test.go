@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/internal/controller/replay"
-	"github.com/rollcall-dev/rollcall/internal/sim/heartbeats"
+	"github.com/rollcall-dev/rollcall/decision/replay"
+	"github.com/rollcall-dev/rollcall/test/sim/heartbeats"
 )
 
 // recordScenario simulates a scenario, and returns the name of a file with its recording.

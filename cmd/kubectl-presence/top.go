@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/top"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
+	"github.com/rollcall-dev/rollcall/plugin/top"
 )
 
 // topOptions are the flags and the argument of kubectl presence top.

@@ -13,11 +13,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/top"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/internal/severer/traffic"
+	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/plugintest"
+	"github.com/rollcall-dev/rollcall/plugin/top"
 )
 
 func serveJSON(v any) http.HandlerFunc {

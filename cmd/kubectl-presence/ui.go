@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/ui"
-	"github.com/rollcall-dev/rollcall/internal/controller/replay"
+	"github.com/rollcall-dev/rollcall/decision/replay"
+	"github.com/rollcall-dev/rollcall/plugin/ui"
 )
 
 func (p *plugin) uiCommand() *cobra.Command {

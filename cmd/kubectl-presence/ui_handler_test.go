@@ -16,8 +16,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/ui"
+	"github.com/rollcall-dev/rollcall/plugin/plugintest"
+	"github.com/rollcall-dev/rollcall/plugin/ui"
 )
 
 // newUIHandler returns a ui.Backend for the user of a kubeconfig. If server isn't empty, it replaces the

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/ui"
-	"github.com/rollcall-dev/rollcall/internal/controller/replay"
+	"github.com/rollcall-dev/rollcall/decision/replay"
+	"github.com/rollcall-dev/rollcall/plugin/ui"
 )
 
 func TestARecordingIsShownWithoutACluster(t *testing.T) {

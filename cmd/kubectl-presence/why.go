@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
+	"github.com/rollcall-dev/rollcall/plugin/output"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 func (p *plugin) whyCommand() *cobra.Command {

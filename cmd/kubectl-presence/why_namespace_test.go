@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
+	"github.com/rollcall-dev/rollcall/plugin/plugintest"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 

@@ -14,7 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
+	"github.com/rollcall-dev/rollcall/plugin/plugintest"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent"
 	"github.com/rollcall-dev/rollcall/agent/gossip"
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/idle"
+	"github.com/rollcall-dev/rollcall/cmd/internal/idle"
 )
 
 func agentCommand() *cobra.Command {

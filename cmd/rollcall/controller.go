@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/idle"
 	"github.com/rollcall-dev/rollcall/cmd/internal/routeauth"
 	"github.com/rollcall-dev/rollcall/controllers"
+	"github.com/rollcall-dev/rollcall/controllers/readers"
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
-	"github.com/rollcall-dev/rollcall/internal/controller/derivation"
-	"github.com/rollcall-dev/rollcall/internal/controller/readers"
-	"github.com/rollcall-dev/rollcall/internal/idle"
+	"github.com/rollcall-dev/rollcall/decision/derivation"
 	"github.com/rollcall-dev/rollcall/internal/nodedirectory"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )

@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/pflag"
 
+	"github.com/rollcall-dev/rollcall/agent/fallbackprober"
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/probe/fallbackprober"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/rollcall-dev/rollcall/client"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 

@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/internal/idle"
+	"github.com/rollcall-dev/rollcall/cmd/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/access"
+	"github.com/rollcall-dev/rollcall/server/memtrim"
 	"github.com/rollcall-dev/rollcall/server/presences"
 	"github.com/rollcall-dev/rollcall/server/transport"
 )

@@ -13,16 +13,16 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/idle"
-	"github.com/rollcall-dev/rollcall/internal/severer/handover"
-	"github.com/rollcall-dev/rollcall/internal/severer/origin"
-	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
-	"github.com/rollcall-dev/rollcall/internal/severer/routes"
-	"github.com/rollcall-dev/rollcall/internal/severer/sampler"
-	"github.com/rollcall-dev/rollcall/internal/severer/sever"
-	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
-	"github.com/rollcall-dev/rollcall/internal/severer/sweep"
-	"github.com/rollcall-dev/rollcall/internal/severer/traffic"
+	"github.com/rollcall-dev/rollcall/cmd/internal/idle"
+	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/severer/handover"
+	"github.com/rollcall-dev/rollcall/severer/origin"
+	"github.com/rollcall-dev/rollcall/severer/outcomes"
+	"github.com/rollcall-dev/rollcall/severer/routes"
+	"github.com/rollcall-dev/rollcall/severer/sampler"
+	"github.com/rollcall-dev/rollcall/severer/sever"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
+	"github.com/rollcall-dev/rollcall/severer/sweep"
 )
 
 func severCommand() *cobra.Command {

@@ -19,9 +19,9 @@ import (
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/cmd/internal/routeauth"
 	"github.com/rollcall-dev/rollcall/internal/nodedirectory"
-	"github.com/rollcall-dev/rollcall/internal/severer/channel"
-	"github.com/rollcall-dev/rollcall/internal/severer/origin"
-	"github.com/rollcall-dev/rollcall/internal/severer/sampler"
+	"github.com/rollcall-dev/rollcall/severer/channel"
+	"github.com/rollcall-dev/rollcall/severer/origin"
+	"github.com/rollcall-dev/rollcall/severer/sampler"
 )
 
 // directoryTimeout limits a question to the controller.

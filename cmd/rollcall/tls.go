@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 )
 
 // tlsClientOptions are the TLS settings for connections to heartbeat servers.

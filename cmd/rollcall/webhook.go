@@ -18,7 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers"
 	"github.com/rollcall-dev/rollcall/controllers/webhook"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 )
 
 // webhookOptions are the settings of the controller's admission webhook.

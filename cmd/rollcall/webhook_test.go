@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/controllers/webhook"
-	"github.com/rollcall-dev/rollcall/internal/tls/pki"
+	"github.com/rollcall-dev/rollcall/internal/pki"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )

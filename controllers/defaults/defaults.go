@@ -16,7 +16,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/decision/evidence"
 )
 
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=create

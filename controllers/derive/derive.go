@@ -1,5 +1,5 @@
 // Package derive writes status.fromService of the Presences that name a Service, and keeps the derived
-// Presences. It runs on the leader. Package internal/controller/derivation makes the decisions.
+// Presences. It runs on the leader. Package decision/derivation makes the decisions.
 package derive
 
 import (
@@ -21,7 +21,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
-	"github.com/rollcall-dev/rollcall/internal/controller/derivation"
+	"github.com/rollcall-dev/rollcall/decision/derivation"
 )
 
 // maxBackoff is the longest wait before another attempt in a namespace. It is longer than retry.Last, because

@@ -19,7 +19,7 @@ import (
 	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
-	"github.com/rollcall-dev/rollcall/internal/controller/derivation"
+	"github.com/rollcall-dev/rollcall/decision/derivation"
 )
 
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=create;patch;delete

@@ -8,8 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/controllers/owners"
+	"github.com/rollcall-dev/rollcall/decision/effect"
 	"github.com/rollcall-dev/rollcall/internal/adoption"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
 // helmValueByResource maps a Kubernetes resource to the Helm value that grants the controller access to it.

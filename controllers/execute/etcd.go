@@ -11,9 +11,9 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/orphans"
+	"github.com/rollcall-dev/rollcall/decision/effect"
+	"github.com/rollcall-dev/rollcall/decision/evidence"
+	"github.com/rollcall-dev/rollcall/decision/orphans"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 

@@ -21,8 +21,8 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
 	"github.com/rollcall-dev/rollcall/controllers/taint"
-	"github.com/rollcall-dev/rollcall/internal/controller/core"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/decision/core"
+	"github.com/rollcall-dev/rollcall/decision/effect"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 

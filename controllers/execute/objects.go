@@ -13,9 +13,9 @@ import (
 
 	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
-	"github.com/rollcall-dev/rollcall/internal/controller/derivation"
+	"github.com/rollcall-dev/rollcall/decision/derivation"
+	"github.com/rollcall-dev/rollcall/decision/effect"
+	"github.com/rollcall-dev/rollcall/decision/failover"
 )
 
 const fieldOwner = client.FieldOwner(effect.FieldManager)

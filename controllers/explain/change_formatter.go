@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -93,7 +93,7 @@ func (f evidenceChangeFormatter) formatChange(k evidenceChangeKind, observers []
 	}
 	switch k {
 	case observerReportsHung:
-		return fmt.Sprintf("%s got no answer for %v", names, max(wire.MinHangTimeout, f.explanation.Policy.MaxAnswerTime))
+		return fmt.Sprintf("%s got no answer for %v", names, wire.HangTimeout(f.explanation.Policy.MaxAnswerTime))
 	case observerReportsRefused:
 		if singular {
 			return names + " was refused a connection"

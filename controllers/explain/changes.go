@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -35,7 +35,7 @@ const (
 )
 
 // describeWhatWouldChangeState returns sentences about which new evidence would change the server's state. It
-// finds them by modifying the evidence and running internal/controller/verdict again, so they always match
+// finds them by modifying the evidence and running decision/verdict again, so they always match
 // the real rules.
 func describeWhatWouldChangeState(x Explanation) []string {
 	var sentences []string
@@ -73,7 +73,7 @@ func describeWhatWouldChangeState(x Explanation) []string {
 	return append(sentences, f.describeRestrictions()...)
 }
 
-// simulateVerdict returns what internal/controller/verdict would decide about this server, for the given evidence,
+// simulateVerdict returns what decision/verdict would decide about this server, for the given evidence,
 // time and previous verdict.
 func (x Explanation) simulateVerdict(e verdict.ServerEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
 	w := x.World

@@ -6,10 +6,10 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/core/assess"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/plan"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/decision/assess"
+	"github.com/rollcall-dev/rollcall/decision/cluster"
+	"github.com/rollcall-dev/rollcall/decision/plan"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

@@ -20,7 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/decision/core"
 )
 
 // fakeLoop drives a core and a recording as the controller's loop does.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/replay"
+	"github.com/rollcall-dev/rollcall/decision/replay"
 )
 
 // BenchmarkReplay shows what it costs to replay an hour of a cluster with 1,000 servers and 5,000 nodes.

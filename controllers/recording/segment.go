@@ -6,7 +6,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/decision/core"
 )
 
 // recordingSegment holds a few minutes of a recording: a snapshot, and the inputs and decisions that followed

@@ -32,9 +32,9 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
 	"github.com/rollcall-dev/rollcall/controllers/taint"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
+	"github.com/rollcall-dev/rollcall/decision/cluster"
+	"github.com/rollcall-dev/rollcall/decision/effect"
+	"github.com/rollcall-dev/rollcall/decision/presence"
 )
 
 // readinessGateRoleBinding is the name of a RoleBinding. New pods get Rollcall's readiness gate only while it exists.

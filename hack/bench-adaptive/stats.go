@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/client/nat"
+	"github.com/rollcall-dev/rollcall/test/nat"
 )
 
 // strategyStats summarizes the outcomes of one heartbeat strategy in a group of simulated networks.

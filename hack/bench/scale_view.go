@@ -23,8 +23,8 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/decision/cluster"
+	"github.com/rollcall-dev/rollcall/decision/failover"
 )
 
 // follower receives each new version of an object. It must not block, or change the object.

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/internal/agent/suspicion"
-	"github.com/rollcall-dev/rollcall/internal/probe"
+	"github.com/rollcall-dev/rollcall/agent/probe"
+	"github.com/rollcall-dev/rollcall/agent/suspicion"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/client/crowd"
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/test/crowd"
 )
 
 // clientTracker tracks which server each client is connected to, from the events that the clients print.

@@ -16,7 +16,7 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 	if faults := checkPrerequisites(); len(faults) > 0 {
 		t.Fatal(faults)
 	}
-	binary, crowd := harness.BuildLikeTest(t, "cmd/rollcall"), harness.BuildLikeTest(t, "test/crowd")
+	binary, crowd := harness.BuildLikeTest(t, "cmd/rollcall"), harness.BuildLikeTest(t, "test/crowd/cmd/crowd")
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	o := options{exitWhenDone: true, clientCount: 60, binaryPath: binary, crowdPath: crowd, minStepTimeout: 3 * time.Minute}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/rollcall-dev/rollcall/internal/probe/progress"
+	"github.com/rollcall-dev/rollcall/agent/progress"
 )
 
 // probePresetsTable lists the presets of the progress probe.

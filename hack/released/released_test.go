@@ -80,7 +80,7 @@ func TestOnlyAnnouncedBreaksPass(t *testing.T) {
 }
 
 func TestStoredNamesMayGoOnlyWithASkippedField(t *testing.T) {
-	old := treeWith(map[string]string{storedNamesList: "a Kept\na lost\nb skipped\n"})
+	old := treeWith(map[string]string{releasedNamesList: "a Kept\na lost\nb skipped\n"})
 	current := treeWith(map[string]string{storedNamesList: "a kept\n", storedNamesSource: `// Relief had "b skipped".`})
 	const want = ":\n" + `"a lost"`
 	if err := checkStoredNames(old, current); !strings.HasSuffix(fmt.Sprint(err), want) {

@@ -9,8 +9,10 @@ import (
 )
 
 const (
-	storedNamesList   = "internal/controller/core/testdata/stored_names.txt"
-	storedNamesSource = "internal/controller/core/snapshot/stored_names.go"
+	storedNamesList   = "decision/core/testdata/stored_names.txt"
+	storedNamesSource = "decision/snapshot/stored_names.go"
+	// releasedNamesList is where the last release has the list.
+	releasedNamesList = "internal/controller/core/testdata/stored_names.txt"
 )
 
 // checkStoredNames fails if the list of the names in recordings has lost a line. TestStoredNamesNeverChange compares
@@ -19,11 +21,11 @@ const (
 // Recordings are stored data, so no upgrade note excuses this. A name may only go if it was inside a field that
 // readers skip.
 func checkStoredNames(old, current fs.FS) error {
-	oldNames, err := readStoredNames(old)
+	oldNames, err := readStoredNames(old, releasedNamesList)
 	if err != nil {
 		return err
 	}
-	currentNames, err := readStoredNames(current)
+	currentNames, err := readStoredNames(current, storedNamesList)
 	if err != nil {
 		return err
 	}
@@ -42,7 +44,7 @@ func checkStoredNames(old, current fs.FS) error {
 }
 
 // readStoredNames returns the names in lower case, because readers ignore the case.
-func readStoredNames(tree fs.FS) ([]string, error) {
-	text, err := fs.ReadFile(tree, storedNamesList)
+func readStoredNames(tree fs.FS, list string) ([]string, error) {
+	text, err := fs.ReadFile(tree, list)
 	return strings.Split(strings.ToLower(strings.TrimSpace(string(text))), "\n"), err
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/sim/heartbeats"
+	"github.com/rollcall-dev/rollcall/test/sim/heartbeats"
 )
 
 // plotPath is the picture of the scenario "stop" in the docs.
@@ -26,7 +26,7 @@ func runHeartbeats(o options) error {
 		return err
 	}
 	var b strings.Builder
-	b.WriteString("Simulated heartbeat servers, with the scenarios of `internal/sim/heartbeats/scenarios`. Times are in seconds. A dash means that the scenario has no such event.\n\n")
+	b.WriteString("Simulated heartbeat servers, with the scenarios of `test/sim/heartbeats/scenarios`. Times are in seconds. A dash means that the scenario has no such event.\n\n")
 	heartbeats.WriteResultsTable(&b, names, results)
 	b.WriteString("\n")
 	heartbeats.WriteDemoComparisonTable(&b, names, results)

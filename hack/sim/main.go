@@ -1,8 +1,8 @@
 // Command sim runs the simulators, and prints their tables.
 //
-//	sim [-only NAMES]    the scenarios with heartbeat servers (internal/sim/heartbeats)
+//	sim [-only NAMES]    the scenarios with heartbeat servers (test/sim/heartbeats)
 //	sim -scenario FILE   one such scenario, with its events. FILE can also be the name of a built-in one
-//	sim -worlds N        random worlds with an ordinary Service, each beside a twin (internal/sim/services)
+//	sim -worlds N        random worlds with an ordinary Service, each beside a twin (test/sim/services)
 //	sim -seed N -v       one of these worlds, with its timeline
 //	sim -scene NAME -v   a scene from the real cluster. The scene "all" is a table of all
 //	sim -rebalance       long-lived connections after a scale-up or a rollout

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/sim/services"
 	"github.com/rollcall-dev/rollcall/test/results"
+	"github.com/rollcall-dev/rollcall/test/sim/services"
 )
 
 // runRebalance measures how servers.rebalance evens long-lived connections.

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/rollcall-dev/rollcall/internal/sim/heartbeats"
+	"github.com/rollcall-dev/rollcall/test/sim/heartbeats"
 )
 
 // showScenario runs one scenario with heartbeat servers. It prints the events of the first run, and the results of all

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/sim/services"
 	"github.com/rollcall-dev/rollcall/test/results"
+	"github.com/rollcall-dev/rollcall/test/sim/services"
 )
 
 const (

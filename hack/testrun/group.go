@@ -19,18 +19,15 @@ var solitaryPackages = []string{modulePrefix + "server", modulePrefix + "client"
 var longestPackages = []string{
 	"./test/chart", "./controllers", "./test/failstatic", "./server", "./test/fewnodes", "./hack/demo",
 	"./cmd/internal/etcdpods", "./test/clients", "./test/engines", "./test/history", "./test/page", "./test/versions",
-	"./internal/sim/heartbeats", "./internal/sim/services",
+	"./test/sim/heartbeats", "./test/sim/services",
 }
 
 // sequentialTrees hold simulations and decisions that start no goroutine, which a test checks. The race
 // detector would only make them several times slower.
 var sequentialTrees = []string{
 	"client/adaptive",
-	"internal/controller/core",
-	"internal/controller/plan",
-	"internal/controller/verdict",
-	"internal/policy",
-	"internal/sim",
+	"decision",
+	"test/sim",
 }
 
 // A group holds packages that one `go test` runs.

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/testsize"
+	"github.com/rollcall-dev/rollcall/test/testsize"
 )
 
 const logPath = "bin/test.log"

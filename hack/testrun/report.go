@@ -13,7 +13,7 @@ import (
 // otherTargets are the commands that run tests which `make test` can't, each with the directory that it covers.
 // CI runs the first two, and a release the third. The others are run by hand.
 var otherTargets = []struct{ command, tree string }{
-	{"make test-kernel", "internal/severer"},
+	{"make test-kernel", "severer"},
 	{"make e2e", "test/e2e"},
 	{"make verify-release", "test/release"},
 	{"make test-image", "test/image"},

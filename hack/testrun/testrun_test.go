@@ -88,7 +88,7 @@ func TestSkippedTestRunsOnceItsProgramIsInstalled(t *testing.T) {
 }
 
 func TestOnlyConcurrentPackagesGetTheRaceDetector(t *testing.T) {
-	concurrent, sequential := []string{modulePrefix + "server/session"}, []string{modulePrefix + "internal/policy"}
+	concurrent, sequential := []string{modulePrefix + "server/session"}, []string{modulePrefix + "decision/policy"}
 	for detectsRaces, want := range map[bool][]group{
 		true: {
 			{packages: solitaryPackages, detectsRaces: true, packagesAtOnce: 1},

@@ -3,10 +3,8 @@
 package pods
 
 import (
-	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -35,10 +33,11 @@ func SurvivesDrain(p *corev1.Pod) bool {
 // name of a container port. AddressOf returns false if the pod can't be reached.
 func AddressOf(p *corev1.Pod, port intstr.IntOrString) (string, bool) {
 	number, ok := PortOf(p, port)
-	if !ok || p.Status.Phase != corev1.PodRunning || p.Status.PodIP == "" {
+	ip, err := netip.ParseAddr(p.Status.PodIP)
+	if !ok || p.Status.Phase != corev1.PodRunning || err != nil {
 		return "", false
 	}
-	return net.JoinHostPort(p.Status.PodIP, strconv.Itoa(int(number))), true
+	return netip.AddrPortFrom(ip, number).String(), true
 }
 
 // AddressesOf returns all IP addresses of a pod.

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 )
 
 // etcd may get certificates of a new authority while Rollcall is running.

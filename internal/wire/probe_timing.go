@@ -5,7 +5,7 @@ import "time"
 // Agents probe with these timings. The severer needs them too, to tell when a probe has waited too long.
 const (
 	// MinHangTimeout is the minimum time that a request must be unanswered before the server counts as hung.
-	// It equals seven times probe.RequestInterval. probe.Limits.HungAfter may be longer.
+	// It equals seven times probe.RequestInterval. HangTimeout may be longer.
 	MinHangTimeout = 1400 * time.Millisecond
 	// MaxProbesPerSecond limits the requests that all observers together send to one server that isn't a
 	// heartbeat server. It limits new connections too.
@@ -22,3 +22,7 @@ const MaxHurry = 30 * time.Second
 func ServiceProbeInterval(observers int) time.Duration {
 	return time.Duration(max(1, observers)) * time.Second * 2 / MaxProbesPerSecond
 }
+
+// HangTimeout returns how long a request must be unanswered before its server counts as hung. answerTime is the
+// Presence's servers.overload.answerTime.
+func HangTimeout(answerTime time.Duration) time.Duration { return max(MinHangTimeout, answerTime) }

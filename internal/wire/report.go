@@ -142,7 +142,7 @@ const (
 	// ProbeSlow means that the server's answers exceeded the time limit throughout the observation window.
 	ProbeSlow ProbeResult = "slow"
 	// ProbeHung means that the server's kernel has acknowledged a ping, but its process hasn't
-	// answered it for probe.Limits.HungAfter. No packets were lost.
+	// answered it for HangTimeout. No packets were lost.
 	ProbeHung ProbeResult = "hung"
 	// ProbePacketLoss means that a ping is unanswered while the network loses packets. This result doesn't
 	// show whether the server works.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/rollcall-dev/rollcall/internal/server/proxyproto"
+	"github.com/rollcall-dev/rollcall/server/proxyproto"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 

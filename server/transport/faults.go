@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/server/datagram"
+	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 

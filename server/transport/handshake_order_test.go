@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
+	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
 )
 
 // A single waiting handshake can outlast a lease, although all others are fast. So servers must count

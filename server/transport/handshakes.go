@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
+	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
 )
 
 // handshakeSlotTimeout is how long a connection waits in total for a slot of the handshake limiter. A client

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
+	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
 )
 
 // The client isn't late if it was the server that made it wait.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/server/proxyproto"
+	"github.com/rollcall-dev/rollcall/server/proxyproto"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 )

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
+	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
-	"github.com/rollcall-dev/rollcall/internal/tls/handshakelimit"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/server/datagram"
+	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 

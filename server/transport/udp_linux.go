@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/rollcall-dev/rollcall/internal/server/datagram"
+	"github.com/rollcall-dev/rollcall/internal/datagram"
 )
 
 const (

@@ -18,7 +18,7 @@ var (
 	clientCount   = flag.Int("count", 2000, "number of running clients")
 	interval      = flag.Duration("interval", 5*time.Second, "time between two heartbeats of a client")
 	binary        = flag.String("rollcall", "", "`file` of the program rollcall; empty: build it")
-	clientsBinary = flag.String("clients", "", "`file` of the program test/crowd, which runs the clients; empty: build it")
+	clientsBinary = flag.String("clients", "", "`file` of the program test/crowd/cmd/crowd, which runs the clients; empty: build it")
 	outputFile    = flag.String("o", "", "`file` for the table, as Markdown")
 )
 
@@ -51,7 +51,7 @@ func TestClientsStayOnlineWhileAllServersAreLate(t *testing.T) {
 		*binary = harness.Build(t, "cmd/rollcall")
 	}
 	if *clientsBinary == "" {
-		*clientsBinary = harness.Build(t, "test/crowd")
+		*clientsBinary = harness.Build(t, "test/crowd/cmd/crowd")
 	}
 	table := []string{
 		"| servers | clients | running clients marked offline | seen by a watcher | changes of server | of one client, at most | dead clients offline after |",

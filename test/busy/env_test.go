@@ -17,8 +17,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/client"
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/internal/timing"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/test/installation"
 	"github.com/rollcall-dev/rollcall/test/process"
 )

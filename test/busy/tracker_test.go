@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/client/crowd"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/test/crowd"
 )
 
 const runningPrefix, watcherID = "running", "watcher"
@@ -109,7 +109,7 @@ func runUntilCleanup(t *testing.T, f func()) {
 	t.Cleanup(wg.Wait)
 }
 
-// crowdOutput returns a writer for the events that the program test/crowd prints.
+// crowdOutput returns a writer for the events that the program test/crowd/cmd/crowd prints.
 func (k *tracker) crowdOutput(t *testing.T) io.Writer {
 	r, w := io.Pipe()
 	t.Cleanup(func() { r.Close() })

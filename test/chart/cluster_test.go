@@ -19,9 +19,9 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/restmapper"
 
-	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
+	"github.com/rollcall-dev/rollcall/test/testsize"
 )
 
 // testCluster holds clients for a real API server.

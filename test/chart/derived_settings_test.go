@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/derivation"
+	"github.com/rollcall-dev/rollcall/decision/derivation"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )

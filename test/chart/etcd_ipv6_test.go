@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/harness"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 // For Go, and so for etcd, 0.0.0.0 means all IPv4 and IPv6 addresses. Unlike [::], it also works

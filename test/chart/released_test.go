@@ -11,7 +11,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/rollcall-dev/rollcall/internal/testsize"
+	"github.com/rollcall-dev/rollcall/test/testsize"
 )
 
 // operatorAPIArgs tell Helm that the cluster has the Prometheus operator and cert-manager. Some values need

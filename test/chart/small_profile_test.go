@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
-	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
+	"github.com/rollcall-dev/rollcall/test/testsize"
 )
 
 const smallProfile = "profile=small"

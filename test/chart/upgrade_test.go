@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/testsize"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
+	"github.com/rollcall-dev/rollcall/test/testsize"
 )
 
 // otherDefaultsCommit is release 0.7.0. Its chart has the full profile and no severer by default, and ignores the label.

@@ -4,7 +4,7 @@ import (
 	"net"
 	"strconv"
 
-	"github.com/rollcall-dev/rollcall/internal/testport"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 // FreePort returns a port on 127.0.0.1 that no process listens on. It stays reserved until this process ends.

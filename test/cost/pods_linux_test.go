@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
-	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
+	"github.com/rollcall-dev/rollcall/severer/sockets/namespacetest"
 )
 
 const (

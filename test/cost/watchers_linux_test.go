@@ -22,8 +22,8 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/severer/sampler"
-	"github.com/rollcall-dev/rollcall/internal/severer/sever"
+	"github.com/rollcall-dev/rollcall/severer/sampler"
+	"github.com/rollcall-dev/rollcall/severer/sever"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 

@@ -19,10 +19,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/probe"
-	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
-	"github.com/rollcall-dev/rollcall/internal/tls/pki"
+	"github.com/rollcall-dev/rollcall/agent/probe"
+	"github.com/rollcall-dev/rollcall/agent/prober"
+	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/pki"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )

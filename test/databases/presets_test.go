@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/probe/progress"
+	"github.com/rollcall-dev/rollcall/agent/progress"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )

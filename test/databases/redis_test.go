@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 

@@ -7,7 +7,7 @@
 //
 //   - IMAGE: Rollcall. With kind, `kind load docker-image` is enough.
 //   - SERVICE: an image with the program service/cmd as its entry point.
-//   - CROWD: an image with the program test/crowd as its entry point.
+//   - CROWD: an image with the program test/crowd/cmd/crowd as its entry point.
 //   - MOSQUITTO: an image with mosquitto_sub and a shell. Default: eclipse-mosquitto:2.
 //
 // Flags, as in hack/e2e test '^TestFaults$' -loss 20s:

@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/internal/client/crowd"
+	"github.com/rollcall-dev/rollcall/test/crowd"
 )
 
 // The tests use three kinds of heartbeat clients, each in a pod of its own:

@@ -19,7 +19,7 @@ var (
 	extraHelmValues    = flag.String("set", "", "more `values` for each installation, as for helm's --set")
 	useExistingInstall = flag.Bool("installed", false, "use the installation that exists, and don't uninstall it")
 	mosquittoImage     = flag.String("mosquitto", "eclipse-mosquitto:2", "`image` with mosquitto_sub and a shell")
-	crowdImage         = flag.String("crowd", "", "`image` with the program of test/crowd as its entry point")
+	crowdImage         = flag.String("crowd", "", "`image` with the program of test/crowd/cmd/crowd as its entry point")
 	serviceImage       = flag.String("service", "", "`image` with the program of test/e2e/service/cmd as its entry point")
 
 	onlyMainFaults         = flag.Bool("quick", false, "make only the main faults of TestFaults")

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/decision/core"
 )
 
 // expectReplayMatches downloads the leading controller's recording of the fault, and replays it on this machine. The

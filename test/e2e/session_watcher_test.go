@@ -17,7 +17,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
-	"github.com/rollcall-dev/rollcall/internal/testport"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 // sessionWatcher watches the clients' sessions in etcd: which server each client is connected to, and which

@@ -55,7 +55,7 @@ func TestFaults(t *testing.T) {
 func (env *testEnv) startClientsAndWatchers(t *testing.T) {
 	t.Helper()
 	if *crowdImage == "" {
-		t.Fatal("-crowd must name an image that the cluster can pull, with the program of test/crowd as its entry point")
+		t.Fatal("-crowd must name an image that the cluster can pull, with the program of test/crowd/cmd/crowd as its entry point")
 	}
 	watchCtx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	t.Cleanup(stop)

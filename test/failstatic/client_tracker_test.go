@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/internal/client/crowd"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/test/crowd"
 	"github.com/rollcall-dev/rollcall/test/installation"
 )
 

@@ -33,7 +33,7 @@ func TestProgramsForARM64MoveTheClientsOfAHungServer(t *testing.T) {
 	plugin = w.emulate(t, plugin, "arm64")
 	w.checkVersion(t, w.run(t, plugin, "version"))
 	crowd := filepath.Join(w.dir, "crowd")
-	w.run(t, "env", "GOARCH=arm64", "hack/build", "crowd for arm64", "-o", crowd, "./test/crowd")
+	w.run(t, "env", "GOARCH=arm64", "hack/build", "crowd for arm64", "-o", crowd, "./test/crowd/cmd/crowd")
 	crowd = w.emulate(t, crowd, "arm64")
 
 	inst, err := installation.Start(ctx, installation.Config{Servers: 3, Agents: 3, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: rollcall, CrowdPath: crowd})

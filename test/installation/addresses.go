@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 
-	"github.com/rollcall-dev/rollcall/internal/testport"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 // loopbackNetwork is the network 127.X.0.0/16, where X is secondOctet. Every pod and node gets its own

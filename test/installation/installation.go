@@ -41,7 +41,7 @@ type Config struct {
 	ClientsSpec v1alpha1.ClientsSpec
 	// BinaryPath is the path of the program rollcall. Empty: bin/rollcall, which `make build` builds.
 	BinaryPath string
-	// CrowdPath is the path of the program test/crowd, for StartCrowd. Empty: bin/crowd, which `make demo` builds.
+	// CrowdPath is the path of the program test/crowd/cmd/crowd, for StartCrowd. Empty: bin/crowd, which `make demo` builds.
 	CrowdPath string
 	// EtcdEndpointFor returns the etcd endpoint that the named component should use, for example that of a
 	// proxy. If it is nil, all components connect to etcd directly.

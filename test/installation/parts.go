@@ -155,7 +155,7 @@ func (w *Installation) controllerHTTPAddress(i int) string {
 	return fmt.Sprintf("%s:%d", w.network.controllerIP(i), w.network.httpPort)
 }
 
-// StartCrowd starts clients of the Go SDK in one process, with further flags of test/crowd. It writes their events to
+// StartCrowd starts clients of the Go SDK in one process, with further flags of test/crowd/cmd/crowd. It writes their events to
 // stdout, or else to its log.
 func (w *Installation) StartCrowd(count int, stdout io.Writer, flags ...string) error {
 	binary := cmp.Or(w.cfg.CrowdPath, filepath.Join(w.repoRoot, "bin", "crowd"))

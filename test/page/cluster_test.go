@@ -22,7 +22,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/internal/severer/traffic"
+	"github.com/rollcall-dev/rollcall/internal/traffic"
 )
 
 // fakeCluster answers the plugin in place of an API server, a controller and the severers of three nodes. A real

@@ -25,13 +25,13 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/testport"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/test/chart/helm"
 	"github.com/rollcall-dev/rollcall/test/docs"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/installation"
 	"github.com/rollcall-dev/rollcall/test/process"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/kubectl-presence/page"
+	"github.com/rollcall-dev/rollcall/plugin/page"
 )
 
 func endedFailover(name, reason, message string, impact v1alpha1.FailoverImpact) v1alpha1.Failover {

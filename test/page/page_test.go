@@ -89,7 +89,7 @@ func TestAPersonDrainsAServer(t *testing.T) {
 	plugin := harness.Build(t, "cmd/kubectl-presence")
 	inst, err := installation.Start(ctx, installation.Config{
 		Servers: serverCount, Agents: 4, Controllers: 1, MaxSessionsPerServer: 1000,
-		BinaryPath: harness.Build(t, "cmd/rollcall"), CrowdPath: harness.Build(t, "test/crowd"),
+		BinaryPath: harness.Build(t, "cmd/rollcall"), CrowdPath: harness.Build(t, "test/crowd/cmd/crowd"),
 	})
 	t.Cleanup(inst.Close)
 	if err == nil {

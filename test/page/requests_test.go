@@ -10,8 +10,8 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/rollcall-dev/rollcall/cmd/kubectl-presence/page"
-	"github.com/rollcall-dev/rollcall/internal/severer/traffic"
+	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/plugin/page"
 )
 
 func TestAPersonSeesWhatClientsSee(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/chromedp/cdproto/performance"
 	"github.com/chromedp/chromedp"
 
-	"github.com/rollcall-dev/rollcall/cmd/kubectl-presence/page"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/plugin/page"
 )
 
 // largeClusterState returns the state of a large cluster, in which one node in a hundred isn't alive. The

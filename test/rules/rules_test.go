@@ -112,45 +112,69 @@ type layerRule struct {
 	allowedImports   []string // exceptions from forbiddenImports
 }
 
-var ioPackages = []string{"os", "net", "syscall", "log", "k8s.io", "sigs.k8s.io", "go.etcd.io", "golang.org/x/sys", "golang.org/x/net", "github.com/hashicorp", "github.com/prometheus"}
-
-// scenarioPackage is the package that reads scenario files for tests.
-const scenarioPackage = modulePath + "/internal/controller/verdict/scenario"
-
-// severerShells are the parts of the severer that talk to Kubernetes and to the heartbeat servers.
-var severerShells = []string{
-	modulePath + "/internal/severer/sampler", modulePath + "/internal/severer/sever",
-	modulePath + "/internal/severer/channel", modulePath + "/internal/agent/reporter",
+// ours returns the import paths of folders.
+func ours(folders ...string) (paths []string) {
+	for _, folder := range folders {
+		paths = append(paths, modulePath+"/"+folder)
+	}
+	return paths
 }
+
+var (
+	ioPackages        = []string{"os", "net", "syscall", "log", "go.etcd.io", "golang.org/x/sys", "golang.org/x/net", "github.com/hashicorp", "github.com/prometheus"}
+	addressPackages   = []string{"net/netip", "net/url"}
+	kubernetesClients = []string{"k8s.io/client-go", "sigs.k8s.io/controller-runtime"}
+
+	// shipped are the folders of the programs and the SDK.
+	shipped = ours("agent", "api", "client", "cmd", "controllers", "decision", "internal", "plugin", "server", "severer")
+	// testHelpers are in these folders, but only tests import them.
+	testHelpers = ours("agent/agenttest", "decision/fake", "decision/verdict/scenario", "internal/certificate/certificatetest", "internal/store/storetest",
+		"internal/wire/wiretest", "plugin/plugintest", "severer/cgroup/cgrouptest", "severer/cilium/ciliumtest", "severer/outcomes/outcomestest", "severer/sockets/namespacetest")
+	// severerShells are the parts of the severer that talk to Kubernetes and to the heartbeat servers.
+	severerShells = ours("severer/sampler", "severer/sever", "severer/channel")
+)
 
 var layerRules = []layerRule{
 	{
-		name: "api imports nothing of ours", packages: []string{modulePath + "/api"},
-		forbiddenImports: []string{modulePath}, allowedImports: []string{modulePath + "/api"},
+		name: "api imports nothing of ours", packages: ours("api"),
+		forbiddenImports: []string{modulePath}, allowedImports: ours("api"),
 	},
 	{
-		name:             "pure packages do no I/O",
-		packages:         []string{modulePath + "/internal/controller/verdict", modulePath + "/internal/controller/plan", modulePath + "/internal/record", modulePath + "/internal/policy", modulePath + "/internal/mqtt"},
-		exemptPackages:   []string{scenarioPackage},
-		forbiddenImports: ioPackages, allowedImports: []string{"net/netip", "net/url"},
+		name: "decision does no I/O", packages: ours("decision"), exemptPackages: testHelpers,
+		forbiddenImports: slices.Concat(ioPackages, kubernetesClients), allowedImports: addressPackages,
 	},
 	{
-		name: "the core and replays need no etcd", packages: []string{modulePath + "/internal/controller"},
-		forbiddenImports: []string{"go.etcd.io", modulePath + "/internal/store"},
+		name: "verdicts, plans and formats know no Kubernetes", exemptPackages: testHelpers,
+		packages:         ours("decision/verdict", "decision/plan", "decision/policy", "internal/record", "internal/mqtt"),
+		forbiddenImports: slices.Concat(ioPackages, []string{"k8s.io", "sigs.k8s.io"}), allowedImports: addressPackages,
 	},
 	{
-		name: "internal packages import neither the SDK nor the server", packages: []string{modulePath + "/internal"},
-		exemptPackages:   append([]string{modulePath + "/internal/client", modulePath + "/internal/sim"}, severerShells...), // the first two run the real SDK and server, for tests
-		forbiddenImports: []string{modulePath + "/client", modulePath + "/server"},
+		name: "decision imports no other part", packages: ours("decision"),
+		forbiddenImports: shipped, allowedImports: ours("api", "decision", "internal"),
 	},
 	{
-		name: "under internal, only the severer's shells know the Kubernetes client", packages: []string{modulePath + "/internal"},
-		exemptPackages:   append([]string{modulePath + "/internal/sim/services"}, severerShells...), // the simulator runs these shells
-		forbiddenImports: []string{"k8s.io/client-go", "sigs.k8s.io/controller-runtime"},
+		name: "internal imports no part but the SDK", packages: ours("internal"), exemptPackages: testHelpers,
+		forbiddenImports: shipped, allowedImports: ours("api", "client", "internal"),
 	},
 	{
-		name: "transports know no MQTT", packages: []string{modulePath + "/server/transport"},
-		forbiddenImports: []string{modulePath + "/internal/mqtt"},
+		name: "the SDK imports no other part", packages: ours("client"),
+		forbiddenImports: shipped, allowedImports: ours("client", "internal"),
+	},
+	{
+		name: "the heartbeat server imports no other part", packages: ours("server"),
+		forbiddenImports: shipped, allowedImports: ours("api", "internal", "server"),
+	},
+	{
+		name: "the product needs no test code", packages: shipped, exemptPackages: testHelpers,
+		forbiddenImports: slices.Concat(ours("test", "hack"), testHelpers),
+	},
+	{
+		name: "under internal and severer, only the shells know the Kubernetes client", packages: ours("internal", "severer"),
+		exemptPackages: slices.Concat(severerShells, ours("internal/kube")), forbiddenImports: kubernetesClients,
+	},
+	{
+		name: "transports know no MQTT", packages: ours("server/transport"),
+		forbiddenImports: ours("internal/mqtt"),
 	},
 }
 
@@ -208,14 +232,9 @@ func TestLayersHaveOnlyAllowedImports(t *testing.T) {
 // The severer runs as root, so it should call little code. Unlike a layerRule, this test also follows the imports of
 // other modules.
 func TestSevererHasNoForbiddenDependencies(t *testing.T) {
-	forbidden := []string{
-		modulePath + "/internal/controller", modulePath + "/internal/probe",
-		"google.golang.org/grpc", "go.etcd.io", "github.com/hashicorp/memberlist",
-	}
-	isForbidden := func(name string) bool {
-		return isWithin(name, forbidden) && name != modulePath+"/internal/probe/pausedetector" // every observer needs it
-	}
-	all := runGoList(t, "-deps", "./internal/severer/...")
+	forbidden := append(ours("agent", "controllers", "decision", "plugin", "server"), "google.golang.org/grpc", "go.etcd.io", "github.com/hashicorp/memberlist")
+	isForbidden := func(name string) bool { return isWithin(name, forbidden) && name != modulePath+"/decision/policy" }
+	all := runGoList(t, "-deps", "./severer/...")
 	if len(all) == 0 {
 		t.Fatal("the severer has no packages")
 	}
@@ -232,14 +251,6 @@ func TestServerSubpackagesDontImportServer(t *testing.T) {
 	for _, p := range listPackages(t) {
 		if strings.HasPrefix(p.ImportPath, modulePath+"/server/") && slices.Contains(p.Imports, modulePath+"/server") {
 			t.Errorf("%s imports %s/server", p.ImportPath, modulePath)
-		}
-	}
-}
-
-func TestOnlyTestsImportScenarios(t *testing.T) {
-	for _, p := range listPackages(t) {
-		if slices.Contains(p.Imports, scenarioPackage) {
-			t.Errorf("%s imports %s, which is for tests", p.ImportPath, scenarioPackage)
 		}
 	}
 }

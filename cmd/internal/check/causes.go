@@ -12,7 +12,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
+	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )

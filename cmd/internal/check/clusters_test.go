@@ -14,7 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/check/testapp"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
 const privateMountError = `path "/run/netns" is mounted on "/run" but it is not a shared or slave mount`

@@ -15,8 +15,8 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/rollcall-dev/rollcall/controllers/pause"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 )
 
 // etcdMembersAnnotation is the annotation on Rollcall's ConfigMap that stores the etcdbootstrap.ClusterState

@@ -23,12 +23,12 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/rollcall-dev/rollcall/controllers/pause"
+	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
-	"github.com/rollcall-dev/rollcall/internal/testport"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/process"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 // fakeStatefulSet simulates a StatefulSet and its kubelets. It runs etcd in each pod, and replaces deleted pods with new ones

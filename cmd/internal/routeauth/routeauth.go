@@ -19,7 +19,7 @@ import (
 	"golang.org/x/time/rate"
 	"k8s.io/utils/lru"
 
-	"github.com/rollcall-dev/rollcall/internal/controller/readers"
+	"github.com/rollcall-dev/rollcall/controllers/readers"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/pki"
+	"github.com/rollcall-dev/rollcall/internal/pki"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 

@@ -17,7 +17,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/util/retry"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/pki"
+	"github.com/rollcall-dev/rollcall/internal/pki"
 )
 
 // These suffixes are appended to a common prefix to form the names of Rollcall's Secrets. The Secrets that

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
 
-	"github.com/rollcall-dev/rollcall/internal/tls/pki"
+	"github.com/rollcall-dev/rollcall/internal/pki"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 

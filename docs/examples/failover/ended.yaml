@@ -1,7 +1,7 @@
 # A Failover that has ended. It is for reading: don't apply it.
 #
 # One of three pods of the Service web was stopped with SIGSTOP. The Service has the label rollcall.dev/mode=Automatic.
-# The controller and the severer wrote this Failover in a simulation (internal/sim/services) with the default
+# The controller and the severer wrote this Failover in a simulation (test/sim/services) with the default
 # values. Only its metadata is shortened.
 #
 # status.severed shows that the severer has handed 25 requests to the pod in status.handover.

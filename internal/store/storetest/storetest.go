@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/rollcall-dev/rollcall/internal/testport"
+	"github.com/rollcall-dev/rollcall/test/testport"
 )
 
 // Server is an etcd server that a test can stop and start again, with the same address.

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/decision/failover"
 )
 
 // outcome is what one attempt has measured.

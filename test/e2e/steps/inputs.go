@@ -33,8 +33,8 @@ var exceptions = []exception{
 	onlyFor(`^docs/examples/stacks/|^test/e2e/programs/deadlocks/`, "guides"),
 	forNoStep(`^(\.ci/|\.github/|\.golangci\.yml$|\.goreleaser\.yaml$|docs/assets/|docs/examples/(browser|failover|watcher)/|docs/examples/.*\.go$)`),
 	forNoStep(`^hack/(align|bench|bench-adaptive|browser-example|chart|clients|databases|demo|docs|fuzz|image-tests|kernel-tests|measure|sim|testrun|tools)(/|$)`),
-	forNoStep(`^test/(busy|chart|clients|cost|databases|engines|failstatic|fewnodes|harness|history|image|installation|monitoring|page|release|rules|servers|versions|watched)/`),
-	forNoStep(`^internal/testsize/|^test/controlplane/[^/]+$|^test/e2e/(soak|programs/soak|steps)/`),
+	forNoStep(`^test/(busy|chart|clients|cost|databases|engines|failstatic|fewnodes|harness|history|image|installation|monitoring|nat|page|release|rules|servers|sim|testsize|versions|watched)/`),
+	forNoStep(`^test/controlplane/[^/]+$|^test/e2e/(soak|programs/soak|steps)/`),
 
 	onlyFor(`^test/e2e/capture/|^test/crowd/`, "docs", "guides", "heartbeats"),
 	onlyFor(`^test/e2e/cases/|^hack/released/|^test/released/`, "cilium", "cases"),

@@ -1,0 +1,19 @@
+//go:build !linux
+
+package prober
+
+import (
+	"net"
+
+	"github.com/rollcall-dev/rollcall/agent/probe"
+)
+
+// tcpStatsReader has no counters on this operating system. So if a server doesn't answer, the probe blames
+// the network, and never reports that the server hangs.
+type tcpStatsReader struct{}
+
+func newTCPStatsReader(net.Conn) (tcpStatsReader, probe.TCPStats) {
+	return tcpStatsReader{}, probe.TCPStats{}
+}
+
+func (tcpStatsReader) readStats() (probe.TCPStats, bool) { return probe.TCPStats{}, false }

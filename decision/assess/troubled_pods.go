@@ -1,0 +1,75 @@
+package assess
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/cluster"
+	"github.com/rollcall-dev/rollcall/decision/plan"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
+	"github.com/rollcall-dev/rollcall/internal/problem"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// listTroubledPods sets the group's TroubledPods. all is the evidence in the order of Pods.
+func (a *podAssessor) listTroubledPods(all []verdict.ServerEvidence) {
+	var culprits, callers []v1alpha1.TroubledPod
+	for i := range all {
+		switch p, isTroubled := a.describeTroubledPod(&a.group.PlanServerStates[i], &all[i]); {
+		case !isTroubled:
+		case p.WaitsFor == nil:
+			culprits = append(culprits, p)
+		default:
+			callers = append(callers, p)
+		}
+	}
+	troubled := slices.Concat(culprits, callers)
+	a.group.TroubledPods = troubled[:min(len(troubled), v1alpha1.MaxTroubledPods)]
+}
+
+func (a *podAssessor) describeTroubledPod(s *plan.ServerState, e *verdict.ServerEvidence) (_ v1alpha1.TroubledPod, isTroubled bool) {
+	now, v := a.input.Now, &s.Verdict
+	t, finding := a.group.troubleOf(now, s, e), a.lastResult.findings[s.Name]
+	if t.Symptom == "" || !t.IsConfirmed && !finding.IsCertain {
+		return v1alpha1.TroubledPod{}, false
+	}
+	_, name, _ := strings.Cut(s.Name, "/")
+	p := v1alpha1.TroubledPod{Name: name, Symptom: v1alpha1.Symptom(t.Symptom), Message: v.Message, OutOfService: a.group.IsOutOfService(s)}
+	p.Since = cluster.APIMicroTime(cmp.Or(timing.Earliest(v.DetectedAt, v.Slowness.StandsOutSince, finding.Since), now))
+	if !t.HasOwnCause {
+		p.WaitsFor = a.lastResult.calleeOf(s.Name)
+	}
+	fo := a.result.Failover(a.result.Directives[s.Name].Failover)
+	if s.Move.Reason != "" && fo.Status.Cause != nil && fo.Status.Cause.Callee != (v1alpha1.Callee{}) {
+		p.WaitsFor = new(fo.Status.Cause.Callee) // without clients, the pod no longer shows what it waited for
+	}
+	switch {
+	case s.Move.Reason == plan.ReasonSlow && !v.State.IsFailed():
+		p.Message = fo.Spec.Evidence
+	case t.Symptom == verdict.SymptomSlow && v.State == verdict.Alive && v.Slowness.Own == 0 && a.group.hasSlowedDown(now, e):
+		p.Message = e.Kernel.DescribeSlowdown(&a.group.Judgement.WaitHistory)
+	case !t.IsConfirmed:
+		p.Message = e.Kernel.DescribeClients()
+	case t.Symptom == verdict.SymptomHangs && v.State == verdict.Alive:
+		p.Message = "Its " + e.Kernel.Stuck.Process
+	}
+	return p, true
+}
+
+// CalleeProblem describes the pods that wait for a callee. It is empty if any pod is troubled for a reason of its own, or
+// has left its Services.
+func (g *MemberGroup) CalleeProblem() (_ problem.Problem, areClientsServed bool) {
+	isOwnProblem := func(p v1alpha1.TroubledPod) bool { return p.WaitsFor == nil || p.OutOfService }
+	if len(g.TroubledPods) == 0 || slices.ContainsFunc(g.TroubledPods, isOwnProblem) {
+		return problem.Problem{}, false
+	}
+	first := &g.TroubledPods[0]
+	p := problem.Newf(v1alpha1.ReasonWaitsForCallee, "The pod %s waits for %s.", first.Name, describeCallee(first.WaitsFor))
+	if len(g.TroubledPods) > 1 {
+		p.Cause += " status.troubledPods lists more pods that wait."
+	}
+	isFailing := func(p v1alpha1.TroubledPod) bool { return p.Symptom != v1alpha1.SymptomSlow }
+	return p.WithFix("Find the cause: kubectl presence why -n " + g.Presence.Namespace), !slices.ContainsFunc(g.TroubledPods, isFailing)
+}

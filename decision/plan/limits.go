@@ -1,0 +1,47 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/rollcall-dev/rollcall/decision/verdict"
+)
+
+// The limits in this file protect the capacity of a Service. A server that serves no client adds no capacity, so they
+// apply to such a server only if its Presence sets them.
+
+const defaultMaxOutOfServicePercent = 10
+
+// IsStopped reports whether the brake stops the failover of the named server. The brake can exempt an unresponsive
+// server, so IsStopped looks the server's verdict up in servers.
+func IsStopped(brake verdict.Brake, server string, servers []ServerState) bool {
+	return brake.FailoverStopped && !slices.ContainsFunc(servers, func(s ServerState) bool {
+		return s.Name == server && !brake.Stops(&s.Verdict)
+	})
+}
+
+func describeStop(brake verdict.Brake) string {
+	return fmt.Sprintf("failover is stopped (%s): %s", brake.Reason, brake.Message)
+}
+
+func (p Policy) maxOutOfService(total int) int {
+	if p.MaxOutOfService == nil {
+		return max(1, total*defaultMaxOutOfServicePercent/100)
+	}
+	return max(1, p.MaxOutOfService(total))
+}
+
+// whyTooManyAreOut explains why Policy.MaxOutOfService keeps a server in service. why is empty if it doesn't.
+func (f *fleetState) whyTooManyAreOut(p Policy, s *ServerState) (why, fix string) {
+	allowed := p.maxOutOfService(len(f.servers))
+	if s.Verdict.AddsNoCapacity() && p.MaxOutOfService == nil || f.outOfServiceCount < allowed || f.countedFailedNodes[s.FailedNode] {
+		return "", ""
+	}
+	if s.Verdict.AddsNoCapacity() {
+		fix = verdict.LiftLimitsAdvice + "."
+	}
+	return fmt.Sprintf("%s stays in service: %d of at most %d servers are out of service already", s.Name, f.outOfServiceCount, allowed), fix
+}
+
+// byDetection sorts the oldest failure first, so that it gets what the limits allow.
+func byDetection(a, b *ServerState) int { return a.Verdict.DetectedAt.Compare(b.Verdict.DetectedAt) }

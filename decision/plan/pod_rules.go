@@ -1,0 +1,262 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/rollcall-dev/rollcall/decision/verdict"
+)
+
+// Rule names one of the rules that decide whether a pod gets clients.
+type Rule string
+
+// The rules, in the order of podRules.
+const (
+	RulePutBack           Rule = "PutBack"
+	RuleUndone            Rule = "Undone"
+	RuleTrialIsOver       Rule = "TrialIsOver"
+	RuleRecovered         Rule = "Recovered"
+	RuleLeftInVain        Rule = "LeftInVain"
+	RuleFailsTooOften     Rule = "FailsTooOften"
+	RulePinnedCallers     Rule = "PinnedCallers"
+	RuleBlockedByRequest  Rule = "BlockedByRequest"
+	RuleOutOfService      Rule = "OutOfService"
+	RuleBadRevision       Rule = "BadRevision"
+	RuleSlow              Rule = "Slow"
+	RuleWorks             Rule = "Works"
+	RuleNotAllowed        Rule = "NotAllowed"
+	RuleUnproven          Rule = "Unproven"
+	RuleSharedDependency  Rule = "SharedDependency"
+	RulePeersAreSuspect   Rule = "PeersAreSuspect"
+	RuleFailoverStopped   Rule = "FailoverStopped"
+	RuleSessionAffinity   Rule = "SessionAffinity"
+	RuleTooManyAreOut     Rule = "TooManyAreOut"
+	RuleNoReceiver        Rule = "NoReceiver"
+	RulePeersAreTooBusy   Rule = "PeersAreTooBusy"
+	RuleLastMoveWasUndone Rule = "LastMoveWasUndone"
+	RuleFailed            Rule = "Failed"
+)
+
+// podRules decide whether a pod gets clients. The first rule that applies wins, so each rule may assume that none above
+// it applies. docs/policy.md lists them in the same order.
+var podRules = [...]struct {
+	name Rule
+	try  func(*podPlanner, *ServerState) (_ Ruling, applies bool)
+}{
+	// Pods that are out of service.
+	{RulePutBack, (*podPlanner).returnIfPutBack},
+	{RuleUndone, (*podPlanner).returnIfUndone},
+	{RuleTrialIsOver, (*podPlanner).returnAfterTrial},
+	{RuleRecovered, (*podPlanner).returnAfterRecovery},
+	{RuleLeftInVain, (*podPlanner).returnForSharedDependency},
+	{RuleFailsTooOften, (*podPlanner).returnOnlyIfNeeded},
+	{RulePinnedCallers, (*podPlanner).stayForPinnedCallers},
+	{RuleBlockedByRequest, (*podPlanner).stayForRepeats},
+	{RuleOutOfService, (*podPlanner).stayOut},
+	// Pods that haven't failed.
+	{RuleBadRevision, (*podPlanner).stayForReleaseGate},
+	{RuleSlow, (*podPlanner).tryWithoutSlowPod},
+	{RuleWorks, (*podPlanner).stayIfWorking},
+	// Reasons why a failed pod stays.
+	{RuleNotAllowed, (*podPlanner).stayUnlessAllowed},
+	{RuleUnproven, (*podPlanner).stayUnlessProven},
+	{RuleSharedDependency, (*podPlanner).stayForSharedDependency},
+	{RulePeersAreSuspect, (*podPlanner).stayWhilePeersAreSuspect},
+	{RuleFailoverStopped, (*podPlanner).stayWhileStopped},
+	{RuleSessionAffinity, (*podPlanner).stayForSessions},
+	{RuleTooManyAreOut, (*podPlanner).stayIfTooManyAreOut},
+	{RuleNoReceiver, (*podPlanner).stayWithoutReceiver},
+	{RulePeersAreTooBusy, (*podPlanner).stayIfPeersAreTooBusy},
+	{RuleLastMoveWasUndone, (*podPlanner).stayAfterUndo},
+}
+
+// rule answers whether a pod should get clients, and why. A failed pod leaves unless a rule says otherwise.
+func (p *podPlanner) rule(s *ServerState) Ruling {
+	for _, rule := range &podRules {
+		if r, applies := rule.try(p, s); applies {
+			r.Rule = rule.name
+			if r.Returns && s.isHeld() { // it mustn't leave in the moment before its directive is deleted
+				r.GetsClients, r.HasNotLeft = true, true
+			}
+			return r
+		}
+	}
+	targets, _, _ := p.remainingReceivers.distribute(s.Sessions) // pods have no known capacity, so all clients fit
+	p.noteTest(s)
+	p.Moves = append(p.Moves, p.takeOut(p.policy, s, p.remainingReceivers, targets))
+	return Ruling{Rule: RuleFailed}
+}
+
+// stay returns the ruling that changes nothing.
+func (p *podPlanner) stay(s *ServerState) Ruling { return Ruling{GetsClients: p.isInService(s)} }
+
+// stayForCapacity returns the ruling for a failed pod that the Service can't do without.
+func (p *podPlanner) stayForCapacity(s *ServerState, obstacle string) Ruling {
+	r := p.stay(s)
+	r.Obstacle, p.lacksCapacity = obstacle, true
+	return r
+}
+
+// returnIfPutBack doesn't wait for a running Failover, which cancels itself.
+func (p *podPlanner) returnIfPutBack(s *ServerState) (Ruling, bool) {
+	return Ruling{GetsClients: true, Returns: !p.leavingService[s.Name]}, p.policy.putsBack(s)
+}
+
+// returnIfUndone leaves the directive to the Failover, which first records why it ends.
+func (p *podPlanner) returnIfUndone(s *ServerState) (Ruling, bool) {
+	return Ruling{GetsClients: true}, p.MoveChecks[s.Name].WhyUndone != ""
+}
+
+// returnAfterTrial puts a slow pod back. It hasn't failed, so it returns even while failover is stopped.
+func (p *podPlanner) returnAfterTrial(s *ServerState) (Ruling, bool) {
+	return Ruling{Returns: true}, p.isTrialOver(s)
+}
+
+// returnAfterRecovery puts a recovered pod back, even while too many pods have failed, or too few are healthy. The pods
+// in service can't refuse clients, so they could fail without this one.
+func (p *podPlanner) returnAfterRecovery(s *ServerState) (Ruling, bool) {
+	if !p.mayReturn(s) {
+		return Ruling{}, false
+	}
+	p.dependsOnBrake = true
+	return Ruling{Returns: true}, !p.brake.FailoverStopped || p.brake.IsStoppedByLimit()
+}
+
+// mayReturn doesn't wait for the whole proof of a recovery if the peers need the pod.
+func (p *podPlanner) mayReturn(s *ServerState) bool {
+	isRecovering := s.Move.Reason != "" && s.Verdict.Reason == verdict.ReasonRecovering && !s.ExemptFromFailover
+	return (isRecovering && p.isNeeded(s) || p.hasRecovered(p.now, s)) && !isSuppressed(p.policy.Mode, s) && !p.isOnTrial(s)
+}
+
+// isNeeded reports whether the peers lack room. If the pod had stopped answering, a doubt is enough, because no check has
+// watched its move.
+func (p *podPlanner) isNeeded(s *ServerState) bool {
+	room := p.roomFor(s)
+	return room.IsUsedUp() || s.Verdict.IsUnresponsive && room.IsDoubtful()
+}
+
+// returnForSharedDependency puts back a pod that has left before its dependency was known to be shared. A running
+// Failover cancels itself instead.
+func (p *podPlanner) returnForSharedDependency(s *ServerState) (Ruling, bool) {
+	if !s.IsDependencyShared || !s.OutOfService || s.Drained || s.ExemptFromFailover {
+		return Ruling{}, false
+	}
+	return Ruling{Returns: true}, !slices.ContainsFunc(p.active, func(a ActiveFailover) bool { return a.Server == s.Name })
+}
+
+// returnOnlyIfNeeded keeps a recovered pod out if it fails too often. One such pod returns if the clients of a failed
+// pod can't move without it, or if no other pod works.
+func (p *podPlanner) returnOnlyIfNeeded(s *ServerState) (Ruling, bool) {
+	if !isSuppressed(p.policy.Mode, s) || !p.hasRecovered(p.now, s) || p.brake.FailoverStopped {
+		return Ruling{}, false
+	}
+	returnsAnyway := func(other *ServerState) bool { return p.isTrialOver(other) || p.mayReturn(other) }
+	if s == p.firstSuppressed && (p.lacksCapacity || !p.hasHealthyServer() && !slices.ContainsFunc(p.servers, returnsAnyway)) {
+		return Ruling{Returns: true}, true
+	}
+	return Ruling{Obstacle: describeSuppression(s)}, true
+}
+
+// stayOut doesn't apply to a pod that hangs during its trial. Its remaining clients need a Failover that may reset
+// connections, so the rules for failed pods decide.
+func (p *podPlanner) stayOut(s *ServerState) (Ruling, bool) {
+	var r Ruling
+	if t := p.History.Trials[s.Incarnation]; t.Lasts(p.now) {
+		r.RecheckAt = t.Until
+	}
+	return r, !p.isInService(s) && !p.hangsOnTrial(s)
+}
+
+// stayForReleaseGate keeps the clients on the pods of a bad revision, so that its errors and waits remain visible.
+func (p *podPlanner) stayForReleaseGate(s *ServerState) (Ruling, bool) {
+	return Ruling{GetsClients: true}, s.Verdict.HasBadRevision()
+}
+
+// tryWithoutSlowPod begins a trial for the slowest pod, unless other clients move now.
+func (p *podPlanner) tryWithoutSlowPod(s *ServerState) (Ruling, bool) {
+	if s != p.slowest {
+		return Ruling{}, false
+	}
+	p.ReliefObstacle = p.planTrial(s)
+	return Ruling{GetsClients: p.ReliefObstacle != "", Obstacle: p.ReliefObstacle}, true
+}
+
+func (p *podPlanner) stayIfWorking(s *ServerState) (Ruling, bool) {
+	return Ruling{GetsClients: true}, !s.Verdict.State.IsFailed()
+}
+
+func (p *podPlanner) stayUnlessAllowed(s *ServerState) (Ruling, bool) {
+	cannotLeave := s.ServiceLacksAcceptingLabel && !s.OutOfService
+	return p.stay(s), s.ExemptFromFailover || cannotLeave || !mayStartFailover(p.policy.Mode, s)
+}
+
+func (p *podPlanner) stayUnlessProven(s *ServerState) (Ruling, bool) {
+	return p.stay(s), !s.Verdict.FailureProven
+}
+
+// stayForSharedDependency keeps the clients on a pod if they would hang on its peers too.
+func (p *podPlanner) stayForSharedDependency(s *ServerState) (Ruling, bool) {
+	return p.stay(s), s.mayWaitForSharedDependency()
+}
+
+// stayWhilePeersAreSuspect waits until the brake knows whether several failures have a common cause.
+func (p *podPlanner) stayWhilePeersAreSuspect(s *ServerState) (Ruling, bool) {
+	p.dependsOnBrake = true
+	r, stopsAll := p.stay(s), p.brake.FailoverStopped && !p.brake.ExemptsUnresponsive
+	r.RecheckAt = p.brake.DelayFailoverUntil
+	return r, p.now.Before(r.RecheckAt) && !stopsAll
+}
+
+func (p *podPlanner) stayWhileStopped(s *ServerState) (Ruling, bool) {
+	return p.stay(s), p.brake.Stops(&s.Verdict)
+}
+
+// stayForSessions delays the Failover itself, unless that can help some clients while the pod is in service.
+func (p *podPlanner) stayForSessions(s *ServerState) (Ruling, bool) {
+	r := p.stay(s)
+	r.Obstacle, r.RecheckAt = describeStay(s, "its Service has session affinity"), s.KeepsSessionsUntil
+	if s.PinnedCallers.Exist && !s.HasAffinity {
+		r.Obstacle, r.Fix = describeStay(s, pinnedCallersCause), pinnedCallersFix
+	}
+	return r, p.now.Before(s.KeepsSessionsUntil) && !p.handsOverInService(s)
+}
+
+func (p *podPlanner) stayIfTooManyAreOut(s *ServerState) (Ruling, bool) {
+	why, fix := p.whyTooManyAreOut(p.policy, s)
+	if why == "" {
+		return Ruling{}, false
+	}
+	r := p.stayForCapacity(s, why)
+	r.Fix = fix
+	return r, true
+}
+
+func (p *podPlanner) stayWithoutReceiver(s *ServerState) (Ruling, bool) {
+	if len(p.remainingReceivers) > 0 {
+		return Ruling{}, false
+	}
+	return p.stayForCapacity(s, s.Name+" keeps its clients: "+noReceiver), true
+}
+
+// stayIfPeersAreTooBusy holds a Dead pod only if it refuses connections. It sheds its share of the load that way.
+func (p *podPlanner) stayIfPeersAreTooBusy(s *ServerState) (Ruling, bool) {
+	if s.Verdict.State == verdict.Dead && (s.Verdict.Reason != verdict.ReasonRefused || !p.wouldOverloadPeers(s)) {
+		return Ruling{}, false
+	}
+	why := p.whyPeersAreTooBusy(s)
+	if why == "" {
+		return Ruling{}, false
+	}
+	p.BlockedByCapacity = true
+	return p.stayForCapacity(s, s.Name+" stays in service: "+why), true
+}
+
+func (p *podPlanner) stayAfterUndo(s *ServerState) (Ruling, bool) {
+	pause := p.History.Pauses.Failure
+	if !pause.Lasts(p.now) || !stillAnswers(&s.Verdict) {
+		return Ruling{}, false
+	}
+	p.BlockedByCapacity = true
+	r := p.stayForCapacity(s, s.Name+" stays in service until "+formatClockTime(pause.Until)+", because the last move made clients worse off")
+	r.RecheckAt = pause.Until
+	return r, true
+}

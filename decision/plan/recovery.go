@@ -1,0 +1,50 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/decision/verdict"
+)
+
+// putsBack reports whether a server that is out of service returns whatever its state. A pause, and the modes Advise and
+// Off, must end any harm that Rollcall does. So only a user's own drain outlasts them.
+func (p *Policy) putsBack(s *ServerState) bool {
+	return s.OutOfService && !s.Drained && (p.Mode != ModeAutomatic || p.IsPaused || s.IsPaused || s.WasPutBack)
+}
+
+// hasRecovered reports whether a server works again, and only a finished Failover of Rollcall keeps it out of service.
+func (f *fleetState) hasRecovered(now time.Time, s *ServerState) bool {
+	// A server stays Suspect while the network blocks its probes. It would never return if it had to be Alive.
+	works := s.Verdict.State == verdict.Alive || s.Verdict.State == verdict.Suspect && s.Verdict.IsProbeBlocked(now)
+	return s.OutOfService && works && !s.ExemptFromFailover && !s.Drained && !f.leavingService[s.Name]
+}
+
+// isFlapping reports whether a server fails too often.
+func isFlapping(s *ServerState) bool { return !s.Verdict.FlapSuppressedUntil.IsZero() }
+
+// isSuppressed reports whether a server must stay out of service after it has recovered. A pod that is held for
+// its callers has never left.
+func isSuppressed(m FailoverMode, s *ServerState) bool {
+	return m == ModeAutomatic && isFlapping(s) && !s.isHeldForCallers()
+}
+
+// suppressedServers returns the recovered servers that fail too often. The first is the one to put back if it is needed.
+func (f *fleetState) suppressedServers(now time.Time, m FailoverMode) (suppressed []*ServerState) {
+	for _, s := range f.servers {
+		if isSuppressed(m, s) && f.hasRecovered(now, s) {
+			suppressed = append(suppressed, s)
+		}
+	}
+	slices.SortStableFunc(suppressed, bySuppressionEnd)
+	return suppressed
+}
+
+func bySuppressionEnd(a, b *ServerState) int {
+	return a.Verdict.FlapSuppressedUntil.Compare(b.Verdict.FlapSuppressedUntil)
+}
+
+func describeSuppression(s *ServerState) string {
+	return fmt.Sprintf("%s stays out of service until %s, because it fails too often", s.Name, formatClockTime(s.Verdict.FlapSuppressedUntil))
+}

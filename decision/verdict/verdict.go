@@ -1,0 +1,163 @@
+package verdict
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/decision/policy"
+)
+
+// State is the state of a server, a node or a client.
+//
+//   - Servers are Alive, Suspect, Overloaded, Dead or Unknown.
+//   - Nodes are Alive, Suspect, Dead, AgentDown, Isolated, Silent, Left or Unknown.
+//   - Clients are Online, Orphaned or Offline.
+type State string
+
+// The values of State.
+const (
+	Unknown    State = "Unknown"
+	Alive      State = "Alive"
+	Suspect    State = "Suspect"
+	Overloaded State = "Overloaded"
+	Dead       State = "Dead"
+	AgentDown  State = "AgentDown"
+	Isolated   State = "Isolated"
+	Silent     State = "Silent"
+	Left       State = "Left"
+	Online     State = "Online"
+	Orphaned   State = "Orphaned"
+	Offline    State = "Offline"
+)
+
+// Verdict is the result for one server or node.
+type Verdict struct {
+	State State `json:"State"`
+	// Since is when the state began.
+	Since time.Time `json:"Since"`
+	// DetectedAt is when the first evidence of the present failure was seen. Zero: there is none.
+	DetectedAt time.Time `json:"Detected"`
+	// Reason is one of the Reason constants.
+	Reason string `json:"Reason"`
+	// Message explains the verdict to people, with the evidence for it.
+	Message string `json:"Message"`
+	// RecoveringSince is when a server or node that was Overloaded or Dead started to answer again
+	// without a break. Zero: it isn't recovering.
+	RecoveringSince time.Time `json:"Recovering"`
+	// EvidenceSources names the observers, reporters and other sources of the evidence.
+	EvidenceSources []string `json:"Witnesses"`
+	// FailureProven is true if the present evidence is enough for the state Overloaded or Dead. It is false
+	// if the member was in this state before and just hasn't recovered yet. Then the controller takes
+	// no new action. In other states it is always false.
+	FailureProven bool `json:"Proven"`
+
+	// The remaining fields of Verdict are inputs of the next judgement, so the caller must pass them back
+	// unchanged.
+
+	// Incarnation is the server's incarnation. HasAnsweredProbe is true if this incarnation has answered an
+	// observer before.
+	Incarnation      string `json:"Incarnation"`
+	HasAnsweredProbe bool   `json:"Answered"`
+	// StateWithoutExemption is the real state, Overloaded or Dead, of a failed server that is exempt from
+	// failover. The State of such a server is Suspect.
+	StateWithoutExemption State `json:"Held"`
+	// FailedAt is when the server or node failed. It is zero if there is no current failure, and for a server
+	// that is stopping only because its pod is being deleted.
+	FailedAt time.Time `json:"Failed"`
+	// IsOldFailure is true if the failure is too old to have a common cause with new failures. The limits on
+	// simultaneous failures ignore an old failure. See relatedFailures.
+	IsOldFailure bool `json:"Old"`
+	// FlapPenalty is the sum of penalties for a server's failures. It was computed at PenaltyUpdatedAt, the
+	// start of the last failure, and decays from then on. See penalty.go.
+	FlapPenalty      float64   `json:"Penalty"`
+	PenaltyUpdatedAt time.Time `json:"PenaltyAt"`
+	// FlapSuppressedUntil is set for a server that fails too often. If it is taken out of service, it stays
+	// out until this time, even if it answers.
+	FlapSuppressedUntil time.Time `json:"Suppressed"`
+	// PenaltyDeferred is true while the present failure has added no penalty, because it may be a short pause.
+	PenaltyDeferred bool `json:"Excused"`
+	// BlockedSince is since when observers can't connect to a server that runs (see IsProbeBlocked).
+	// RefusalsContradicted is true if they are refused, although its kernel shows that it listens.
+	BlockedSince         time.Time `json:"BlockedSince,omitzero"`
+	RefusalsContradicted bool      `json:"RefusalsContradicted,omitempty"`
+	// BlockedAloneSince is since when observers can't connect to this server, although they reach most of its peers.
+	BlockedAloneSince time.Time `json:"BlockedAloneSince,omitzero"`
+	// StalledSince is the time by which a failed server had stopped answering. It is zero if observers get
+	// answers, even late or wrong ones.
+	StalledSince time.Time `json:"Stalled"`
+	// IsUnresponsive is true if an application's server answered no client when its failure was last proven.
+	IsUnresponsive bool `json:"IsUnresponsive,omitempty"`
+	// PauseEndedAt is when the server last began to answer again after a failure that was only a pause, or zero.
+	PauseEndedAt time.Time `json:"PauseEndedAt,omitzero"`
+	// Outlier is set from the time that the server's requests stand out, until policy.Outlier forgets its failures.
+	Outlier policy.Outlier `json:"Outlier,omitzero"`
+	// Slowness is set while the server's clients wait longer than those of its peers, and while it warms up.
+	Slowness policy.Slowness `json:"Slowness,omitzero"`
+	// BadRevision is set while the server stays Alive, because its revision may be the cause of its trouble.
+	BadRevision BadRevision `json:"BadRevision,omitzero"`
+	// IgnoredErrors describes the errors that would fail the server with ServerPolicy.ActsOnErrors.
+	IgnoredErrors string `json:"IgnoredErrors,omitempty"`
+	// LooksBrokenSinceMillis is policy.HeldBack.SinceMillis.
+	LooksBrokenSinceMillis int64 `json:"LooksBrokenSinceMillis,omitempty"`
+	// DoubtfulStall is set while only gauges that may be stale show a stall.
+	DoubtfulStall policy.DoubtfulStall `json:"DoubtfulStall,omitzero"`
+	// RestartEvidence says whether a restart would help a failed server.
+	RestartEvidence policy.RestartEvidence `json:"RestartEvidence,omitzero"`
+}
+
+// IsFailed reports whether the state is Overloaded or Dead, the states in which the controller moves clients
+// or pods away.
+func (s State) IsFailed() bool { return s == Overloaded || s == Dead }
+
+// MayHaveClients reports whether clients may still be connected to the server. That is the case if it is
+// healthy or recovering, or if it still answers, although late or with errors.
+func (v Verdict) MayHaveClients() bool {
+	switch v.Reason {
+	case ReasonAnswersLate, ReasonAnswersErrors, ReasonRequestsFail, ReasonRecovering:
+		return true
+	}
+	return (v.State == Alive || v.State == Suspect) && !v.StateWithoutExemption.IsFailed()
+}
+
+// Brake is a circuit breaker that stops all failovers, for example when too many servers fail at once.
+type Brake struct {
+	// FailoverStopped is true while failover is stopped.
+	FailoverStopped bool   `json:"Frozen"`
+	Reason          string `json:"Reason"` // why failover is stopped; used as the reason of the API's condition Frozen
+	Message         string `json:"Message"`
+	// Fix says how a user can lift this stop, in addition to the usual fix for Reason. It may be empty.
+	Fix string `json:"Fix,omitempty"`
+	// ExemptsUnresponsive is true if the stop doesn't apply to servers that add no capacity: see AddsNoCapacity.
+	ExemptsUnresponsive bool `json:"ExemptsUnresponsive,omitempty"`
+	// ChangedAt is when FailoverStopped last changed, or zero if it never has.
+	ChangedAt time.Time `json:"Since"`
+	// DelayFailoverUntil is the time before which no new failover should begin, and no taint or condition of
+	// a node should change. It is set if so many members have just become Suspect that they may have a common
+	// cause. It doesn't set FailoverStopped.
+	DelayFailoverUntil time.Time `json:"Doubt"`
+
+	// The remaining fields of Brake are inputs of the next judgement, so the caller must pass them back
+	// unchanged.
+
+	// ThresholdStopReason is BrakeTooManyLost or BrakeTooFewHealthy while failover is stopped for that
+	// reason. The stop outlasts its cause for a while. CauseClearedAt is when the cause went away, or zero
+	// while it persists.
+	ThresholdStopReason string    `json:"Lasting"`
+	CauseClearedAt      time.Time `json:"Clear"`
+	// MembersStarted becomes true once enough members have been healthy, or once a member has failed. Until
+	// then, members are assumed to be starting, and failover resumes without delay when enough of them are
+	// healthy.
+	MembersStarted bool `json:"Settled"`
+}
+
+// Judgement holds the verdicts on all servers of a Presence, or on all nodes, and the resulting Brake.
+type Judgement struct {
+	Verdicts map[string]Verdict
+	Brake    Brake
+	// ServersLackingObservers names the servers with fewer agents as observers than the policy requires.
+	ServersLackingObservers []string
+	// Rollout and WaitHistory are zero except for the pods of a Service.
+	Rollout     policy.Rollout
+	WaitHistory policy.WaitHistory
+	// RecheckAt is when to judge again if the evidence doesn't change before. Zero: never.
+	RecheckAt time.Time
+}

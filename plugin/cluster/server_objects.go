@@ -1,0 +1,145 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/status"
+)
+
+// ServerObjects are the Kubernetes objects that concern one server.
+type ServerObjects struct {
+	client.ObjectKey
+	Pod       *corev1.Pod         // nil if the pod doesn't exist
+	Presences []v1alpha1.Presence // the result of status.ServerPresences for the namespace
+	Failovers []v1alpha1.Failover // the server's Failovers, the newest first
+	// RemovedFromServices are the Services that Rollcall has taken the pod out of.
+	RemovedFromServices []string
+}
+
+// ReadServerObjects reads the objects that concern a server. A missing pod isn't an error.
+func (c *Client) ReadServerObjects(ctx context.Context, key client.ObjectKey) (*ServerObjects, error) {
+	var presences v1alpha1.PresenceList
+	if err := c.ListInNamespace(ctx, "Presences", key.Namespace, &presences); err != nil {
+		return nil, err
+	}
+	s := &ServerObjects{ObjectKey: key, Pod: &corev1.Pod{}, Presences: status.ServerPresences(&presences)}
+	if err := c.Get(ctx, key, s.Pod); apierrors.IsNotFound(err) {
+		s.Pod = nil
+	} else if err != nil {
+		return nil, c.WrapAPIError("reading pod "+key.Name, err)
+	}
+	var failovers v1alpha1.FailoverList
+	if err := c.ListInNamespace(ctx, "Failovers", key.Namespace, &failovers); err != nil {
+		return nil, err
+	}
+	s.Failovers = slices.DeleteFunc(failovers.Items, func(fo v1alpha1.Failover) bool { return fo.Spec.Server != key.Name })
+	slices.SortFunc(s.Failovers, func(a, b v1alpha1.Failover) int {
+		return cmp.Or(b.CreationTimestamp.Compare(a.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
+	})
+	if s.Pod != nil && len(s.Failovers) > 0 { // only a Failover takes a pod out of service
+		s.RemovedFromServices = c.servicesExcludingPod(ctx, s.Pod)
+	}
+	return s, nil
+}
+
+// servicesExcludingPod returns the Services that Rollcall has taken a pod out of, according to their
+// EndpointSlices. It ignores a failure to list them, because the rest of the output is still useful.
+func (c *Client) servicesExcludingPod(ctx context.Context, pod *corev1.Pod) (names []string) {
+	var all discoveryv1.EndpointSliceList
+	if c.List(ctx, &all, client.InNamespace(pod.Namespace)) != nil {
+		return nil
+	}
+	for i := range all.Items {
+		slice := &all.Items[i]
+		if !slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
+			return e.TargetRef != nil && e.TargetRef.UID == pod.UID && e.Conditions.Ready != nil && !*e.Conditions.Ready
+		}) {
+			continue
+		}
+		for key, pods := range slice.Annotations {
+			if strings.HasPrefix(key, v1alpha1.OutOfServicePrefix) && slices.Contains(strings.Split(pods, ","), string(pod.UID)) {
+				names = append(names, slice.Labels[discoveryv1.LabelServiceName])
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// ListServerEvents returns the Events of Presences that are about a server. It ignores a failure to list them, because
+// the rest of the output is still useful.
+func (c *Client) ListServerEvents(ctx context.Context, key client.ObjectKey) []corev1.Event {
+	var all corev1.EventList
+	if c.List(ctx, &all, client.InNamespace(key.Namespace), client.MatchingFields{"involvedObject.kind": "Presence"}) != nil {
+		return nil
+	}
+	return slices.DeleteFunc(all.Items, func(e corev1.Event) bool {
+		return e.Related == nil || e.Related.Kind != "Pod" || e.Related.Name != key.Name
+	})
+}
+
+// UnknownServerError returns the error for a server that doesn't exist, or that no Presence selects.
+func (c *Client) UnknownServerError(ctx context.Context, s *ServerObjects) error {
+	if s.Pod != nil {
+		return exit.Failuref("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.suggestServers(ctx, s))
+	}
+	return exit.Failuref("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.suggestServers(ctx, s))
+}
+
+// suggestServers returns a sentence that lists the servers in the namespace, for the error about an unknown
+// server.
+func (c *Client) suggestServers(ctx context.Context, server *ServerObjects) string {
+	var names []string
+	for i := range server.Presences {
+		s, err := metav1.LabelSelectorAsSelector(&server.Presences[i].Spec.Servers.Selector)
+		if err != nil {
+			continue
+		}
+		var pods corev1.PodList
+		if c.List(ctx, &pods, client.InNamespace(server.Namespace), client.MatchingLabelsSelector{Selector: s}) != nil {
+			continue
+		}
+		for _, p := range pods.Items {
+			names = append(names, p.Name)
+		}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	switch {
+	case len(names) == 0:
+		return "No Presence selects a pod in this namespace. Choose the namespace with -n"
+	case len(names) > 8:
+		return fmt.Sprintf("The servers there are %s and %d more", strings.Join(names[:8], ", "), len(names)-8)
+	default:
+		return "The servers there are " + strings.Join(names, ", ")
+	}
+}
+
+// ActiveDrainFailover returns the Failover that has drained a server, if it still keeps the server out of
+// service. Otherwise it returns nil. The server's pod must exist.
+func ActiveDrainFailover(s *ServerObjects) *v1alpha1.Failover {
+	pod, failovers := s.Pod, s.Failovers
+	if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse && len(s.RemovedFromServices) == 0 {
+		return nil
+	}
+	for i := range failovers {
+		fo := &failovers[i]
+		if fo.Spec.Reason == v1alpha1.FailoverDrain && fo.Spec.Count == nil && !status.IsFailoverInProgress(fo) && status.FailoverState(fo) != v1alpha1.ReasonCancelled &&
+			fo.CreationTimestamp.After(pod.CreationTimestamp.Time) {
+			return fo
+		}
+	}
+	return nil
+}

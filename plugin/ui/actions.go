@@ -1,0 +1,186 @@
+package ui
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/validation"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/plugin/drain"
+	"github.com/rollcall-dev/rollcall/plugin/output"
+	"github.com/rollcall-dev/rollcall/plugin/report"
+)
+
+// Action is a request from the web UI to run a kubectl presence subcommand on one object.
+type Action struct {
+	// Verb is drain, pause, resume or adopt. Kind is pod, presence or service.
+	Verb      string `json:"verb"`
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+}
+
+// commandArgs returns the command line for the action. It rejects names that could be read as flags.
+func (a Action) commandArgs() ([]string, error) {
+	if len(validation.ValidateNamespaceName(a.Namespace, false)) > 0 || len(validation.NameIsDNSSubdomain(a.Name, false)) > 0 {
+		return nil, fmt.Errorf("%q in namespace %q can't be the name of an object", a.Name, a.Namespace)
+	}
+	target := a.Name
+	switch a.Verb + " " + a.Kind {
+	case "drain pod", "pause presence", "resume presence", "adopt service":
+	case "pause pod", "resume pod":
+		target = "pod/" + a.Name
+	default:
+		return nil, fmt.Errorf("the page can't %s a %s", a.Verb, a.Kind)
+	}
+	return []string{a.Verb, target, "-n", a.Namespace}, nil
+}
+
+// ActionPreview describes what an action will do, so that the user can confirm it.
+type ActionPreview struct {
+	// ShellCommand is the command line that would perform the same action in a terminal.
+	ShellCommand string   `json:"command"`
+	Consequences []string `json:"happens"`
+	// AdoptionDiff is the diff that kubectl presence adopt would apply. It is empty for other actions.
+	AdoptionDiff string `json:"changes,omitempty"`
+}
+
+// PreviewAction describes what an action would do. It changes nothing.
+func (d *Backend) PreviewAction(ctx context.Context, a Action) (*ActionPreview, error) {
+	args, err := a.commandArgs()
+	if err != nil {
+		return nil, err
+	}
+	preview := &ActionPreview{ShellCommand: d.shellCommand(args)}
+	key := client.ObjectKey{Namespace: a.Namespace, Name: a.Name}
+	switch a.Verb {
+	case "drain":
+		preview.Consequences, err = d.describeDrainConsequences(ctx, key)
+	case "pause":
+		preview.Consequences, err = d.describePauseConsequences(ctx, a.Kind, key)
+	case "resume":
+		preview.Consequences = []string{"Rollcall acts on failures of " + a.Name + " again, unless the mode of its Presence or another pause forbids it."}
+	case "adopt":
+		var notes bytes.Buffer
+		var changes bytes.Buffer
+		err = d.RunCommand(ctx, append(args, "--dry-run"), &changes, &notes)
+		preview.AdoptionDiff = changes.String()
+		preview.Consequences = append([]string{"Rollcall can take the pods of this Service out of service. These are the changes:"}, parseNoteLines(notes.String())...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return preview, nil
+}
+
+// describeDrainConsequences returns the consequences of draining a server, as sentences.
+func (d *Backend) describeDrainConsequences(ctx context.Context, key client.ObjectKey) ([]string, error) {
+	presence, err := drain.Check(ctx, d.KubeClient, key, "")
+	if err != nil {
+		return nil, err
+	}
+	clients := "Its clients"
+	if o, err := d.Installation.ForPresence(presence).FetchOverview(ctx, d.KubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
+		for _, s := range o.Servers {
+			if s.Name == key.String() && s.Clients > 1 {
+				clients = fmt.Sprintf("Its %d clients", s.Clients)
+			}
+		}
+	}
+	happens := []string{"Services send no new clients to " + key.Name + "."}
+	if presence.Spec.Servers.Probe.Heartbeats() {
+		return append(happens, clients+" move to other servers, at a rate that those can handle.",
+			"It stays out of service until its process restarts, or until you delete the Failover."), nil
+	}
+	return append(happens, clients+" stay connected until they close their connections.",
+		"It stays out of service until its pod is replaced, or until you delete the Failover."), nil
+}
+
+// describePauseConsequences returns the consequences of pausing a Presence or a pod, as sentences.
+func (d *Backend) describePauseConsequences(ctx context.Context, kind string, key client.ObjectKey) ([]string, error) {
+	var object client.Object = &v1alpha1.Presence{}
+	if kind == "pod" {
+		object = &corev1.Pod{}
+	}
+	if err := d.KubeClient.Get(ctx, key, object); err != nil {
+		return nil, d.KubeClient.WrapAPIError("reading "+kind+" "+key.Name, err)
+	}
+	var notes bytes.Buffer
+	report.PrintCancelledFailovers(ctx, &notes, d.KubeClient, object)
+	return append([]string{
+		fmt.Sprintf("Rollcall still reports the state of %s, and takes no action on it.", key.Name),
+		"Pods that are out of service return, even if they hang, unless somebody has drained them.",
+		"This lasts until somebody resumes it.",
+	}, parseNoteLines(notes.String())...), nil
+}
+
+// parseNoteLines returns one sentence for each line of a command's output, without the prefix "note: ".
+func parseNoteLines(printed string) []string {
+	var sentences []string
+	for line := range strings.Lines(printed) {
+		sentences = append(sentences, output.Sentence(output.Capitalize(strings.TrimPrefix(strings.TrimSpace(line), "note: "))))
+	}
+	return sentences
+}
+
+// secretFlagPattern matches flags whose values the page must not show.
+var secretFlagPattern = regexp.MustCompile(`^--(token|password|username|controller)=`)
+
+// shellCommand returns a command line that the user can paste into a shell. It leaves out secret flags.
+func (d *Backend) shellCommand(args []string) string {
+	shown := slices.DeleteFunc(slices.Clone(d.ClusterFlags), secretFlagPattern.MatchString)
+	words := append([]string{"kubectl", "presence"}, append(slices.Clone(args), shown...)...)
+	for i, w := range words {
+		if regexp.MustCompile(`[^\w@%+=:,./-]`).MatchString(w) {
+			words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// handleAction runs the subcommand that the web UI requests, and streams its output as JSON lines of the form
+// {"text": "..."}. If the subcommand fails, the last line is {"error": "..."}. The subcommand keeps running
+// if the browser disconnects.
+func (d *Backend) handleAction(w http.ResponseWriter, r *http.Request) {
+	var a Action
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16)).Decode(&a)
+	if err != nil {
+		writeJSONResponse(w, nil, fmt.Errorf("the request is unreadable: %w", err))
+		return
+	}
+	args, err := a.commandArgs()
+	if err != nil {
+		writeJSONResponse(w, nil, err)
+		return
+	}
+	if a.Verb == "adopt" {
+		args = append(args, "--yes")
+	}
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	out := jsonLinesWriter{w}
+	if err := d.RunCommand(context.WithoutCancel(r.Context()), args, out, out); err != nil {
+		out.writeLine("error", formatErrorAsSentence(err))
+	}
+}
+
+// jsonLinesWriter sends each write to the browser as one line of JSON, and flushes it.
+type jsonLinesWriter struct{ w http.ResponseWriter }
+
+func (l jsonLinesWriter) Write(b []byte) (int, error) {
+	l.writeLine("text", output.EscapeInvisible(string(b), "\n\t"))
+	return len(b), nil
+}
+
+func (l jsonLinesWriter) writeLine(key, text string) {
+	_ = json.NewEncoder(l.w).Encode(map[string]string{key: text}) // fails only if the browser has disconnected
+	_ = http.NewResponseController(l.w).Flush()
+}

@@ -1,0 +1,137 @@
+package ui
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/plugin/status"
+)
+
+// Roles of a service in a fault.
+const (
+	roleCause = "cause"
+	roleWaits = "waits"
+)
+
+// service is the pods of one Presence of servers. It has the name of the Presence if that names no Service.
+type service struct {
+	// ID is the "namespace/name" of the Presence.
+	ID        string `json:"id"`
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	Pods      int    `json:"pods"`
+	// Role and Severity are empty unless the service is part of a fault.
+	Role     string `json:"role,omitempty"`
+	Severity string `json:"level,omitempty"`
+	// State is a few words, such as "1 of 3 pods is slow". It is empty if all is well.
+	State string `json:"state,omitempty"`
+	// WaitsFor has the IDs of the services that hold up its pods.
+	WaitsFor []string `json:"waitsFor,omitempty"`
+	// Remarks says what is wrong with each pod that the status lists, by the pod's name.
+	Remarks map[string]string `json:"remarks,omitempty"`
+	// IsUnreadable is true if the service is only known as the callee of another.
+	IsUnreadable bool `json:"unreadable,omitempty"`
+}
+
+func serviceName(p *v1alpha1.Presence) string {
+	if p.Spec.Servers == nil {
+		return p.Name
+	}
+	return cmp.Or(p.Spec.Servers.Service, p.Name)
+}
+
+func serviceTitle(p *v1alpha1.Presence) string { return p.Namespace + "/" + serviceName(p) }
+
+// listServices returns the services that the Presences or the controllers tell of. Either source can be missing,
+// because they need different permissions.
+func listServices(presences []v1alpha1.Presence, servers []explain.Server, issues []presenceIssue) []service {
+	byID := map[string]*service{}
+	for i := range presences {
+		if p := &presences[i]; p.Spec.Servers != nil && !isDerivedWithoutPods(p) {
+			byID[keyOf(p)] = serviceOf(p)
+		}
+	}
+	for id, pods := range countPods(servers) {
+		if byID[id] == nil {
+			namespace, name, _ := strings.Cut(id, "/")
+			byID[id] = &service{ID: id, Namespace: namespace, Name: name, Pods: pods, State: "unknown"}
+		}
+	}
+	for i := range presences {
+		for _, t := range presences[i].Status.TroubledPods {
+			if c := t.WaitsFor; c != nil && byID[keyOfCallee(*c)] == nil {
+				id := keyOfCallee(*c)
+				byID[id] = &service{ID: id, Namespace: c.Namespace, Name: cmp.Or(c.Service, c.Presence), IsUnreadable: true}
+			}
+		}
+	}
+	for _, c := range issues {
+		if s := byID[c.PresenceName]; s != nil && c.Severity != severityFailoverBlocked {
+			s.Role, s.Severity, s.State = roleCause, c.Severity, cmp.Or(s.State, "has trouble")
+		}
+	}
+	all := make([]service, 0, len(byID))
+	for _, s := range byID {
+		all = append(all, *s)
+	}
+	slices.SortFunc(all, func(a, b service) int {
+		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
+	})
+	return all
+}
+
+func countPods(servers []explain.Server) map[string]int {
+	counts := map[string]int{}
+	for i := range servers {
+		counts[servers[i].Presence]++
+	}
+	return counts
+}
+
+func serviceOf(p *v1alpha1.Presence) *service {
+	s := &service{ID: keyOf(p), Namespace: p.Namespace, Name: serviceName(p), Pods: int(p.Status.Counts.Members), Remarks: map[string]string{}}
+	for _, m := range p.Status.NotAlive {
+		s.Remarks[m.Name] = "is " + strings.ToLower(m.State)
+	}
+	var callees []string
+	for _, t := range p.Status.TroubledPods {
+		if !isWaiting(t) {
+			s.Remarks[t.Name] = textOfSymptom(t.Symptom).singular
+			continue
+		}
+		callee := cmp.Or(t.WaitsFor.Service, t.WaitsFor.Presence)
+		if t.WaitsFor.Namespace != p.Namespace {
+			callee = t.WaitsFor.Namespace + "/" + callee
+		}
+		s.Remarks[t.Name] = "waits for " + cmp.Or(t.WaitsFor.Pod, callee)
+		if id := keyOfCallee(*t.WaitsFor); !slices.Contains(s.WaitsFor, id) {
+			s.WaitsFor, callees = append(s.WaitsFor, id), append(callees, callee)
+		}
+	}
+	switch culprits := culpritsOf(p); {
+	case len(culprits) > 0:
+		s.State = s.describePods(len(culprits), predicateOf(culprits))
+	case len(callees) > 0:
+		s.Role, s.Severity, s.State = roleWaits, severitySuspect, "waits for "+strings.Join(callees, ", ")
+	case len(p.Status.NotAlive) == 1:
+		s.State = s.describePods(1, "isn't alive")
+	case len(p.Status.NotAlive) > 1:
+		s.State = s.describePods(max(len(p.Status.NotAlive), s.Pods-int(p.Status.Counts.Alive)), "aren't alive")
+	case !status.IsPresenceReady(p):
+		s.State = "unknown"
+	case s.Pods == 0:
+		s.State = "no pods"
+	}
+	return s
+}
+
+func (s *service) describePods(n int, predicate string) string {
+	if s.Pods <= 1 && n == 1 {
+		return "its pod " + predicate
+	}
+	return fmt.Sprintf("%d of %d pods %s", n, max(n, s.Pods), predicate)
+}

@@ -1,0 +1,163 @@
+package handover
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
+	"github.com/rollcall-dev/rollcall/severer/takeover"
+)
+
+const (
+	// Every discardCheckInterval, the severer looks for socket filters that have discarded data, because a request
+	// waits at each. It looks at the sockets of the other filters every IdleCheckInterval, which costs more.
+	discardCheckInterval, IdleCheckInterval = 5 * time.Millisecond, 100 * time.Millisecond
+	// filterRetryDelay is how long a connection gets no socket filter after one has delayed its data in vain.
+	filterRetryDelay = 10 * time.Second
+)
+
+// filtering has the busy HTTP/1.x connections that the severer splices at the end of their running answers. roundMu
+// guards it.
+//
+// No quick reaction to the end of an answer could splice them. The client must first acknowledge the answer, and a busy
+// client does that only with its next request. So a socket filter keeps that request from the server: see
+// takeover.SocketFilters. The severer gets the request from the capture, or else when the client's kernel sends it again.
+type filtering struct {
+	// filters is nil unless watchSocketFilters runs.
+	filters *takeover.SocketFilters
+	// The keys of both maps are socket cookies.
+	conns    map[uint64]*filteredConn
+	failedAt map[uint64]time.Time
+	// failure is why watchSocketFilters couldn't splice a connection. The next Drain returns it.
+	failure error
+}
+
+// filteredConn is a connection with a socket filter. It has one of the node's heldSlots.
+type filteredConn struct {
+	sockets.Socket
+	holder takeover.Socket
+	order  Order
+	// The capture's lock guards recording.
+	recording    httpflow.Recording
+	hasDiscarded bool
+	// giveUpAt is when the severer leaves the connection to the server.
+	giveUpAt time.Time
+}
+
+// filterBusy puts socket filters on up to limit of the connections, and returns their cookies. The caller holds roundMu.
+func (p *pod) filterBusy(o Order, conns []sockets.Socket, limit int) (filtered []uint64, err error) {
+	if p.node.counter.Problem() != nil {
+		return nil, nil //nolint:nilerr // without eBPF, busy connections stay, and that problem is reported elsewhere
+	}
+	if time.Since(p.splicing.failedAt) < filterRetryDelay { // a filter would delay its request in vain
+		limit = 0
+	}
+	err, p.filtering.failure = p.filtering.failure, nil
+	maps.DeleteFunc(p.filtering.failedAt, func(_ uint64, at time.Time) bool { return time.Since(at) >= filterRetryDelay })
+	for _, s := range conns {
+		if len(filtered) >= limit {
+			break
+		}
+		if p.shouldHold(o, s) || !p.mayFilter(s) {
+			continue
+		}
+		if filterErr := p.withHeldSlot(func() error { return p.attachSocketFilter(o, s) }); filterErr == nil {
+			filtered = append(filtered, s.Cookie)
+		} else if !errors.Is(filterErr, errNotNow) {
+			err = filterErr
+		}
+	}
+	return filtered, err
+}
+
+// mayFilter reports whether the next data of a connection probably follows the answer to an ordinary request.
+func (p *pod) mayFilter(s sockets.Socket) bool {
+	var b httpflow.Boundary
+	p.withFlows(func(flows *httpflow.Table) { b, _ = flows.Boundary(keyOf(s)) })
+	return s.Inode != 0 && cmp.Or(b.Next.Kind, b.Last) == httpflow.ForService && !b.IsClientSending && p.filtering.failedAt[s.Cookie].IsZero()
+}
+
+func (p *pod) attachSocketFilter(o Order, s sockets.Socket) (err error) {
+	f := &p.filtering
+	if f.filters == nil {
+		if f.filters, err = takeover.NewSocketFilters(MaxHeld); err != nil {
+			return err
+		}
+		go p.watchSocketFilters()
+	}
+	c := &filteredConn{Socket: s, order: o, giveUpAt: time.Now().Add(o.MaxHold)}
+	if c.holder, err = p.holders.Find(s.Inode); err != nil {
+		return err
+	}
+	// The capture must not read the discarded data before the recording has begun.
+	p.withFlows(func(*httpflow.Table) {
+		if err = f.filters.Attach(c.holder, s.Cookie); err == nil {
+			f.conns[s.Cookie], p.tap.recordings[keyOf(s)] = c, &c.recording
+		}
+	})
+	return err
+}
+
+// watchSocketFilters runs until no socket filter is left.
+func (p *pod) watchSocketFilters() {
+	for f, turn, isDone := &p.filtering, 1, false; !isDone; turn++ {
+		_ = timing.Sleep(p.lifetime, discardCheckInterval) // checkSocketFilters notices the end
+		p.roundMu.Lock()
+		p.checkSocketFilters(turn%int(IdleCheckInterval/discardCheckInterval) == 0)
+		isDone = len(f.conns) == 0
+		if isDone {
+			_ = f.filters.Close() // it only closes descriptors
+			f.filters = nil
+		}
+		p.roundMu.Unlock()
+	}
+}
+
+// checkSocketFilters splices each filtered connection as soon as it can. It also detaches unneeded filters.
+func (p *pod) checkSocketFilters(includesIdle bool) {
+	f, now := &p.filtering, time.Now()
+	var due []sockets.Socket
+	for _, c := range f.conns {
+		if !c.hasDiscarded && f.filters.HasDiscarded(c.Cookie) {
+			c.hasDiscarded, c.giveUpAt = true, now.Add(takeover.DiscardTime)
+		}
+		if !p.holding.hasOrder() || now.After(c.giveUpAt) || p.lifetime.Err() != nil {
+			p.detachSocketFilter(c)
+		} else if c.hasDiscarded || includesIdle {
+			due = append(due, c.Socket)
+		}
+	}
+	current := map[uint64]sockets.Socket{}
+	// After an error, the server keeps the connections that are missing. Drain gets the same error.
+	_ = p.diag.Refresh(p.lifetime, due, func(s sockets.Socket) { current[s.Cookie] = s })
+	for _, old := range due {
+		c := f.conns[old.Cookie]
+		if s, isOpen := current[c.Cookie]; !isOpen {
+			p.detachSocketFilter(c)
+		} else if err := p.beginSplice(c.order, s, c); err == nil {
+			p.forgetSocketFilter(c)
+		} else if !errors.Is(err, errNotNow) && !errors.Is(err, takeover.ErrChanged) {
+			f.failure = err
+			p.detachSocketFilter(c)
+		}
+	}
+}
+
+// detachSocketFilter leaves a connection to the server.
+func (p *pod) detachSocketFilter(c *filteredConn) {
+	p.filtering.filters.Detach(c.holder, c.Cookie)
+	if c.hasDiscarded {
+		p.filtering.failedAt[c.Cookie] = time.Now()
+	}
+	p.forgetSocketFilter(c)
+	p.node.heldSlots.Release(1)
+}
+
+func (p *pod) forgetSocketFilter(c *filteredConn) {
+	delete(p.filtering.conns, c.Cookie)
+	p.withFlows(func(*httpflow.Table) { delete(p.tap.recordings, keyOf(c.Socket)) })
+}

@@ -1,0 +1,82 @@
+package sampler
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/simhost"
+)
+
+// Simulate returns a sampler for the simulator. localObjects has the
+// Presences, the Failovers and the node's pods. observerPods has the pods that probe servers.
+func Simulate(host simhost.Host, localObjects, observerPods client.Reader) simhost.Sampler {
+	k := newKubeCluster(host.Installation, host.Node)
+	k.nodeLocalCache, k.observerPodCache = readerCache{reader: localObjects}, readerCache{reader: observerPods}
+	s := newSampler(Config{Node: host.Node, Cluster: k, Logger: host.Logger})
+	s.source, s.collector, s.nodeProcesses = host.Source, host.Collector, host.Kernel
+	s.openNamespace = func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
+		return host.Kernel.Enter(addresses)
+	}
+	return &simulatedSampler{Sampler: s, cluster: k, handover: host.Handover, running: map[string]runningWatcher{}}
+}
+
+// simulatedSampler takes the place of the goroutines of a Sampler and its KubeCluster.
+type simulatedSampler struct {
+	*Sampler
+	cluster  *KubeCluster
+	handover handoverReader
+	running  map[string]runningWatcher
+	watchers []*simulatedWatcher // in the order of their start
+}
+
+type simulatedWatcher struct {
+	*serverWatcher
+	due time.Time // zero if the watcher has ended
+}
+
+func (s *simulatedSampler) ReadAPI(ctx context.Context) error {
+	k := s.cluster
+	k.cacheChanges.Invalidate(&k.failoversFreshness, &k.targetsFreshness, &k.localPresencesFreshness, &k.observersFreshness)
+	return k.refreshFromCaches(ctx)
+}
+
+func (s *simulatedSampler) Step(ctx context.Context) (next time.Time) {
+	if timing.TakeWake(s.cluster.changed) {
+		s.updateWatchers(s.running, s.startWatcher)
+	}
+	for _, w := range s.watchers {
+		if isWoken := timing.TakeWake(w.wake); !w.due.IsZero() && (isWoken || !w.source.Now().Before(w.due)) {
+			w.due = w.step(ctx, w.due, isWoken)
+		}
+		next = timing.Earliest(next, w.due)
+	}
+	return next
+}
+
+func (s *simulatedSampler) startWatcher(w *serverWatcher) (stop func()) {
+	w.handover = s.handover
+	s.watchers = append(s.watchers, &simulatedWatcher{w, w.start()})
+	return func() {
+		s.watchers = slices.DeleteFunc(s.watchers, func(o *simulatedWatcher) bool { return o.serverWatcher == w })
+	}
+}
+
+// readerCache is a cache that can only be read.
+type readerCache struct {
+	cache.Cache
+	reader client.Reader
+}
+
+func (c readerCache) Get(ctx context.Context, key client.ObjectKey, o client.Object, opts ...client.GetOption) error {
+	return c.reader.Get(ctx, key, o, opts...)
+}
+
+func (c readerCache) List(ctx context.Context, list client.ObjectList, opts ...client.ListOption) error {
+	return c.reader.List(ctx, list, opts...)
+}

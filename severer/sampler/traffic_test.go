@@ -1,0 +1,122 @@
+package sampler
+
+import (
+	"context"
+	"encoding/json"
+	"net/http/httptest"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/severer/outcomes"
+)
+
+func TestSummaryShowsWhatClientsSee(t *testing.T) {
+	type waits = [outcomes.WaitBuckets]uint64
+	for name, tt := range map[string]struct {
+		inTwoSeconds outcomes.Counts
+		want         traffic.Summary
+	}{
+		"no request has ended": {outcomes.Counts{}, traffic.Summary{Waiting: 3}},
+		"a fifth of the answers are late": {
+			outcomes.Counts{Answered: 100, AnswerWaits: waits{5: 80, 11: 20}},
+			traffic.Summary{PerSecond: 50, Ended: 100, Waiting: 3, P50Millis: 26, P90Millis: 1536},
+		},
+		"a few quick answers don't hide a hang": {
+			outcomes.Counts{Answered: 8, Abandoned: 36, AnswerWaits: waits{0: 8}},
+			traffic.Summary{PerSecond: 22, Ended: 44, Failed: 36, Abandoned: 36, Waiting: 3},
+		},
+		"a 5xx status is an answer, and a drop isn't": {
+			outcomes.Counts{Errors: 5, Shed: 3, Dropped: 2, AnswerWaits: waits{4: 8}},
+			traffic.Summary{PerSecond: 5, Ended: 10, Failed: 10, Dropped: 2, Errors: 5, Shed: 3, Waiting: 3, P50Millis: 13},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			now := time.Unix(2, 0)
+			readings := recentReadings{}.add(time.Unix(0, 0), &outcomes.Counts{}, 0).add(now, &tt.inTwoSeconds, 3)
+			if got, ok := readings.summarize(now); !ok || got != tt.want {
+				t.Errorf("got %+v, want %+v", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestSummaryHasOnlyRecentRequests(t *testing.T) {
+	var readings recentReadings
+	var total outcomes.Counts
+	var now time.Time
+	for step := range 600 {
+		now = now.Add(100 * time.Millisecond)
+		if step < 490 {
+			total.Errors += 7
+			total.AnswerWaits[12] += 7
+		}
+		total.Answered++
+		total.AnswerWaits[0]++
+		readings = readings.add(now, &total, 0)
+	}
+	want := traffic.Summary{PerSecond: 10, Ended: 100, P50Millis: 0.5, P90Millis: 0.9}
+	if got, _ := readings.summarize(now); got != want || len(readings) > 21 {
+		t.Errorf("got %+v from %d readings, want %+v", got, len(readings), want)
+	}
+	if got, ok := readings.summarize(now.Add(time.Minute)); ok {
+		t.Errorf("a minute after the last reading: got %+v", got)
+	}
+}
+
+func TestPercentilesAreWithinAFactorOfTwo(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		millis := rapid.SliceOfN(rapid.Int64Range(2, 131_000), 1, 200).Draw(t, "millis")
+		slices.Sort(millis)
+		answers, bucket := make([]uint64, outcomes.WaitBuckets), 0
+		for _, wait := range millis {
+			for wait > outcomes.WaitLimit(bucket).Milliseconds() {
+				bucket++
+			}
+			answers[bucket]++
+		}
+		for _, percent := range []int{50, 90} {
+			exact := float64(millis[(len(millis)*percent-1)/100])
+			if got := percentileMillis(uint64(percent), answers, 0); got < exact/2 || got > 2*exact {
+				t.Fatalf("p%d is %v, want about %v", percent, got, exact)
+			}
+		}
+	})
+}
+
+type socketsWithTap struct {
+	fakePodSockets
+	tap fixedTap
+}
+
+func (s *socketsWithTap) CountRequests(outcomes.Target) (outcomes.Tap, error) { return &s.tap, nil }
+
+func TestTrafficIsServedWhileAPodIsWatched(t *testing.T) {
+	s, pod := &Sampler{traffic: newNodeTraffic()}, &socketsWithTap{}
+	w, _ := newTestWatcher(&pod.fakePodSockets)
+	w.traffic, w.openNamespace = s.traffic, func(context.Context, []netip.Addr) (podSockets, error) { return pod, nil }
+	fetch := func() map[string]traffic.Summary {
+		response := httptest.NewRecorder()
+		s.ServeTraffic(response, nil)
+		var report traffic.Report
+		if err := json.Unmarshal(response.Body.Bytes(), &report); err != nil {
+			t.Fatal(err)
+		}
+		return report.Servers
+	}
+	now := time.Now()
+	w.runDueScans(t.Context(), now)
+	pod.tap.counts.Abandoned = 4
+	w.runDueScans(t.Context(), now.Add(time.Second))
+	if got, want := fetch()["shop/web-0"], (traffic.Summary{PerSecond: 4, Ended: 4, Failed: 4, Abandoned: 4, Waiting: 2}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	w.closeNamespace()
+	if got := fetch(); len(got) > 0 {
+		t.Errorf("after the pod has gone: got %+v", got)
+	}
+}

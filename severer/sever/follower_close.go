@@ -1,0 +1,114 @@
+package sever
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/severer/origin"
+	"github.com/rollcall-dev/rollcall/severer/podconns"
+	"github.com/rollcall-dev/rollcall/severer/routes"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
+)
+
+const (
+	// maxReplicasAge is how long the severer closes connections without asking the API server. Without an answer, it
+	// closes none: it couldn't see the pod return either.
+	maxReplicasAge = 30 * time.Second
+	// podsPerPage limits the memory for listing a large namespace.
+	podsPerPage = 200
+)
+
+// closingState is the part of a podFollower for followEndpoints.closeAfter.
+type closingState struct {
+	limiter tokenBucket
+	// replicas has the addresses of the pod's replicas. Their links stay open.
+	replicas       map[netip.Addr]bool
+	replicasReadAt time.Time
+	hasWork        bool
+	// waitsSince is since when only connections with a running request are left.
+	waitsSince time.Time
+}
+
+// closeOverdue resets connections as fast as the rate allows. Those with a running request come last, and then get
+// maxIdleConnWait to finish it.
+func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, now time.Time) error {
+	s := &f.closing
+	isClient := func(c podconns.Conn) bool { return !s.replicas[c.Remote.Addr()] }
+	if !s.hasWork {
+		s.waitsSince = now
+	}
+	isPatient := now.Sub(s.waitsSince) < maxIdleConnWait
+	s.hasWork = slices.ContainsFunc(found.toClose, isClient)
+	if s.hasWork && now.Sub(s.replicasReadAt) >= maxReplicasAge {
+		return f.readReplicas(ctx, now) // that takes time, so the next scan must show which requests run
+	}
+	allowed := s.limiter.refill(now, float64(f.clientsPerSecond()), 0)
+	resetter := f.severer.newResetter(f.Pod.UID, f.Conns, f.podSockets)
+	for _, c := range found.toClose {
+		if !isClient(c) {
+			found.staying[stayReason{obstacle: replicaLink}]++
+			continue
+		}
+		if allowed <= 0 || isPatient && !isAnswered(c.Socket) {
+			continue
+		}
+		if isPatient {
+			s.waitsSince = now
+		}
+		f.OnReset()
+		resetter.examineOnce(ctx, c.Socket) // closeAfter resets running requests too, but unread ones must not run
+		switch err := resetter.reset(ctx, c.Socket); {
+		case err == nil:
+			f.tracker.NoteReset(now, routes.Conn{Flow: origin.Flow{Local: netip.AddrPortFrom(c.Local.Addr(), c.Port), Remote: c.Remote, Cookie: c.Cookie}})
+			allowed--
+			s.limiter.consume(1)
+			f.severer.metrics.followedConnsTotal.WithLabelValues(wayClosed).Inc()
+		case !errors.Is(err, sockets.ErrSocketGone):
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *podFollower) readReplicas(ctx context.Context, now time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, firstPodCheckTimeout)
+	defer cancel()
+	replicas, err := f.severer.kube.findReplicas(ctx, f.Pod)
+	if err != nil {
+		return err
+	}
+	maps.Copy(replicas, f.tracker.PeerAddresses())
+	f.closing.replicas, f.closing.replicasReadAt = replicas, now
+	return nil
+}
+
+// findReplicas returns the addresses of a pod's replicas. They needn't be in its Services or its Presence.
+func (k *kubeCluster) findReplicas(ctx context.Context, pod *corev1.Pod) (map[netip.Addr]bool, error) {
+	addresses, next := map[netip.Addr]bool{}, ""
+	for {
+		var page corev1.PodList
+		if err := k.api.List(ctx, &page, client.InNamespace(pod.Namespace), client.Limit(podsPerPage), client.Continue(next)); err != nil {
+			return nil, fmt.Errorf("list the pod's replicas: %w", err)
+		}
+		for i := range page.Items {
+			if other := &page.Items[i]; other.UID != pod.UID && !pods.IsFinished(other) && routes.AreReplicas(pod, other) {
+				for _, a := range pods.AddressesOf(other) {
+					addresses[a] = true
+				}
+			}
+		}
+		next = page.Continue
+		if next == "" {
+			return addresses, nil
+		}
+	}
+}

@@ -1,0 +1,98 @@
+package sever
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/client-go/rest"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/client/fake"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/kube"
+	"github.com/rollcall-dev/rollcall/severer/channel"
+)
+
+// hopScene is a hang on the node "there" with a receiver on the node "here", and the hop that it orders.
+type hopScene struct {
+	hung, receiver corev1.Pod
+	failover       v1alpha1.Failover
+	policy         networkingv1.NetworkPolicy
+	from           string
+	request        hopRequest
+}
+
+func newHopScene() *hopScene {
+	pod := func(name, node string) corev1.Pod {
+		labels := map[string]string{"app": "web", appsv1.StatefulSetPodNameLabel: name}
+		return corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name), Labels: labels}, Spec: corev1.PodSpec{NodeName: node}}
+	}
+	s := &hopScene{hung: pod("web-0", "there"), receiver: pod("web-1", "here"), from: "there"}
+	s.policy.Namespace, s.policy.Name, s.policy.Spec.PodSelector.MatchLabels = "shop", "clients", map[string]string{"app": "web"}
+	s.failover.Namespace, s.failover.Name, s.failover.Spec.Server = "shop", "hang", "web-0"
+	s.failover.Status = v1alpha1.FailoverStatus{
+		Conditions: []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue}},
+		Handover:   v1alpha1.HandoverStatus{Receiver: "web-1", ReceiverUID: "web-1"},
+		Sever: &v1alpha1.SeverOrder{
+			Installation: "rollcall", Node: "there", PodUID: "web-0", Port: intstr.FromInt32(8080), OtherPorts: []int32{9090},
+			Handover: v1alpha1.HandoverOrder{ReceiverUID: "web-1", RequestsPerSecond: 100}, RenewedAt: metav1.NowMicro(),
+		},
+	}
+	s.request = hopRequest{Failover: client.ObjectKeyFromObject(&s.failover), Receiver: "web-1", Client: netip.MustParseAddr("10.1.0.1"), Port: 8080}
+	return s
+}
+
+func TestOnlyAHopThatAFailoverOrdersReachesAPod(t *testing.T) {
+	api, err := kube.New(&rest.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		change      func(*hopScene)
+		wantRefusal string
+	}{
+		"the ordered hop":              {func(*hopScene) {}, ""},
+		"another port of the Services": {func(s *hopScene) { s.request.Port = 9090 }, ""},
+		"any other port":               {func(s *hopScene) { s.request.Port = 22 }, "has port 22"},
+		"another node asks":            {func(s *hopScene) { s.from = "elsewhere" }, "isn't on node elsewhere"},
+		"another pod":                  {func(s *hopScene) { s.request.Receiver = "vault" }, "another receiver"},
+		"an invented Failover":         {func(s *hopScene) { s.request.Failover.Name = "invented" }, "not found"},
+		"an ended Failover":            {func(s *hopScene) { s.failover.Status.Conditions[0].Status = metav1.ConditionFalse }, "no current order"},
+		"a withdrawn order":            {func(s *hopScene) { s.failover.Status.Sever = nil }, "no current order"},
+		"an order without handovers":   {func(s *hopScene) { s.failover.Status.Sever.Handover.RequestsPerSecond = 0 }, "no current order"},
+		"an order that isn't renewed":  {func(s *hopScene) { s.failover.Status.Sever.RenewedAt.Time = time.Now().Add(-time.Minute) }, "no current order"},
+		"another installation's order": {func(s *hopScene) { s.failover.Status.Sever.Installation = "other" }, "no current order"},
+		"a replaced receiver":          {func(s *hopScene) { s.receiver.UID = "new" }, "no longer where"},
+		"a receiver on another node":   {func(s *hopScene) { s.receiver.Spec.NodeName = "elsewhere" }, "no longer where"},
+		"a receiver with other labels": {func(s *hopScene) { s.receiver.Labels["track"] = "canary" }, "other labels"},
+		"another ServiceAccount":       {func(s *hopScene) { s.receiver.Spec.ServiceAccountName = "admin" }, "another ServiceAccount"},
+		"a policy for the receiver": {func(s *hopScene) {
+			s.policy.Spec.PodSelector.MatchLabels[appsv1.StatefulSetPodNameLabel] = "web-1"
+		}, "NetworkPolicy clients selects only one"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, hasReachedPod := newHopScene(), false
+			c.change(s)
+			objects := fake.NewClientBuilder().WithScheme(api.Scheme()).WithObjects(&s.hung, &s.receiver, &s.failover, &s.policy).Build()
+			k := newHopKeeper(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler)}, objects)
+			k.receive = func(context.Context, types.UID, netip.Addr, uint16) (channel.Tunnel, error) {
+				hasReachedPod = true
+				return nil, nil
+			}
+			_, err := k.open(t.Context(), s.from, s.request)
+			if hasReachedPod != (c.wantRefusal == "") || !hasReachedPod && !strings.Contains(err.Error(), c.wantRefusal) {
+				t.Errorf("the hop has reached the pod: %t, with the error %v. Want the refusal %q", hasReachedPod, err, c.wantRefusal)
+			}
+		})
+	}
+}

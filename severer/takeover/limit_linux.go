@@ -1,0 +1,24 @@
+package takeover
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/severer/watchdog"
+)
+
+// maxInterruption is how long this process may keep a server from working. It leaves half a second for dying, so that
+// no server stands still for over 2 s.
+const maxInterruption = 1500 * time.Millisecond
+
+// finishOrDie calls a function that keeps a server from working. The kernel kills this process unless the function
+// returns within maxInterruption.
+func finishOrDie(f func() error) error {
+	killer, err := watchdog.NewTimer()
+	if err != nil {
+		return fmt.Errorf("limit the interruption of the server: %w", err)
+	}
+	defer killer.Close()
+	killer.Reset(maxInterruption)
+	return f()
+}
