@@ -114,7 +114,7 @@ linters:
         pure:
           # They turn data into data: all of it can be replayed and explained.
           # Reading scenario files is for tests alone, which test/rules checks.
-          files: ["**/decision/verdict/**", "**/decision/plan/**", "**/internal/record/**", "**/decision/policy/**", "**/severer/meter/**", "**/agent/probe/*.go", "**/agent/progress/**", "**/agent/suspicion/**", "**/internal/mqtt/**", "**/internal/datagram/**", "**/server/proxyproto/**", "!$test", "!**/decision/verdict/scenario/**"]
+          files: ["**/decision/verdict/**", "**/decision/plan/**", "**/internal/record/**", "**/decision/policy/**", "**/severer/meter/**", "**/agent/probe/*.go", "**/agent/progress/**", "**/agent/suspicion/**", "**/internal/mqtt/**", "**/internal/wire/*.go", "!$test", "!**/decision/verdict/scenario/**"]
           deny:
             - {pkg: os, desc: pure packages do no I/O}
             - {pkg: net$, desc: pure packages do no I/O}

@@ -13,7 +13,7 @@ updates:
       others:
         update-types: [minor, patch]
   - package-ecosystem: npm
-    directories: [/plugin/page, /docs/examples/browser, /test/clients, /test/e2e/programs]
+    directories: [/plugin/ui, /docs/examples/browser, /test/clients, /test/e2e/programs]
     schedule: {interval: monthly}
     groups:
       npm:

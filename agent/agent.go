@@ -4,7 +4,7 @@
 //
 // Package verdict computes which agent observes which server or node. For nodes, and for the servers in the
 // installation's namespace, agents and the controller use the same data, so they agree without messages. For all
-// other servers, the controller publishes the result: see package probelist.
+// other servers, the controller publishes the result: see pods.ProbeTarget.
 package agent
 
 import (
@@ -23,10 +23,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/agent/peers"
 	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/agent/progress"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/reporter"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -142,10 +140,10 @@ func (c *Config) validate() error {
 // Agent runs on one node. It probes servers and other nodes, and reports the results.
 type Agent struct {
 	cfg             Config
-	pauseDetector   pausedetector.Detector
+	pauseDetector   report.StallDetector
 	reportCollector *report.Collector
 	gossip          *gossip.Gossip
-	nodeObserver    *peers.Reporter
+	nodeObserver    *peerWatcher
 	reporter        *reporter.Reporter
 
 	reportEndpoints     atomic.Pointer[[]report.ServerEndpoint]
@@ -207,7 +205,7 @@ func New(cfg Config) (*Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
-	a.nodeObserver = peers.New(peers.Config{
+	a.nodeObserver = newPeerWatcher(peerWatcherConfig{
 		Gossip: a.gossip, Port: cfg.KubeletPort,
 		Observe: a.reportCollector.SetSuspicion, Forget: a.reportCollector.RemoveNode,
 		Stall: &a.pauseDetector, Logger: cfg.Logger,

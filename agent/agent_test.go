@@ -338,7 +338,7 @@ func expectNoAgentGoroutines(t *testing.T) {
 		var left []string
 		for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
 			calls := stackFunctions(g)
-			for _, pkg := range []string{"rollcall/agent/gossip", "rollcall/agent/peers", "rollcall/agent.(*Agent)", "rollcall/agent/prober", "rollcall/internal/report", "rollcall/client.", "hashicorp/memberlist"} {
+			for _, pkg := range []string{"rollcall/agent/gossip", "rollcall/agent.(*peerWatcher)", "rollcall/agent.(*Agent)", "rollcall/agent/prober", "rollcall/internal/report", "rollcall/client.", "hashicorp/memberlist"} {
 				if strings.Contains(calls, pkg) && !strings.Contains(calls, "agenttest") {
 					left = append(left, g)
 					break

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/agent/peers"
 	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/report"
@@ -27,7 +26,7 @@ type observerAssignment struct {
 
 // nodeAssignment is the part of an observerAssignment that doesn't depend on servers. It is immutable.
 type nodeAssignment struct {
-	nodesToPing []peers.Target
+	nodesToPing []watchedPeer
 	gossipPeers []gossip.Peer
 	pool        *verdict.ObserverPool
 
@@ -129,7 +128,7 @@ func (r *assigner) assignNodes(nodes []Node, agents []Peer) *nodeAssignment {
 	for _, n := range agentNodes {
 		if n.Name != r.localNode && r.ownIndex(a.pool.Assign(n.Name, n.Name, observersPerNode)) >= 0 {
 			p := agentByNode[n.Name]
-			a.nodesToPing = append(a.nodesToPing, peers.Target{Node: n.Name, Agent: p.GossipAddress, Ending: p.Ending, Address: n.Address})
+			a.nodesToPing = append(a.nodesToPing, watchedPeer{Node: n.Name, Agent: p.GossipAddress, Ending: p.Ending, Address: n.Address})
 		}
 	}
 	return a

@@ -19,7 +19,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -32,7 +31,7 @@ const GossipPort = "gossip"
 
 // KubeCluster implements Cluster with the Kubernetes API. It has four watches, however many Presences there are:
 // of nodes, of Presences, of the pods in the installation's namespace, and of the list in which the controller
-// names the other pods to probe (see package probelist). Agent.Run starts the last one, because it knows the node.
+// names the other pods to probe (see pods.ProbeTarget). Agent.Run starts the last one, because it knows the node.
 type KubeCluster struct {
 	installation v1alpha1.Installation
 	log          *slog.Logger
@@ -41,7 +40,7 @@ type KubeCluster struct {
 	clusterCache cache.Cache
 	cacheChanges kube.Changes
 	// listedPods is the last valid list from the controller. listedPresences are the Presences of these pods.
-	listedPods      atomic.Pointer[[]probelist.Pod]
+	listedPods      atomic.Pointer[[]pods.ProbeTarget]
 	listedPresences atomic.Pointer[map[types.NamespacedName]bool]
 
 	// Each part of the snapshot is computed again only if an object that it depends on has changed. Only
@@ -64,7 +63,7 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, log *sl
 	}
 	k := &KubeCluster{installation: installation, log: log, api: api, cacheChanges: make(kube.Changes, 1), changed: make(chan struct{}, 1)}
 	k.currentSnapshot.Store(&clusterSnapshot{})
-	k.listedPods.Store(&[]probelist.Pod{})
+	k.listedPods.Store(&[]pods.ProbeTarget{})
 	k.listedPresences.Store(&map[types.NamespacedName]bool{})
 	k.clusterCache, err = api.Cache(map[client.Object]cache.ByObject{
 		&corev1.Node{}:       {Transform: stripNode},
@@ -144,7 +143,7 @@ func (k *KubeCluster) onPresenceChange(before, after *v1alpha1.Presence) {
 func (k *KubeCluster) watchProbeList(ctx context.Context, node string) error {
 	c, err := k.api.Cache(map[client.Object]cache.ByObject{&corev1.ConfigMap{}: {
 		Namespaces: map[string]cache.Config{k.installation.Namespace: {}},
-		Field:      fields.OneTermEqualSelector("metadata.name", probelist.Name(node)),
+		Field:      fields.OneTermEqualSelector("metadata.name", pods.ProbeListName(node)),
 	}})
 	if err != nil {
 		return err
@@ -160,17 +159,17 @@ func (k *KubeCluster) watchProbeList(ctx context.Context, node string) error {
 
 // setProbeList applies the controller's list. list is nil if the agent has no pods to probe.
 func (k *KubeCluster) setProbeList(list *corev1.ConfigMap) {
-	var listed []probelist.Pod
+	var listed []pods.ProbeTarget
 	if list != nil {
 		var err error
-		if listed, err = probelist.Decode(list.Data); err != nil {
+		if listed, err = pods.DecodeProbeList(list.Data); err != nil {
 			k.log.Warn("Can't read the list of pods to probe. The agent keeps the last one", "configMap", list.Name, "error", err)
 			return
 		}
 	}
 	// Ignore listed pods in the installation's namespace. Servers there receive the agent's credential, so a ConfigMap
 	// must not be able to add one.
-	listed = slices.DeleteFunc(listed, func(p probelist.Pod) bool { return p.Namespace == k.installation.Namespace })
+	listed = slices.DeleteFunc(listed, func(p pods.ProbeTarget) bool { return p.Namespace == k.installation.Namespace })
 	presences := map[types.NamespacedName]bool{}
 	for i := range listed {
 		presences[presenceOf(&listed[i])] = true
@@ -180,7 +179,7 @@ func (k *KubeCluster) setProbeList(list *corev1.ConfigMap) {
 	k.cacheChanges.Invalidate(&k.listedServersFreshness)
 }
 
-func presenceOf(p *probelist.Pod) types.NamespacedName {
+func presenceOf(p *pods.ProbeTarget) types.NamespacedName {
 	return types.NamespacedName{Namespace: p.Namespace, Name: p.Presence}
 }
 

@@ -26,8 +26,8 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/probe"
 	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
@@ -250,7 +250,7 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	}
 	observed := make(chan wire.Observation, 100)
 	group := prober.NewGroup(prober.GroupConfig{
-		BaseConfig:        prober.Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:        prober.Config{PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:     func(_ prober.Target, o wire.Observation) { observed <- o },
 		OnServerRemoved:   func(string) {},
 		ProtocolFor:       func(t prober.Target) prober.Protocol { return probeProtocolFor(t, secrets) },

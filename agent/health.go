@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/probe"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -77,12 +77,12 @@ type networkHealth struct {
 }
 
 // recordScore adds a measured score, and returns the worst score since the network was last good. The network
-// is good again after pausedetector.UnreliableAfterPause without a bad score.
+// is good again after report.UnreliableAfterStall without a bad score.
 func (h *networkHealth) recordScore(now time.Time, score int) int {
 	switch {
 	case score > 0:
 		h.lastBadScoreAt, h.worstScore = now, max(h.worstScore, score)
-	case now.Sub(h.lastBadScoreAt) >= pausedetector.UnreliableAfterPause:
+	case now.Sub(h.lastBadScoreAt) >= report.UnreliableAfterStall:
 		h.worstScore = 0
 	}
 	return h.worstScore

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 )
 
 // The reports of an agent don't count while it is unhealthy, so it must recover soon.
@@ -21,7 +21,7 @@ func TestAgentRecoversAfterPacketLossEnds(t *testing.T) {
 	for network.recordScore(now, 0) > 0 {
 		now = now.Add(healthCheckInterval)
 	}
-	if took, want := now.Sub(began), lossDuration+pausedetector.UnreliableAfterPause; took < want-healthCheckInterval || took > want+healthCheckInterval {
+	if took, want := now.Sub(began), lossDuration+report.UnreliableAfterStall; took < want-healthCheckInterval || took > want+healthCheckInterval {
 		t.Errorf("the agent was unhealthy for %v, want %v", took, want)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
 func TestTargetHasPaceOfItsPresence(t *testing.T) {
@@ -27,7 +27,7 @@ func TestTargetHasPaceOfItsPresence(t *testing.T) {
 	} {
 		p, pod := serverPresence("shop", "web", intstr.FromInt32(80)), testPod("shop", "web-0", "n1", "10.2.0.1")
 		p.Spec.Servers.Probe, p.Status.NotAlive = tt.probe, []v1alpha1.MemberStatus{{Name: "web-1", State: "Dead"}, {Name: "web-0", State: tt.state}}
-		listed, _ := probelist.PodOf(&pod, p.Name)
+		listed, _ := pods.ProbeTargetOf(&pod, p.Name)
 		got, ok := targetForPod(p, &listed)
 		if ok != tt.wantTarget || (got.Suspicion != "") != tt.wantSuspicion || (got.RareInterval > 0) != (tt.probe.Interval != nil) {
 			t.Errorf("%s: got %+v, %v", tt.name, got, ok)

@@ -17,7 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/kube"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -62,7 +62,7 @@ func newListFixture(t *testing.T) *listFixture {
 }
 
 // createPresence creates a Presence with a selector of its own, and returns the entry of its pod.
-func (f *listFixture) createPresence(namespace, name string) probelist.Pod {
+func (f *listFixture) createPresence(namespace, name string) pods.ProbeTarget {
 	f.t.Helper()
 	p := &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{v1alpha1.InstallationLabel: f.namespace}},
@@ -74,20 +74,20 @@ func (f *listFixture) createPresence(namespace, name string) probelist.Pod {
 	if err := f.api.Create(f.t.Context(), p); err != nil {
 		f.t.Fatal(err)
 	}
-	return probelist.Pod{
+	return pods.ProbeTarget{
 		Namespace: namespace, Name: name + "-0", UID: "u1", Presence: name, Node: "n2", IP: "10.0.0.1",
 		Ports: map[string]int32{"http": 80, "admin": 81}, ObserverIndex: 1, ObserverCount: 3,
 	}
 }
 
 func (f *listFixture) list(data map[string]string) *corev1.ConfigMap {
-	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: f.namespace, Name: probelist.Name("n1")}, Data: data}
+	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: f.namespace, Name: pods.ProbeListName("n1")}, Data: data}
 }
 
-func (f *listFixture) publish(pods ...probelist.Pod) {
+func (f *listFixture) publish(targets ...pods.ProbeTarget) {
 	f.t.Helper()
-	text, _ := probelist.Encode(pods)
-	list := f.list(map[string]string{probelist.DataKey: text})
+	text, _ := pods.EncodeProbeList(targets)
+	list := f.list(map[string]string{pods.ProbeListKey: text})
 	if f.api.Update(f.t.Context(), list) == nil {
 		return
 	}
@@ -106,7 +106,7 @@ func (f *listFixture) waitForAddresses(what string, want ...string) {
 func TestAgentOpensFourWatchesForAnyNumberOfPresences(t *testing.T) {
 	t.Parallel()
 	f := newListFixture(t)
-	var pods []probelist.Pod
+	var pods []pods.ProbeTarget
 	for _, count := range []int{1, 50} {
 		for len(pods) < count {
 			pods = append(pods, f.createPresence(f.shop, fmt.Sprint("web-", len(pods))))
@@ -137,7 +137,7 @@ func TestAgentCombinesItsListWithThePresences(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f.cluster.setProbeList(f.list(map[string]string{probelist.DataKey: "damaged"}))
+	f.cluster.setProbeList(f.list(map[string]string{pods.ProbeListKey: "damaged"}))
 	patch(`{"spec": {"servers": {"probe": {"port": "admin", "progress": {"preset": "vllm"}}}}}`)
 	f.waitForAddresses("a changed Presence applies to the last valid list", "10.0.0.1:81")
 	a = computeAssignment("n1", f.namespace, f.cluster, func(string) bool { return false })
@@ -157,8 +157,8 @@ func TestAgentCombinesItsListWithThePresences(t *testing.T) {
 
 func TestAgentIgnoresPresencesOfPodsThatItDoesNotProbe(t *testing.T) {
 	k := &KubeCluster{installation: v1alpha1.Installation{Namespace: "rc"}, cacheChanges: make(kube.Changes, 1)}
-	text, _ := probelist.Encode([]probelist.Pod{{Namespace: "shop", Name: "web-0", UID: "u", Presence: "web", IP: "10.0.0.1", ObserverCount: 1}})
-	k.setProbeList(&corev1.ConfigMap{Data: map[string]string{probelist.DataKey: text}})
+	text, _ := pods.EncodeProbeList([]pods.ProbeTarget{{Namespace: "shop", Name: "web-0", UID: "u", Presence: "web", IP: "10.0.0.1", ObserverCount: 1}})
+	k.setProbeList(&corev1.ConfigMap{Data: map[string]string{pods.ProbeListKey: text}})
 	for _, tt := range []struct {
 		namespace, name     string
 		wantOwn, wantListed bool

@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/agent/progress"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
 // metricsScrapeTurn is this agent's zero-based position among a server's observers, and the number of observers. The
@@ -22,7 +22,7 @@ type metricsScrapeTurn struct{ observerIndex, observerCount int }
 
 // metricsAddress returns the address of a pod's metrics. It is empty if there is no progress probe, or if
 // the pod has no such port.
-func metricsAddress(spec *v1alpha1.ServersSpec, pod *probelist.Pod) string {
+func metricsAddress(spec *v1alpha1.ServersSpec, pod *pods.ProbeTarget) string {
 	if spec.Probe.Progress == nil {
 		return ""
 	}

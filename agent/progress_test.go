@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/agent/progress"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
 func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
@@ -21,7 +21,7 @@ func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pod := &probelist.Pod{IP: "10.0.0.1", Ports: map[string]int32{"http": 80, "metrics": 9090}}
+	pod := &pods.ProbeTarget{IP: "10.0.0.1", Ports: map[string]int32{"http": 80, "metrics": 9090}}
 	port := func(p intstr.IntOrString) *intstr.IntOrString { return &p }
 	for name, c := range map[string]struct {
 		spec        v1alpha1.ProgressProbe

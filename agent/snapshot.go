@@ -15,7 +15,6 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
 )
 
 // clusterSnapshot is the state of the Kubernetes API at one moment, sorted by name. It is immutable.
@@ -69,7 +68,7 @@ func targetsOf(groups []presenceWithPods) (all []Target) {
 		}
 		for i := range active {
 			claimedPods[pods.NamespacedName(&active[i])] = true
-			pod, isReachable := probelist.PodOf(&active[i], group.presence.Name)
+			pod, isReachable := pods.ProbeTargetOf(&active[i], group.presence.Name)
 			if t, ok := targetForPod(group.presence, &pod); ok && isReachable {
 				all = append(all, t)
 			}
@@ -86,7 +85,7 @@ func sortServers(all []Target) []Target {
 
 // targetForPod returns the Target for a pod. It returns false if the pod lacks the port that clients use, or
 // gets no probes.
-func targetForPod(p *v1alpha1.Presence, pod *probelist.Pod) (Target, bool) {
+func targetForPod(p *v1alpha1.Presence, pod *pods.ProbeTarget) (Target, bool) {
 	address, ok := pod.Address(p.Spec.Servers.Port)
 	if !ok || p.Spec.Servers.Probe.Kernel != nil {
 		return Target{}, false

@@ -13,7 +13,6 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -133,7 +132,7 @@ func TestHealthCheckUsesItsOwnPort(t *testing.T) {
 	} {
 		p := serverPresence("im", "web", intstr.FromInt32(8080))
 		p.Spec.Servers.Probe = v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}, Progress: &v1alpha1.ProgressProbe{Preset: "vllm"}, Port: c.port}
-		entry, _ := probelist.PodOf(&pod, p.Name)
+		entry, _ := pods.ProbeTargetOf(&pod, p.Name)
 		target, ok := targetForPod(p, &entry)
 		if !ok || target.Address != c.wantAddress || target.Metrics != "10.2.0.1:8080" {
 			t.Errorf("%s: got %+v, want the health check at %s, and the metrics at servers.port", name, target, c.wantAddress)

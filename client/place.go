@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/advice"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -69,7 +68,7 @@ const (
 )
 
 // idlePeriodStats counts how often a connection survived an idle period and how often it was lost, grouped by
-// the length of the period (see advice.IdleBucketLowerBound). Very short periods aren't counted. The server uses these
+// the length of the period (see wire.IdleBucketLowerBound). Very short periods aren't counted. The server uses these
 // counts to suggest a heartbeat interval for each kind of network.
 type idlePeriodStats struct {
 	isEnabled       bool
@@ -80,7 +79,7 @@ type idlePeriodStats struct {
 }
 
 func (s *idlePeriodStats) recordIdlePeriod(silence time.Duration, answered bool) {
-	step := advice.IdleBucketLowerBound(silence).Milliseconds()
+	step := wire.IdleBucketLowerBound(silence).Milliseconds()
 	if s == nil || !s.isEnabled || step == 0 || s.idlePeriodCount >= wire.MaxReportedIdlePeriods {
 		return
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/eclipse/paho.golang/packets"
 	"github.com/eclipse/paho.golang/paho"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -27,10 +26,10 @@ const maxUDPTestHeartbeats = 3
 type udpChannel struct {
 	conn          net.Conn
 	now           func() time.Time
-	receiveCipher *datagram.ClientCipher // only for the reading goroutine
+	receiveCipher *wire.ClientCipher // only for the reading goroutine
 
 	mu                  sync.Mutex
-	sendCipher          *datagram.ClientCipher
+	sendCipher          *wire.ClientCipher
 	lastSequenceNumber  uint32
 	unansweredDatagrams []sentDatagram // the latest unanswered datagrams, oldest first
 	intervalMillis      uint32         // the heartbeat interval to send in datagrams; 0: keep the interval from CONNECT
@@ -59,7 +58,7 @@ type sentDatagram struct {
 // datagramReplyEvent carries the server's reply to a datagram. requestSentAt and requestIntervalMillis
 // describe the datagram that was answered. Both are zero if the client no longer tracks that datagram.
 type datagramReplyEvent struct {
-	message               datagram.Message
+	message               wire.Datagram
 	requestSentAt         time.Time
 	requestIntervalMillis uint32
 }
@@ -76,15 +75,15 @@ func (c *Client) openUDPChannel(ctx context.Context, user paho.UserProperties) *
 	}
 	at := c.cfg.Clock.Now()
 	ch, err := func() (*udpChannel, error) {
-		grant, err := datagram.ParseGrant(offer)
+		grant, err := wire.ParseDatagramGrant(offer)
 		if err != nil {
 			return nil, err
 		}
 		ch := &udpChannel{now: c.cfg.Clock.Now, serverTimeMillis: grant.ServerTimeMillis, serverTimeReceivedAt: at, readerDone: make(chan struct{})}
-		if ch.sendCipher, err = datagram.NewClientCipher(grant.Session, grant.Key); err != nil {
+		if ch.sendCipher, err = wire.NewClientCipher(grant.Session, grant.Key); err != nil {
 			return nil, err
 		}
-		if ch.receiveCipher, err = datagram.NewClientCipher(grant.Session, grant.Key); err != nil {
+		if ch.receiveCipher, err = wire.NewClientCipher(grant.Session, grant.Key); err != nil {
 			return nil, err
 		}
 		ch.conn, err = c.cfg.Dialer(ctx, "udp", grant.ServerAddress)
@@ -98,7 +97,7 @@ func (c *Client) openUDPChannel(ctx context.Context, user paho.UserProperties) *
 }
 
 // send sends a datagram and returns its sequence number. The time at is recorded as the datagram's send time.
-func (u *udpChannel) send(k datagram.Kind, at time.Time) uint32 {
+func (u *udpChannel) send(k wire.DatagramKind, at time.Time) uint32 {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.lastSequenceNumber++
@@ -106,8 +105,8 @@ func (u *udpChannel) send(k datagram.Kind, at time.Time) uint32 {
 	if len(u.unansweredDatagrams) > 16 {
 		u.unansweredDatagrams = u.unansweredDatagrams[1:]
 	}
-	var b [datagram.Size]byte
-	u.sendCipher.Seal(b[:], datagram.Message{
+	var b [wire.DatagramSize]byte
+	u.sendCipher.Seal(b[:], wire.Datagram{
 		Kind: k, RequestCounter: u.lastSequenceNumber, ServerTimeMillis: u.serverTimeMillis + uint64(max(u.now().Sub(u.serverTimeReceivedAt), 0).Milliseconds()), HeartbeatIntervalMillis: u.intervalMillis,
 	})
 	_, _ = u.conn.Write(b[:]) // if this fails, Read returns the error
@@ -123,7 +122,7 @@ func (u *udpChannel) setInterval(d time.Duration) {
 
 // recordReply matches a reply from the server with the datagram that it answers. Earlier datagrams that are
 // still unanswered are treated as lost.
-func (u *udpChannel) recordReply(m datagram.Message) (r datagramReplyEvent) {
+func (u *udpChannel) recordReply(m wire.Datagram) (r datagramReplyEvent) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	r.message = m
@@ -133,7 +132,7 @@ func (u *udpChannel) recordReply(m datagram.Message) (r datagramReplyEvent) {
 		}
 		u.unansweredDatagrams = u.unansweredDatagrams[1:]
 	}
-	if m.Kind != datagram.KindSessionGone && (m.ServerTimeMillis > u.serverTimeMillis || m.Kind == datagram.KindClockSkew && !r.requestSentAt.IsZero()) {
+	if m.Kind != wire.DatagramSessionGone && (m.ServerTimeMillis > u.serverTimeMillis || m.Kind == wire.DatagramClockSkew && !r.requestSentAt.IsZero()) {
 		u.serverTimeMillis, u.serverTimeReceivedAt = m.ServerTimeMillis, u.now()
 	}
 	return r
@@ -142,7 +141,7 @@ func (u *udpChannel) recordReply(m datagram.Message) (r datagramReplyEvent) {
 // readReplies passes answers to postEvent, until the channel is closed or sendDisconnect is called.
 func (u *udpChannel) readReplies(postEvent func(any)) {
 	defer close(u.readerDone)
-	b := make([]byte, datagram.Size+1)
+	b := make([]byte, wire.DatagramSize+1)
 	for {
 		n, err := u.conn.Read(b)
 		switch {
@@ -167,9 +166,9 @@ const maxUDPDisconnectAttempts = 3
 func (u *udpChannel) sendDisconnect(timeout time.Duration) error {
 	_ = u.conn.SetReadDeadline(time.Now())
 	<-u.readerDone
-	b, first := make([]byte, datagram.Size+1), uint32(0)
+	b, first := make([]byte, wire.DatagramSize+1), uint32(0)
 	for range maxUDPDisconnectAttempts {
-		counter := u.send(datagram.KindLeave, u.now())
+		counter := u.send(wire.DatagramLeave, u.now())
 		first = cmp.Or(first, counter)
 		_ = u.conn.SetReadDeadline(time.Now().Add(timeout / maxUDPDisconnectAttempts))
 		for {
@@ -178,11 +177,11 @@ func (u *udpChannel) sendDisconnect(timeout time.Duration) error {
 				break
 			}
 			m, err := u.receiveCipher.Open(b[:n])
-			if err == nil && m.Kind == datagram.KindClockSkew {
+			if err == nil && m.Kind == wire.DatagramClockSkew {
 				u.recordReply(m)
 				break // The server rejected the datagram's timestamp, so retry with the server's time.
 			}
-			if err == nil && (m.Kind == datagram.KindSessionGone || m.Kind == datagram.KindOK && m.RequestCounter >= first) {
+			if err == nil && (m.Kind == wire.DatagramSessionGone || m.Kind == wire.DatagramOK && m.RequestCounter >= first) {
 				return nil
 			}
 		}
@@ -200,7 +199,7 @@ func (l *eventLoop) sendUDPHeartbeat(s *session) bool {
 	}
 	if s.udp.isTCPClosed || !s.udp.hasServerAnswered && s.udp.testHeartbeatsSent < maxUDPTestHeartbeats {
 		s.udp.testHeartbeatsSent++
-		s.udp.send(datagram.KindHeartbeat, l.lastEventAt)
+		s.udp.send(wire.DatagramHeartbeat, l.lastEventAt)
 	}
 	return s.udp.isTCPClosed
 }
@@ -211,13 +210,13 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 	switch k := r.message.Kind; {
 	case r.requestSentAt.IsZero():
 		return
-	case k == datagram.KindSessionGone && s.udp.isTCPClosed:
+	case k == wire.DatagramSessionGone && s.udp.isTCPClosed:
 		l.processEvent(sessionLostEvent{})
 		return
-	case k == datagram.KindSessionGone:
+	case k == wire.DatagramSessionGone:
 		return // Nothing to do, because the server will also close the TCP connection.
-	case k == datagram.KindClockSkew: // The server rejected the timestamp, so resend the heartbeat with the server's time.
-		s.udp.send(datagram.KindHeartbeat, r.requestSentAt)
+	case k == wire.DatagramClockSkew: // The server rejected the timestamp, so resend the heartbeat with the server's time.
+		s.udp.send(wire.DatagramHeartbeat, r.requestSentAt)
 		return
 	case !s.udp.hasServerAnswered:
 		s.udp.hasServerAnswered = true
@@ -230,7 +229,7 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 		return
 	}
 	switch serverInterval := r.message.HeartbeatIntervalMillis; {
-	case r.message.Kind == datagram.KindDraining:
+	case r.message.Kind == wire.DatagramDraining:
 		l.processEvent(disconnectEvent{refusal: &Refusal{"datagram", packets.DisconnectUseAnotherServer, "clients are moved away from here"}})
 	case serverInterval < r.requestIntervalMillis && r.requestIntervalMillis == 1000*uint32(l.stateMachine.intervalPolicy.secondsKnownToServer): // the server has refused the declared interval as too long
 		l.processEvent(intervalRefusedEvent{uint16(serverInterval / 1000)})

@@ -32,7 +32,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 	metricsserver "sigs.k8s.io/controller-runtime/pkg/metrics/server"
 
-	"github.com/rollcall-dev/rollcall/agent/fallbackprober"
+	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/dispatch"
 	"github.com/rollcall-dev/rollcall/controllers/execute"
@@ -40,15 +40,13 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/gateways"
 	"github.com/rollcall-dev/rollcall/controllers/guard"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
-	"github.com/rollcall-dev/rollcall/controllers/owners"
 	"github.com/rollcall-dev/rollcall/controllers/pause"
-	"github.com/rollcall-dev/rollcall/controllers/readiness"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
-	"github.com/rollcall-dev/rollcall/controllers/sessions"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/decision/derivation"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -100,7 +98,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Witness probes servers in place of the agents, while this replica leads and too few agents can probe them.
 	// Its name must be record.ControllerObserverName(ID). If Witness is nil, this replica probes no servers.
-	Witness *fallbackprober.Observer
+	Witness *prober.Fallback
 	// Registerer registers the metrics. They are served on MetricsAddress only if Registerer is
 	// controller-runtime's registry (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).
 	Registerer prometheus.Registerer
@@ -202,7 +200,7 @@ func (c *Controllers) initComponents() (err error) {
 	if c.elector, err = lead.New(lead.Config{Store: cfg.Store, ID: cfg.ID, Logger: cfg.Logger, Registerer: cfg.Registerer, Callbacks: c}); err != nil {
 		return err
 	}
-	workloads, err := owners.NewReader(c.manager.GetConfig())
+	workloads, err := kube.NewWorkloadReader(c.manager.GetConfig())
 	if err != nil {
 		return err
 	}
@@ -215,7 +213,7 @@ func (c *Controllers) initComponents() (err error) {
 		return err
 	}
 	c.loop.elector, c.loop.pauseReconciler = c.elector, c.pauseReconciler
-	c.explainHandler, err = explain.New(explain.Config{Judge: c, Sessions: sessions.Finder{Store: cfg.Store, Known: c}, ID: cfg.ID})
+	c.explainHandler, err = explain.New(explain.Config{Judge: c, Sessions: sessionFinder{Store: cfg.Store, Known: c}, ID: cfg.ID})
 	if err != nil {
 		return err
 	}
@@ -223,7 +221,7 @@ func (c *Controllers) initComponents() (err error) {
 		return err
 	}
 	cfg.Store.OnDataLoss(func() { c.loop.Enqueue(core.StoreDataLost{}) })
-	starter := &readiness.Starter{Pods: readiness.Pods{API: api, Live: apiReader}, Logger: cfg.Logger, Forgotten: c}
+	starter := &execute.GateStarter{Pods: execute.PodWriter{API: api, Live: apiReader}, Logger: cfg.Logger, Forgotten: c}
 	return errors.Join(
 		starter.Register(c.manager),
 		c.manager.AddHealthzCheck("alive", func(*http.Request) error { return nil }),

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/controllers/taint"
+	"github.com/rollcall-dev/rollcall/controllers/execute"
 )
 
 // findCondition returns a condition of the node, or nil.
@@ -54,13 +54,13 @@ func TestADeadNodeHasAConditionForFencing(t *testing.T) {
 	if c := m.findCondition(corev1.NodeReady); c == nil || c.Reason != "KubeletReady" {
 		t.Errorf("the kubelet's condition has changed to %+v", c)
 	}
-	if err := (taint.Nodes{API: env.api, Live: env.api, Installation: "elsewhere"}).Unmark(t.Context()); err != nil {
+	if err := (execute.NodeWriter{API: env.api, Live: env.api, Installation: "elsewhere"}).Unmark(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if m.findCondition(v1alpha1.NodeDead) == nil {
 		t.Error("another installation has removed the condition")
 	}
-	if err := (taint.Nodes{API: env.api, Live: env.api, Installation: env.namespace}).Unmark(t.Context()); err != nil {
+	if err := (execute.NodeWriter{API: env.api, Live: env.api, Installation: env.namespace}).Unmark(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if m.findCondition(v1alpha1.NodeDead) != nil || m.findCondition(corev1.NodeReady) == nil {

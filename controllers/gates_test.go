@@ -15,7 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/controllers/readiness"
+	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -341,7 +341,7 @@ func TestReleasedPodsBecomeReady(t *testing.T) {
 	for i := range 3 {
 		env.createGatedPod(fmt.Sprintf("web-%d", i), "far", nil)
 	}
-	if err := readiness.Release(t.Context(), env.api, slog.New(slog.DiscardHandler)); err != nil {
+	if err := execute.ReleasePods(t.Context(), env.api, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {

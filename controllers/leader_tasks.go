@@ -7,10 +7,8 @@ import (
 	registrationv1client "k8s.io/client-go/kubernetes/typed/admissionregistration/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/controllers/defaults"
 	"github.com/rollcall-dev/rollcall/controllers/derive"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
-	"github.com/rollcall-dev/rollcall/controllers/spread"
 	"github.com/rollcall-dev/rollcall/controllers/webhook"
 )
 
@@ -53,7 +51,7 @@ func (l leaderTask) run(ctx context.Context) error {
 
 // ensureDefaultPresences creates the default Presences.
 func (c *Controllers) ensureDefaultPresences(ctx context.Context) error {
-	if err := defaults.Ensure(ctx, c.manager.GetClient(), c.apiRetrier, c.cfg.Logger, c.cfg.Namespace); err != nil && ctx.Err() == nil {
+	if err := EnsureDefaultPresences(ctx, c.manager.GetClient(), c.apiRetrier, c.cfg.Logger, c.cfg.Namespace); err != nil && ctx.Err() == nil {
 		c.cfg.Logger.Error("The default Presences could not be created", "error", err)
 	}
 	return nil
@@ -64,7 +62,7 @@ func (c *Controllers) keepNodeMode(ctx context.Context) error {
 	if c.cfg.NodeFailoverMode == "" {
 		return nil
 	}
-	r := defaults.NodeModeReconciler{
+	r := nodeModeReconciler{
 		Namespace: c.cfg.Namespace, Mode: c.cfg.NodeFailoverMode, Cache: c.manager.GetCache(), API: c.manager.GetClient(), Logger: c.cfg.Logger,
 	}
 	if err := r.Run(ctx); err != nil && ctx.Err() == nil {
@@ -118,7 +116,7 @@ func (c *Controllers) publishProbeLists(ctx context.Context) error { return c.lo
 
 // spreadOwnPods moves Rollcall's own pods apart if too many share a node.
 func (c *Controllers) spreadOwnPods(ctx context.Context) error {
-	spread.Run(ctx, spread.Config{
+	spreadOwnPods(ctx, spreadConfig{
 		Namespace: c.cfg.Namespace, Self: c.cfg.ID, Judgement: c.loop.loadLatestJudgement,
 		API: c.manager.GetClient(), Live: c.manager.GetAPIReader(), Logger: c.cfg.Logger,
 	})

@@ -13,13 +13,13 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 
-	"github.com/rollcall-dev/rollcall/internal/nodedirectory"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// NodeDirectory returns the handler of nodedirectory.Path. It admits every caller, so it needs a guard.
+// NodeDirectory returns the handler of kube.NodeDirectoryPath. It admits every caller, so it needs a guard.
 func (c *Controllers) NodeDirectory() http.Handler {
-	return nodedirectory.Handler(c.podAddresses.nodeOf)
+	return kube.NodeDirectoryHandler(c.podAddresses.nodeOf)
 }
 
 // addressIndex finds the node of a pod's address. An informer's own index would take several times the memory, and

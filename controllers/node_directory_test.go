@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/internal/nodedirectory"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 )
 
 func TestEveryReplicaKnowsTheNodesOfAddresses(t *testing.T) {
@@ -44,7 +44,7 @@ func TestEveryReplicaKnowsTheNodesOfAddresses(t *testing.T) {
 		server := httptest.NewServer(c.NodeDirectory())
 		defer server.Close()
 		checks = append(checks, func() bool {
-			got, err := nodedirectory.Ask(t.Context(), server.Client(), server.URL, "token", asked)
+			got, err := kube.AskNodeDirectory(t.Context(), server.Client(), server.URL, "token", asked)
 			return err == nil && maps.Equal(got, want)
 		})
 	}

@@ -7,7 +7,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"github.com/rollcall-dev/rollcall/controllers/readiness"
+	"github.com/rollcall-dev/rollcall/controllers/execute"
 )
 
 // StartPods sets the readiness gate of new pods, so that they become ready while etcd is down. The
@@ -25,7 +25,7 @@ func StartPods(ctx context.Context, delay time.Duration, config *rest.Config, lo
 	if err != nil {
 		return err
 	}
-	starter := &readiness.Starter{Pods: readiness.Pods{API: m.GetClient(), Live: m.GetAPIReader()}, Logger: log}
+	starter := &execute.GateStarter{Pods: execute.PodWriter{API: m.GetClient(), Live: m.GetAPIReader()}, Logger: log}
 	if err := starter.Register(m); err != nil {
 		return err
 	}

@@ -63,7 +63,7 @@ func (c *Controllers) Paused() *record.FailoverPause {
 }
 
 // Forgotten reports whether a pod was left out of service: no failover directive exists for it, so nothing
-// would put it back. It implements readiness.Forgotten.
+// would put it back. It implements execute.ForgottenPods.
 func (c *Controllers) Forgotten(server string) bool {
 	r := c.loop.loadLatestJudgement()
 	if r == nil {

@@ -12,9 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/guard"
-	"github.com/rollcall-dev/rollcall/controllers/readers"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/controllers/relay"
 )
 
 // Handle adds the HTTP routes of packages explain and recording. They answer only the API server, localhost and
@@ -27,10 +25,11 @@ func (c *Controllers) Handle(mux *http.ServeMux) {
 	c.routeGuard.Register(mux, routes, explain.JudgementPath, explain.SessionsPath, explain.OverviewPath, recording.Path, recording.StatePath)
 }
 
-// HandleRelay adds the route of package relay, for the same callers as Handle. It needs Handle on the same mux.
+// HandleRelay adds the route that leads to Rollcall's other pods, for the same callers as Handle. It needs Handle on
+// the same mux.
 func (c *Controllers) HandleRelay(mux *http.ServeMux, tokenFile string) {
 	findPod := func(name string) *corev1.Pod { return c.cachedPods.find(c.cfg.Namespace, name) }
-	mux.Handle("GET "+relay.Pattern, c.routeGuard.Protect(relay.New(relay.Config{FindPod: findPod, TokenFile: tokenFile})))
+	mux.Handle("GET "+relayPattern, c.routeGuard.Protect(newRelay(relayConfig{FindPod: findPod, TokenFile: tokenFile})))
 }
 
 // SplitCallers passes the requests of the callers that Handle answers on to admitted, and direct requests of
@@ -53,7 +52,7 @@ func (c *Controllers) RefusePods(webhook http.Handler, httpPort int) http.Handle
 }
 
 func (c *Controllers) newRouteGuard() (*guard.Guard, error) {
-	list, err := readers.Parse(c.cfg.Readers)
+	list, err := guard.ParseReaders(c.cfg.Readers)
 	if err != nil {
 		return nil, fmt.Errorf("invalid Readers: %w", err)
 	}

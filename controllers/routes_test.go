@@ -23,7 +23,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -31,7 +31,7 @@ import (
 
 var allRoutes = []string{
 	recording.Path, recording.StatePath, explain.OverviewPath, explain.SessionsPath + "?client=phone-1", explain.JudgementPath + "?server=shop/web-0",
-	traffic.RelayPath("severer"), "/metrics",
+	wire.TrafficRelayPath("severer"), "/metrics",
 }
 
 // proxyHeaders are those that the API server adds.
@@ -253,8 +253,8 @@ func TestRoutesAnswerOnlyAPIServerAndReaders(t *testing.T) {
 	t.Run("the API server gets a severer's report from the controller", func(t *testing.T) {
 		env.addSevererAt("severer", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "the answer to ", r.URL.Path) })
 		env.eventually("the controller passes the request on", func() bool {
-			body, err := c.askAPIServer(t, traffic.RelayPath("severer"), nil)
-			return err == nil && body == "the answer to "+traffic.Path
+			body, err := c.askAPIServer(t, wire.TrafficRelayPath("severer"), nil)
+			return err == nil && body == "the answer to "+wire.TrafficPath
 		})
 	})
 	t.Run("a pod of another namespace is refused", func(t *testing.T) {

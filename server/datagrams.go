@@ -11,15 +11,13 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/wire"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/presences"
-	"github.com/rollcall-dev/rollcall/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 	"github.com/rollcall-dev/rollcall/server/transport"
-	"github.com/rollcall-dev/rollcall/server/vitals"
 )
 
 // maxDatagramClockSkew is how far the timestamp in a datagram may differ from the server's time. The difference is
@@ -31,11 +29,11 @@ type datagramHandler struct {
 	server            *Server
 	socket            *transport.UDP
 	advertisedAddress string
-	cipher            *datagram.ServerCipher
+	cipher            *wire.ServerCipher
 	forgeryLimiter    forgedDatagramLimiter
 	// intervalChangeLimiter limits how often clients may change their heartbeat interval, because each change
 	// causes a write to the store.
-	intervalChangeLimiter ratelimit.Bucket
+	intervalChangeLimiter load.Bucket
 }
 
 func newDatagramHandler(s *Server) (*datagramHandler, error) {
@@ -46,11 +44,11 @@ func newDatagramHandler(s *Server) (*datagramHandler, error) {
 	d := &datagramHandler{
 		server: s, socket: socket,
 		forgeryLimiter:        forgedDatagramLimiter{seed: maphash.MakeSeed()},
-		intervalChangeLimiter: ratelimit.NewBucket(s.cfg.ConnectRate, s.cfg.ConnectBurst),
+		intervalChangeLimiter: load.NewBucket(s.cfg.ConnectRate, s.cfg.ConnectBurst),
 	}
-	var key [datagram.KeySize]byte
+	var key [wire.DatagramKeySize]byte
 	_, _ = rand.Read(key[:]) // never fails
-	if d.cipher, err = datagram.NewServerCipher(key); err == nil {
+	if d.cipher, err = wire.NewServerCipher(key); err == nil {
 		d.advertisedAddress, err = s.advertisedUDPAddress(socket.Addr())
 	}
 	if err != nil {
@@ -85,8 +83,8 @@ func (p *clientPeer) canUseDatagrams(c mqtt.Connect) bool {
 // sessionKeyUserProperty returns the CONNACK user property that gives a client the address and the encryption
 // key for its UDP heartbeats.
 func (d *datagramHandler) sessionKeyUserProperty(place session.Slot, arrival uint64, now session.Tick) mqtt.UserProperty {
-	sessionID := datagram.SessionID{TableSlot: uint32(place), ConnectSeq: arrival}
-	return mqtt.UserProperty{Name: wire.PropUDPHeartbeats, Value: datagram.Grant{
+	sessionID := wire.DatagramSession{TableSlot: uint32(place), ConnectSeq: arrival}
+	return mqtt.UserProperty{Name: wire.PropUDPHeartbeats, Value: wire.DatagramGrant{
 		ServerAddress: d.advertisedAddress, Session: sessionID, Key: d.cipher.SessionKey(sessionID), ServerTimeMillis: tickToMillis(now),
 	}.Format()}
 }
@@ -105,7 +103,7 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 	}
 	request, err := d.cipher.Open(b)
 	switch {
-	case errors.Is(err, datagram.ErrMalformed):
+	case errors.Is(err, wire.ErrMalformedDatagram):
 		return d.drop(from, refusals.Datagram)
 	case err != nil:
 		*forged = min(*forged+1, maxForgedDatagramsPerSecond)
@@ -115,14 +113,14 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 	// A datagram proves that its client is connected only if it was sent recently, and after the last pause
 	// of this process.
 	m.Trusted = request.ServerTimeMillis > tickToMillis(d.server.clock.LastGapEnd()) && int64(now-request.ServerTimeMillis) <= session.GapAfter.Milliseconds()
-	answer := datagram.Message{Session: request.Session, RequestCounter: request.RequestCounter, ServerTimeMillis: now}
+	answer := wire.Datagram{Session: request.Session, RequestCounter: request.RequestCounter, ServerTimeMillis: now}
 	var outcome session.Outcome
 	switch skew := int64(now - request.ServerTimeMillis); {
 	case skew > maxDatagramClockSkew.Milliseconds() || skew < -maxDatagramClockSkew.Milliseconds():
-		answer.Kind = datagram.KindClockSkew
+		answer.Kind = wire.DatagramClockSkew
 		outcome = d.server.sessions.ConsumeCounter(session.Slot(request.Session.TableSlot), request.Session.ConnectSeq, request.RequestCounter)
-	case request.Kind == datagram.KindLeave:
-		answer.Kind = datagram.KindOK
+	case request.Kind == wire.DatagramLeave:
+		answer.Kind = wire.DatagramOK
 		outcome = d.handleLeave(request)
 	default:
 		answer.Kind, answer.HeartbeatIntervalMillis, outcome = d.handleHeartbeat(request, m)
@@ -130,10 +128,10 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 	switch {
 	case outcome == session.Replayed:
 		return d.drop(from, refusals.DatagramReplayed)
-	case outcome == session.Accepted && answer.Kind == datagram.KindClockSkew:
+	case outcome == session.Accepted && answer.Kind == wire.DatagramClockSkew:
 		d.drop(from, refusals.DatagramSkew) // only count the refusal; the client still gets a response with the server's time, so that it can retry
 	case outcome == session.Ended:
-		answer = datagram.Message{Kind: datagram.KindSessionGone, Session: request.Session, RequestCounter: request.RequestCounter}
+		answer = wire.Datagram{Kind: wire.DatagramSessionGone, Session: request.Session, RequestCounter: request.RequestCounter}
 	}
 	d.server.metrics.datagramsByResponseKind[answer.Kind].Inc()
 	d.cipher.Seal(b, answer)
@@ -145,11 +143,11 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 // is safe because an attacker can spoof any address, but can't know a session ID without seeing the client's
 // traffic.
 func (d *datagramHandler) refersToLiveSession(b []byte) bool {
-	sessionID, counter, ok := datagram.PeekRequestHeader(b)
+	sessionID, counter, ok := wire.PeekDatagramHeader(b)
 	return ok && d.server.sessions.Expects(session.Slot(sessionID.TableSlot), sessionID.ConnectSeq, counter)
 }
 
-func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.ReadInfo) (answer datagram.Kind, interval uint32, o session.Outcome) {
+func (d *datagramHandler) handleHeartbeat(request wire.Datagram, m transport.ReadInfo) (answer wire.DatagramKind, interval uint32, o session.Outcome) {
 	s, place := d.server, session.Slot(request.Session.TableSlot)
 	h, o := s.sessions.Datagram(place, request.Session.ConnectSeq, request.RequestCounter, m.Stamp.Tick, m.Trusted)
 	if o != session.Accepted {
@@ -162,9 +160,9 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 	if requested := time.Duration(request.HeartbeatIntervalMillis) * time.Millisecond; request.HeartbeatIntervalMillis != 0 && requested != h.Interval {
 		h.Interval = d.changeHeartbeatInterval(request, h, requested)
 	}
-	answer = datagram.KindOK
+	answer = wire.DatagramOK
 	if s.isRedirectActive(h.Told) {
-		answer = datagram.KindDraining
+		answer = wire.DatagramDraining
 		if s.sessions.MarkMoveRequestSent(place, request.Session.ConnectSeq) {
 			s.drain.MarkRedirected(time.Now(), sessionKeyOf(h.Class, h.Client))
 		}
@@ -177,7 +175,7 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 // changeHeartbeatInterval handles a client's request for a new heartbeat interval, and returns the interval
 // that is now in effect. A datagram doesn't state the client's network or region, so the new interval must be
 // allowed in every network and region.
-func (d *datagramHandler) changeHeartbeatInterval(request datagram.Message, h session.DatagramHeartbeat, requested time.Duration) time.Duration {
+func (d *datagramHandler) changeHeartbeatInterval(request wire.Datagram, h session.DatagramHeartbeat, requested time.Duration) time.Duration {
 	presence, known := d.server.cfg.Presences.Lookup(h.Class.Namespace, h.Class.Presence)
 	interval := presence.Anywhere().Interval(requested, false)
 	if !known || requested > interval || interval == h.Interval || !d.intervalChangeLimiter.Take(time.Now()) ||
@@ -189,7 +187,7 @@ func (d *datagramHandler) changeHeartbeatInterval(request datagram.Message, h se
 }
 
 // handleLeave ends the session of a client that leaves on purpose.
-func (d *datagramHandler) handleLeave(request datagram.Message) session.Outcome {
+func (d *datagramHandler) handleLeave(request wire.Datagram) session.Outcome {
 	v, o := d.server.sessions.LeaveByDatagram(session.Slot(request.Session.TableSlot), request.Session.ConnectSeq, request.RequestCounter)
 	if o != session.Accepted {
 		return o
@@ -233,7 +231,7 @@ type forgedDatagramLimiter struct {
 
 // counterFor returns the counter of forged datagrams that a source address has sent in the current second.
 func (g *forgedDatagramLimiter) counterFor(source uint64, now session.Tick) *uint16 {
-	if now-g.windowStart >= vitals.Second {
+	if now-g.windowStart >= load.Second {
 		g.windowStart = now
 		clear(g.countsByAddressHash[:])
 	}

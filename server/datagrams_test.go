@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/server/vitals"
+	"github.com/rollcall-dev/rollcall/server/load"
 )
 
 // Many forged datagrams take little time, whether they come from one address or from many.
@@ -21,10 +21,10 @@ func TestForgedDatagramsAreRateLimited(t *testing.T) {
 	if opened > maxForgedDatagramsPerSecond*forgeryHashBuckets {
 		t.Errorf("%d forged datagrams were decrypted in a second, want at most %d", opened, maxForgedDatagramsPerSecond*forgeryHashBuckets)
 	}
-	if b := g.counterFor(1, 100+vitals.Second-1); *b != maxForgedDatagramsPerSecond {
+	if b := g.counterFor(1, 100+load.Second-1); *b != maxForgedDatagramsPerSecond {
 		t.Errorf("in the same second, %d forged datagrams are counted, want all", *b)
 	}
-	if b := g.counterFor(1, 100+vitals.Second); *b != 0 {
+	if b := g.counterFor(1, 100+load.Second); *b != 0 {
 		t.Errorf("a second later, %d forged datagrams are still counted, want none", *b)
 	}
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/advice"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
@@ -38,7 +37,7 @@ type intervalAdvisor struct {
 type networkKey struct{ presence, network string }
 
 type networkIdleStats struct {
-	advice.IdleStats
+	wire.IdleStats
 	advisedInterval time.Duration
 }
 

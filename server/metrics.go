@@ -5,13 +5,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
 type metrics struct {
 	heartbeats, expiredSessions, redirectedClients, revokedSessions, readmittedDuringDrain prometheus.Counter
-	datagramsByResponseKind                                                                map[datagram.Kind]prometheus.Counter
+	datagramsByResponseKind                                                                map[wire.DatagramKind]prometheus.Counter
 }
 
 func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
@@ -34,9 +34,9 @@ func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
 		Name: "rollcall_server_datagrams_total", Help: "Answered datagrams, by answer.",
 	}, []string{"answer"})
 	reg.MustRegister(answers)
-	m.datagramsByResponseKind = map[datagram.Kind]prometheus.Counter{
-		datagram.KindOK: answers.WithLabelValues("ok"), datagram.KindDraining: answers.WithLabelValues("draining"),
-		datagram.KindSessionGone: answers.WithLabelValues("gone"), datagram.KindClockSkew: answers.WithLabelValues("skewed"),
+	m.datagramsByResponseKind = map[wire.DatagramKind]prometheus.Counter{
+		wire.DatagramOK: answers.WithLabelValues("ok"), wire.DatagramDraining: answers.WithLabelValues("draining"),
+		wire.DatagramSessionGone: answers.WithLabelValues("gone"), wire.DatagramClockSkew: answers.WithLabelValues("skewed"),
 	}
 
 	gauge := func(name, help string, labels prometheus.Labels, f func() float64) {

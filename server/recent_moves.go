@@ -8,7 +8,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/wire"
-	"github.com/rollcall-dev/rollcall/server/drain"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
@@ -89,7 +89,7 @@ func (r *recentMoves) forgetOld(now session.Tick) {
 // If this server has recently been late, the result omits the clients that have reached maxCountedMoves. They probably
 // moved because all servers were overloaded, and the overload may return. Otherwise they probably moved because of a
 // rollout or failed servers. The result then includes them, because an even load matters more.
-func (r *recentMoves) leastMovedFirst(clients []drain.Client) []drain.Client {
+func (r *recentMoves) leastMovedFirst(clients []load.DrainedClient) []load.DrainedClient {
 	r.mu.Lock()
 	arrivals, wasLate := r.arrivals, r.lateAt != 0 // no copy is needed, because entries never change
 	r.mu.Unlock()
@@ -100,7 +100,7 @@ func (r *recentMoves) leastMovedFirst(clients []drain.Client) []drain.Client {
 	for _, a := range arrivals {
 		moveCounts[a.arrival] = a.moveCount
 	}
-	var byCount [maxCountedMoves + 1][]drain.Client
+	var byCount [maxCountedMoves + 1][]load.DrainedClient
 	for _, c := range clients {
 		count := moveCounts[c.Arrival]
 		byCount[count] = append(byCount[count], c)

@@ -6,13 +6,13 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/wire"
-	"github.com/rollcall-dev/rollcall/server/drain"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
 func TestClientsThatMovedLeastMoveFirst(t *testing.T) {
 	const arrivedAt session.Tick = 10_000
-	clients := []drain.Client{{ID: "twice", Arrival: 2}, {ID: "once", Arrival: 1}, {ID: "never", Arrival: 0}}
+	clients := []load.DrainedClient{{ID: "twice", Arrival: 2}, {ID: "once", Arrival: 1}, {ID: "never", Arrival: 0}}
 	for _, c := range []struct {
 		name        string
 		lateAt, now session.Tick

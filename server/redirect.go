@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
-	"github.com/rollcall-dev/rollcall/server/drain"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/presences"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -63,7 +63,7 @@ func (s *Server) runDrain(ctx context.Context) error {
 	for {
 		interval := session.TickLength // the server wakes every tick anyway
 		if s.drain.MovesClients() {
-			interval = drain.MoveEvery
+			interval = load.MoveEvery
 		}
 		select {
 		case <-ctx.Done():
@@ -81,7 +81,7 @@ func (s *Server) runDrain(ctx context.Context) error {
 
 // If at least processPauseThreshold passes between two batches of redirects, pauseGuard assumes that this process was
 // paused.
-const processPauseThreshold = 10 * drain.MoveEvery
+const processPauseThreshold = 10 * load.MoveEvery
 
 // pauseGuard delays the first redirects after a pause of this process, so that the watch can catch up. The
 // controller may have stopped the move meanwhile, for example because the other servers are late too. The
@@ -92,7 +92,7 @@ type pauseGuard struct{ lastCallAt, waitUntil time.Time }
 // keeps pausing still sends its clients away.
 func (g *pauseGuard) shouldWait(now time.Time) bool {
 	if g.waitUntil.IsZero() && !g.lastCallAt.IsZero() && now.Sub(g.lastCallAt) >= processPauseThreshold {
-		g.waitUntil = now.Add(drain.MoveEvery)
+		g.waitUntil = now.Add(load.MoveEvery)
 	}
 	g.lastCallAt = now
 	if now.Before(g.waitUntil) {
@@ -105,7 +105,7 @@ func (g *pauseGuard) shouldWait(now time.Time) bool {
 // redirectClients tells clients to move to other servers. A connected client gets a DISCONNECT with the new
 // server's address. A client that uses only UDP is marked, and gets the redirect in the response to its next
 // datagram.
-func (s *Server) redirectClients(moves []drain.Move) {
+func (s *Server) redirectClients(moves []load.Move) {
 	for _, m := range moves {
 		p, connected := m.Connection.(*clientPeer)
 		if !connected {
@@ -124,7 +124,7 @@ func (s *Server) redirectClients(moves []drain.Move) {
 
 // redirectServerHints returns the servers that a redirected client may use, beginning with the server that
 // was chosen for it.
-func (s *Server) redirectServerHints(m drain.Move) []wire.ServerHint {
+func (s *Server) redirectServerHints(m load.Move) []wire.ServerHint {
 	loads := map[string]int{}
 	for _, h := range s.serverDirectory.mqttServerHints() {
 		loads[h.Address] = h.Load
@@ -141,13 +141,13 @@ func (s *Server) redirectServerHints(m drain.Move) []wire.ServerHint {
 
 // movableClients returns the clients that can be redirected. Node agents and subscribe-only clients are
 // included only if includeAll is true. Otherwise only some clients have to move, and recentMoves chooses them.
-func (s *Server) movableClients(includeAll bool) []drain.Client {
-	var l []drain.Client
+func (s *Server) movableClients(includeAll bool) []load.DrainedClient {
+	var l []load.DrainedClient
 	s.sessions.Each(func(v session.View[clientPeer]) bool {
 		if !s.canRedirect(v) {
 			return true
 		}
-		c := drain.Client{Class: v.Class, ID: v.Client, Arrival: v.Arrival}
+		c := load.DrainedClient{Class: v.Class, ID: v.Client, Arrival: v.Arrival}
 		if v.Link != nil {
 			if !includeAll && (v.Link.presenceRules.Kind != presences.Clients || v.Class.Viewer) {
 				return true
@@ -174,8 +174,8 @@ func (s *Server) canRedirect(v session.View[clientPeer]) bool {
 // isRedirectActive reports whether the controller's directive with this number is still in effect. If it
 // isn't, the clients that were redirected because of that directive may stay.
 func (s *Server) isRedirectActive(directiveNumber uint16) bool {
-	return directiveNumber == drain.ServerEnds && s.isShuttingDown.Load() || s.drain.IsDirectiveActive(directiveNumber)
+	return directiveNumber == load.ServerEnds && s.isShuttingDown.Load() || s.drain.IsDirectiveActive(directiveNumber)
 }
 
-// Leaving implements drain.Connection.
+// Leaving implements load.Connection.
 func (p *clientPeer) Leaving() bool { return p.isClosing.Load() }

@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
-	"github.com/rollcall-dev/rollcall/server/drain"
+	"github.com/rollcall-dev/rollcall/server/load"
 )
 
 // A server that was cut off sees a directive that was withdrawn long ago.
@@ -31,7 +31,7 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = leader.Resign(context.Background()) }()
-	s := &Server{namespacedName: "ns/a", log: slog.New(slog.DiscardHandler), drain: drain.New()}
+	s := &Server{namespacedName: "ns/a", log: slog.New(slog.DiscardHandler), drain: load.NewDrain()}
 	s.cfg.Store, s.cfg.Incarnation = etcd, "a.1"
 	old := record.Directive{Failover: "im/old", Incarnation: "a.1", LeaderTerm: leader.Term(), Drain: true, ClientsPerSecond: 100}
 	hear := func() (failover string) {

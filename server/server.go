@@ -36,14 +36,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/auth"
-	"github.com/rollcall-dev/rollcall/server/drain"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/presences"
-	"github.com/rollcall-dev/rollcall/server/ratelimit"
 	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 	"github.com/rollcall-dev/rollcall/server/transport"
-	"github.com/rollcall-dev/rollcall/server/vitals"
 	"github.com/rollcall-dev/rollcall/server/watch"
 )
 
@@ -65,14 +63,14 @@ type Server struct {
 	sessions        *session.Table[clientPeer]
 	sessionRecorder *recorder.Recorder
 	watchHub        *watch.Hub
-	drain           *drain.Drain
+	drain           *load.Drain
 	recentMoves     recentMoves
 
-	responseTimes           vitals.ResponseTimes
-	schedulerMonitor        *vitals.Scheduler
-	queueDelayLatencyBucket vitals.LatencyBucket // used only by the goroutine that runs maintainRegistration
+	responseTimes           load.ResponseTimes
+	schedulerMonitor        *load.SchedulerDelay
+	queueDelayLatencyBucket load.LatencyBucket // used only by the goroutine that runs maintainRegistration
 
-	connectLimiter     *ratelimit.Connects
+	connectLimiter     *load.Connects
 	serverDirectory    serverDirectory
 	presenceRulesCache presences.Shared
 
@@ -104,9 +102,9 @@ func New(cfg Config) (*Server, error) {
 		log:              cfg.Logger.With("server", cfg.Namespace+"/"+cfg.Name),
 		clock:            session.NewClock(nil),
 		sessions:         session.NewTable[clientPeer](),
-		drain:            drain.New(),
-		connectLimiter:   ratelimit.NewConnects(cfg.ConnectRate, cfg.ConnectBurst),
-		schedulerMonitor: vitals.NewScheduler(),
+		drain:            load.NewDrain(),
+		connectLimiter:   load.NewConnects(cfg.ConnectRate, cfg.ConnectBurst),
+		schedulerMonitor: load.NewSchedulerDelay(),
 	}
 	if cfg.GapAfter > 0 {
 		s.clock.SetGapThreshold(cfg.GapAfter)
@@ -397,7 +395,7 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 			s.log.Warn("This process was suspended, or cut off from etcd. Its clients have their whole time again to send a heartbeat")
 		}
 		s.responseTimes.Advance(now.Tick)
-		if now.Tick-sampledAt >= vitals.Second {
+		if now.Tick-sampledAt >= load.Second {
 			sampledAt = now.Tick
 			s.schedulerMonitor.Sample()
 		}

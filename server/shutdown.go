@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
-	"github.com/rollcall-dev/rollcall/server/drain"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -38,8 +38,8 @@ func (s *Server) drainBeforeShutdown(ctx context.Context) {
 	clients, within := float64(s.sessions.Live()), s.cfg.DrainFor.Seconds()*(1-drainTimeReserveFraction)
 	rate := max(min(s.cfg.DrainRate, max(clients/minShutdownDrainTime.Seconds(), minShutdownDrainRate)), clients/within)
 	s.log.Info("The server is about to end, and tells its clients to use other servers", "clients", clients, "rate", rate, "within", s.cfg.DrainFor)
-	d, startedAt := drain.New(), time.Now()
-	tick := time.NewTicker(drain.MoveEvery)
+	d, startedAt := load.NewDrain(), time.Now()
+	tick := time.NewTicker(load.MoveEvery)
 	defer tick.Stop()
 	for {
 		select {
@@ -53,13 +53,13 @@ func (s *Server) drainBeforeShutdown(ctx context.Context) {
 		for _, h := range s.serverDirectory.mqttServerHints() {
 			targets = append(targets, record.MoveTarget{Server: h.Address, Address: h.Address, Weight: 101 - h.Load})
 		}
-		if len(targets) == 0 || now.Sub(startedAt) > drain.SearchEvery && s.countClientsToRedirect() == 0 {
+		if len(targets) == 0 || now.Sub(startedAt) > load.SearchEvery && s.countClientsToRedirect() == 0 {
 			return
 		}
 		d.Follow(now, &record.Directive{Failover: "end", Drain: true, ClientsPerSecond: rate, Targets: targets})
 		moves := d.Next(now, s.movableClients)
 		for i := range moves {
-			moves[i].By = drain.ServerEnds
+			moves[i].By = load.ServerEnds
 		}
 		s.redirectClients(moves)
 	}

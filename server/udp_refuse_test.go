@@ -6,7 +6,6 @@ import (
 
 	"github.com/eclipse/paho.golang/paho"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -51,21 +50,21 @@ func TestInvalidDatagramsGetNoAnswer(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	p := connectForDatagrams(t, files, a.AddrTLS().String())
 	other := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("other"))
-	used := p.nextDatagram(datagram.KindHeartbeat)
+	used := p.nextDatagram(wire.DatagramHeartbeat)
 	p.send(used)
 	p.receive()
-	forged := p.nextDatagram(datagram.KindHeartbeat)
+	forged := p.nextDatagram(wire.DatagramHeartbeat)
 	forged[40] ^= 1
-	stolen := p.nextDatagram(datagram.KindHeartbeat) // a datagram of another client, for this session
-	copy(stolen[20:], other.nextDatagram(datagram.KindHeartbeat)[20:])
+	stolen := p.nextDatagram(wire.DatagramHeartbeat) // a datagram of another client, for this session
+	copy(stolen[20:], other.nextDatagram(wire.DatagramHeartbeat)[20:])
 	for _, c := range []struct {
 		name   string
 		b      []byte
 		reason string
 	}{
 		{"an empty datagram", nil, "datagram"},
-		{"a datagram without its first byte", p.nextDatagram(datagram.KindHeartbeat)[1:], "datagram"},
-		{"a datagram with one more byte", append(p.nextDatagram(datagram.KindHeartbeat), 0), "datagram"},
+		{"a datagram without its first byte", p.nextDatagram(wire.DatagramHeartbeat)[1:], "datagram"},
+		{"a datagram with one more byte", append(p.nextDatagram(wire.DatagramHeartbeat), 0), "datagram"},
 		{"a datagram of 1400 bytes", make([]byte, 1400), "datagram"},
 		{"a forged datagram", forged, "datagram-forged"},
 		{"a datagram with another client's session", stolen, "datagram-forged"},
@@ -74,7 +73,7 @@ func TestInvalidDatagramsGetNoAnswer(t *testing.T) {
 		before := a.refusalCount(c.reason)
 		p.send(c.b)
 		// The next datagram is answered again.
-		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+		if m := p.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 			t.Errorf("the next datagram after %s: got %+v, want OK", c.name, m)
 		}
 		if n := a.refusalCount(c.reason) - before; n != 1 {
@@ -92,29 +91,29 @@ func TestDatagramWithWrongTimeGetsServerTime(t *testing.T) {
 	c.conn.Close()
 	for _, c := range []struct {
 		name       string
-		kind       datagram.Kind
+		kind       wire.DatagramKind
 		timeOffset time.Duration
-		want       datagram.Kind
+		want       wire.DatagramKind
 	}{
-		{"old", datagram.KindHeartbeat, -31 * time.Second, datagram.KindClockSkew},
-		{"a heartbeat from the future", datagram.KindHeartbeat, 32 * time.Second, datagram.KindClockSkew},
-		{"an old goodbye", datagram.KindLeave, -31 * time.Second, datagram.KindClockSkew},
-		{"a late heartbeat within the limit", datagram.KindHeartbeat, -25 * time.Second, datagram.KindOK},
-		{"a heartbeat with the current time", datagram.KindHeartbeat, 0, datagram.KindOK},
+		{"old", wire.DatagramHeartbeat, -31 * time.Second, wire.DatagramClockSkew},
+		{"a heartbeat from the future", wire.DatagramHeartbeat, 32 * time.Second, wire.DatagramClockSkew},
+		{"an old goodbye", wire.DatagramLeave, -31 * time.Second, wire.DatagramClockSkew},
+		{"a late heartbeat within the limit", wire.DatagramHeartbeat, -25 * time.Second, wire.DatagramOK},
+		{"a heartbeat with the current time", wire.DatagramHeartbeat, 0, wire.DatagramOK},
 	} {
 		beats, skewed := a.metricValue("rollcall_server_beats_total", "", ""), a.refusalCount("datagram-skew")
 		var requested uint64
-		m := p.roundTrip(c.kind, func(m *datagram.Message) {
+		m := p.roundTrip(c.kind, func(m *wire.Datagram) {
 			requested = m.ServerTimeMillis
 			m.ServerTimeMillis += uint64(c.timeOffset.Milliseconds())
 		})
 		if m.Kind != c.want || m.ServerTimeMillis+10_000 < requested || m.ServerTimeMillis > requested+60_000 {
 			t.Errorf("%s: sent at %d, got answer %+v", c.name, requested, m)
 		}
-		if counted := a.metricValue("rollcall_server_beats_total", "", "") > beats; counted != (c.want == datagram.KindOK) {
+		if counted := a.metricValue("rollcall_server_beats_total", "", "") > beats; counted != (c.want == wire.DatagramOK) {
 			t.Errorf("%s: counted as a heartbeat: %v", c.name, counted)
 		}
-		if refused := a.refusalCount("datagram-skew") > skewed; refused != (c.want == datagram.KindClockSkew) {
+		if refused := a.refusalCount("datagram-skew") > skewed; refused != (c.want == wire.DatagramClockSkew) {
 			t.Errorf("%s: counted as refused: %v", c.name, refused)
 		}
 	}
@@ -125,19 +124,19 @@ func TestForgedDatagramsDontBlockClient(t *testing.T) {
 	etcd, files := storetest.Start(t), newPKI(t)
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	p := connectForDatagrams(t, files, a.AddrTLS().String())
-	var key [datagram.KeySize]byte // stands for the key of an earlier process
-	forger, err := datagram.NewClientCipher(datagram.SessionID{TableSlot: p.grant.Session.TableSlot, ConnectSeq: 7}, key)
+	var key [wire.DatagramKeySize]byte // stands for the key of an earlier process
+	forger, err := wire.NewClientCipher(wire.DatagramSession{TableSlot: p.grant.Session.TableSlot, ConnectSeq: 7}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := make([]byte, datagram.Size)
+	b := make([]byte, wire.DatagramSize)
 	for n := uint32(1); n <= 10_000 || a.refusalCount("datagram-flood") == 0; n++ {
-		forger.Seal(b, datagram.Message{Kind: datagram.KindHeartbeat, RequestCounter: n})
+		forger.Seal(b, wire.Datagram{Kind: wire.DatagramHeartbeat, RequestCounter: n})
 		p.send(b)
 		if n%100 != 0 { // wait now and then, because the socket's buffer would be full
 			continue
 		}
-		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+		if m := p.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 			t.Fatalf("after %d forged datagrams: got %+v, want OK", n, m)
 		}
 	}
@@ -170,17 +169,17 @@ func TestRestartedServerIgnoresOldDatagramKeys(t *testing.T) {
 	etcd, files := storetest.Start(t), newPKI(t)
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	p := connectForDatagrams(t, files, a.AddrTLS().String())
-	if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+	if m := p.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 		t.Fatalf("got answer %+v, want OK", m)
 	}
 	at := a.AddrUDP().String()
 	a.stop()
 	again := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.ListenUDP = at })
-	p.send(p.nextDatagram(datagram.KindHeartbeat))
+	p.send(p.nextDatagram(wire.DatagramHeartbeat))
 	eventually(t, "the old datagram is refused", func() bool { return again.refusalCount("datagram-forged") == 1 })
 	fresh := connectForDatagrams(t, files, again.AddrTLS().String(), withClientID("fresh"))
 	fresh.conn = p.conn // same socket, so an answer to the old datagram would be read first
-	if m := fresh.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+	if m := fresh.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 		t.Errorf("got answer %+v, want OK", m)
 	}
 }

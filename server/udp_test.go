@@ -11,7 +11,6 @@ import (
 
 	"github.com/eclipse/paho.golang/paho"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -29,8 +28,8 @@ func withDatagrams(files *testPKI) func(*server.Config) {
 // datagramClient is a client that has closed its connection and sends datagrams.
 type datagramClient struct {
 	t         *testing.T
-	grant     datagram.Grant
-	sealer    *datagram.ClientCipher
+	grant     wire.DatagramGrant
+	sealer    *wire.ClientCipher
 	conn      net.Conn
 	counter   uint32
 	grantedAt time.Time
@@ -53,10 +52,10 @@ func connectWithDatagramKey(t *testing.T, files *testPKI, addr string, change ..
 	}
 	p := &datagramClient{t: t, grantedAt: time.Now()}
 	var err error
-	if p.grant, err = datagram.ParseGrant(c.connack.Properties.User.Get(wire.PropUDPHeartbeats)); err != nil {
+	if p.grant, err = wire.ParseDatagramGrant(c.connack.Properties.User.Get(wire.PropUDPHeartbeats)); err != nil {
 		t.Fatal(err)
 	}
-	if p.sealer, err = datagram.NewClientCipher(p.grant.Session, p.grant.Key); err != nil {
+	if p.sealer, err = wire.NewClientCipher(p.grant.Session, p.grant.Key); err != nil {
 		t.Fatal(err)
 	}
 	if p.conn, err = net.Dial("udp", p.grant.ServerAddress); err != nil {
@@ -67,13 +66,13 @@ func connectWithDatagramKey(t *testing.T, files *testPKI, addr string, change ..
 }
 
 // nextDatagram returns the client's next datagram.
-func (p *datagramClient) nextDatagram(k datagram.Kind, change ...func(*datagram.Message)) []byte {
+func (p *datagramClient) nextDatagram(k wire.DatagramKind, change ...func(*wire.Datagram)) []byte {
 	p.counter++
-	m := datagram.Message{Kind: k, RequestCounter: p.counter, ServerTimeMillis: p.grant.ServerTimeMillis + uint64(time.Since(p.grantedAt).Milliseconds())}
+	m := wire.Datagram{Kind: k, RequestCounter: p.counter, ServerTimeMillis: p.grant.ServerTimeMillis + uint64(time.Since(p.grantedAt).Milliseconds())}
 	for _, f := range change {
 		f(&m)
 	}
-	b := make([]byte, datagram.Size)
+	b := make([]byte, wire.DatagramSize)
 	p.sealer.Seal(b, m)
 	return b
 }
@@ -86,7 +85,7 @@ func (p *datagramClient) send(b []byte) {
 }
 
 // receive waits for the server's next datagram.
-func (p *datagramClient) receive() datagram.Message {
+func (p *datagramClient) receive() wire.Datagram {
 	p.t.Helper()
 	if err := p.conn.SetReadDeadline(time.Now().Add(testTimeout)); err != nil {
 		p.t.Fatal(err)
@@ -104,7 +103,7 @@ func (p *datagramClient) receive() datagram.Message {
 }
 
 // roundTrip sends a datagram and returns the answer.
-func (p *datagramClient) roundTrip(k datagram.Kind, change ...func(*datagram.Message)) datagram.Message {
+func (p *datagramClient) roundTrip(k wire.DatagramKind, change ...func(*wire.Datagram)) wire.Datagram {
 	p.t.Helper()
 	p.send(p.nextDatagram(k, change...))
 	m := p.receive()
@@ -115,7 +114,7 @@ func (p *datagramClient) roundTrip(k datagram.Kind, change ...func(*datagram.Mes
 }
 
 // roundTripSkippingStale is like roundTrip, but skips answers to earlier datagrams.
-func (p *datagramClient) roundTripSkippingStale(k datagram.Kind) datagram.Message {
+func (p *datagramClient) roundTripSkippingStale(k wire.DatagramKind) wire.Datagram {
 	p.t.Helper()
 	p.send(p.nextDatagram(k))
 	for {
@@ -126,9 +125,9 @@ func (p *datagramClient) roundTripSkippingStale(k datagram.Kind) datagram.Messag
 }
 
 // heartbeatUntil sends heartbeats until the answer has this kind.
-func (p *datagramClient) heartbeatUntil(k datagram.Kind) {
+func (p *datagramClient) heartbeatUntil(k wire.DatagramKind) {
 	p.t.Helper()
-	eventually(p.t, fmt.Sprintf("a heartbeat gets an answer of kind %d", k), func() bool { return p.roundTrip(datagram.KindHeartbeat).Kind == k })
+	eventually(p.t, fmt.Sprintf("a heartbeat gets an answer of kind %d", k), func() bool { return p.roundTrip(wire.DatagramHeartbeat).Kind == k })
 }
 
 func TestDatagramHeartbeatsKeepClientOnline(t *testing.T) {
@@ -141,7 +140,7 @@ func TestDatagramHeartbeatsKeepClientOnline(t *testing.T) {
 		t.Errorf("the client must send datagrams to %s, want %v", p.grant.ServerAddress, a.AddrUDP())
 	}
 	eventually(t, "the session outlives its first lease", func() bool {
-		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK || m.HeartbeatIntervalMillis != 1000 {
+		if m := p.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK || m.HeartbeatIntervalMillis != 1000 {
 			t.Fatalf("got answer %+v", m)
 		}
 		return time.Since(begun) > 9*time.Second
@@ -152,20 +151,20 @@ func TestDatagramHeartbeatsKeepClientOnline(t *testing.T) {
 	}
 	defer elsewhere.Close()
 	p.conn = elsewhere
-	if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+	if m := p.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 		t.Errorf("a heartbeat from another address: got %+v, want OK", m)
 	}
 	if got := sessionHistory(t, etcd.Client(), "late", "c"); len(got) != 1 || got[0].Offline {
 		t.Errorf("got records %+v, want one, online", got)
 	}
-	if m := p.roundTrip(datagram.KindLeave); m.Kind != datagram.KindOK {
+	if m := p.roundTrip(wire.DatagramLeave); m.Kind != wire.DatagramOK {
 		t.Errorf("a goodbye: got answer %+v, want OK", m)
 	}
 	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "late", "c"); return s.Offline })
 	if s, _ := readSession(t, a.store, "late", "c"); s.LastSeen != s.Since {
 		t.Errorf("got record %+v, want that the client left on purpose", s)
 	}
-	if m := p.roundTrip(datagram.KindLeave); m.Kind != datagram.KindSessionGone {
+	if m := p.roundTrip(wire.DatagramLeave); m.Kind != wire.DatagramSessionGone {
 		t.Errorf("a second goodbye: got answer %+v, want Gone", m)
 	}
 	if n := a.metricValue("rollcall_server_datagrams_total", "answer", "gone"); n != 1 {
@@ -183,23 +182,23 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	// A paused server may drop clients that it hasn't recorded yet. Such clients reconnect.
 	var silent *datagramClient
 	eventually(t, "the client is recorded", func() bool {
-		if silent == nil || silent.roundTrip(datagram.KindHeartbeat).Kind != datagram.KindOK {
+		if silent == nil || silent.roundTrip(wire.DatagramHeartbeat).Kind != wire.DatagramOK {
 			silent = connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("silent"), withUserName("im/quick"), withKeepAlive(1))
 		}
 		s, _ := readSession(t, a.store, "quick", "silent")
 		return s.Incarnation == a.config.Incarnation
 	})
 	eventually(t, "the client's lease has ended", func() bool { s, _ := readSession(t, a.store, "quick", "silent"); return s.Offline })
-	if m := silent.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindSessionGone || m.ServerTimeMillis != 0 || m.HeartbeatIntervalMillis != 0 {
+	if m := silent.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramSessionGone || m.ServerTimeMillis != 0 || m.HeartbeatIntervalMillis != 0 {
 		t.Errorf("after the lease ended: got %+v, want Gone", m)
 	}
 
 	first := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("twice"))
 	second := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("twice"))
-	if m := first.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindSessionGone {
+	if m := first.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramSessionGone {
 		t.Errorf("with the key of an earlier connection: got %+v, want Gone", m)
 	}
-	if m := second.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+	if m := second.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 		t.Errorf("with the key of the last connection: got %+v, want OK", m)
 	}
 
@@ -208,9 +207,9 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	moved := connectForDatagrams(t, files, b.AddrTLS().String(), withClientID("moves"))
 	eventually(t, "server b has taken over the client", func() bool {
 		s, _ := readSession(t, b.store, "phone", "moves")
-		return moved.roundTrip(datagram.KindHeartbeat).Kind == datagram.KindOK && s.Incarnation == b.config.Incarnation
+		return moved.roundTrip(wire.DatagramHeartbeat).Kind == wire.DatagramOK && s.Incarnation == b.config.Incarnation
 	})
-	moves.heartbeatUntil(datagram.KindSessionGone)
+	moves.heartbeatUntil(wire.DatagramSessionGone)
 	if s, _ := readSession(t, b.store, "phone", "moves"); s.Incarnation != b.config.Incarnation || s.Offline {
 		t.Errorf("got record %+v, want it online at server b", s)
 	}
@@ -218,7 +217,7 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	awaitOnline(t, a, "phone", "twice")
 	who := "alice"
 	d.revokedPrincipal.Store(&who)
-	second.heartbeatUntil(datagram.KindSessionGone)
+	second.heartbeatUntil(wire.DatagramSessionGone)
 	eventually(t, "a client that lost its right is offline", func() bool { s, _ := readSession(t, a.store, "phone", "twice"); return s.Offline })
 }
 
@@ -249,15 +248,15 @@ func TestRevokedImpersonationEndsDatagramSession(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.Authenticator, c.RevalidateEvery = l, 20*time.Millisecond })
 	lent, own := connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("lent")), connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("own"))
 	for _, p := range []*datagramClient{lent, own} {
-		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+		if m := p.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 			t.Fatalf("got answer %+v", m)
 		}
 	}
 	awaitOnline(t, a, "phone", "lent")
 	l.isRevoked.Store(true)
-	lent.heartbeatUntil(datagram.KindSessionGone)
+	lent.heartbeatUntil(wire.DatagramSessionGone)
 	eventually(t, "the client is offline", func() bool { s, _ := readSession(t, a.store, "phone", "lent"); return s.Offline })
-	if m := own.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+	if m := own.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 		t.Errorf("a client with its own right: got %+v, want OK", m)
 	}
 }
@@ -278,7 +277,7 @@ func TestDatagramChangesInterval(t *testing.T) {
 		{"shorter than the minimum", 1_000, 5_000},
 		{"the maximum", 60_000, 60_000},
 	} {
-		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.HeartbeatIntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.HeartbeatIntervalMillis != c.want {
+		if m := p.roundTrip(wire.DatagramHeartbeat, func(m *wire.Datagram) { m.HeartbeatIntervalMillis = c.asked }); m.Kind != wire.DatagramOK || m.HeartbeatIntervalMillis != c.want {
 			t.Errorf("%s: requested %d ms, got %+v", c.name, c.asked, m)
 		}
 		eventually(t, c.name+" is recorded", func() bool {
@@ -294,7 +293,7 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	c, p := connectWithDatagramKey(t, files, a.AddrTLS().String(), withKeepAlive(10))
 	awaitOnline(t, a, "phone", "c")
-	if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.HeartbeatIntervalMillis = 20_000 }); m.HeartbeatIntervalMillis != 20_000 {
+	if m := p.roundTrip(wire.DatagramHeartbeat, func(m *wire.Datagram) { m.HeartbeatIntervalMillis = 20_000 }); m.HeartbeatIntervalMillis != 20_000 {
 		t.Fatalf("got answer %+v", m)
 	}
 	for _, step := range []struct {
@@ -308,7 +307,7 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 		if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte(step.payload)}); err != nil {
 			t.Fatal(err)
 		}
-		if m := p.roundTrip(datagram.KindHeartbeat); m.HeartbeatIntervalMillis != step.want {
+		if m := p.roundTrip(wire.DatagramHeartbeat); m.HeartbeatIntervalMillis != step.want {
 			t.Errorf("after %s over the connection: got %+v, want %d ms", step.name, m, step.want)
 		}
 		eventually(t, "the interval is recorded", func() bool {
@@ -324,7 +323,7 @@ func TestDatagramIntervalChangesAreRateLimited(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 1e-6, 1 })
 	p := connectForDatagrams(t, files, a.AddrTLS().String(), withKeepAlive(10))
 	for i, c := range []struct{ asked, want uint32 }{{20_000, 20_000}, {20_000, 20_000}, {10_000, 20_000}, {30_000, 20_000}} {
-		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.HeartbeatIntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.HeartbeatIntervalMillis != c.want {
+		if m := p.roundTrip(wire.DatagramHeartbeat, func(m *wire.Datagram) { m.HeartbeatIntervalMillis = c.asked }); m.Kind != wire.DatagramOK || m.HeartbeatIntervalMillis != c.want {
 			t.Errorf("heartbeat %d: requested %d ms, got %+v, want %d ms", i, c.asked, m, c.want)
 		}
 	}
@@ -344,10 +343,10 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 	}
 	draining := func() (n int) {
 		for _, p := range clients {
-			switch m := p.roundTrip(datagram.KindHeartbeat); m.Kind {
-			case datagram.KindDraining:
+			switch m := p.roundTrip(wire.DatagramHeartbeat); m.Kind {
+			case wire.DatagramDraining:
 				n++
-			case datagram.KindOK:
+			case wire.DatagramOK:
 			default:
 				t.Fatalf("got answer %+v", m)
 			}
@@ -393,11 +392,11 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); a.stop() }()
 	for i, p := range clients {
-		p.heartbeatUntil(datagram.KindDraining)
+		p.heartbeatUntil(wire.DatagramDraining)
 		to := connectForDatagrams(t, files, b.AddrTLS().String(), withClientID(fmt.Sprint("c", i)), withKeepAlive(60))
 		eventually(t, "server b has taken over the client", func() bool {
 			s, _ := readSession(t, b.store, "phone", fmt.Sprint("c", i))
-			return to.roundTrip(datagram.KindHeartbeat).Kind == datagram.KindOK && s.Incarnation == b.config.Incarnation
+			return to.roundTrip(wire.DatagramHeartbeat).Kind == wire.DatagramOK && s.Incarnation == b.config.Incarnation
 		})
 	}
 	select {
@@ -422,7 +421,7 @@ func TestResumedServerDropsMovedDatagramClients(t *testing.T) {
 	moves := connectForDatagrams(t, files, a.tlsAddr, withClientID("moves"), withUserName("im/quick"), withKeepAlive(3)) // a lease of 5 s
 	stays := connectForDatagrams(t, files, a.tlsAddr, withClientID("stays"), withUserName("im/quick"), withKeepAlive(10))
 	for _, p := range []*datagramClient{moves, stays} {
-		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+		if m := p.roundTrip(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 			t.Fatalf("got answer %+v", m)
 		}
 	}
@@ -432,17 +431,17 @@ func TestResumedServerDropsMovedDatagramClients(t *testing.T) {
 	a.signal(syscall.SIGSTOP)
 	stopped := time.Now()
 	unread := func() { // the datagrams wait in the socket until the server resumes
-		moves.send(moves.nextDatagram(datagram.KindHeartbeat))
-		stays.send(stays.nextDatagram(datagram.KindHeartbeat))
+		moves.send(moves.nextDatagram(wire.DatagramHeartbeat))
+		stays.send(stays.nextDatagram(wire.DatagramHeartbeat))
 	}
 	unread()
 	moved := connectForDatagrams(t, files, b.AddrTLS().String(), withClientID("moves"), withUserName("im/quick"), withKeepAlive(10))
 	eventually(t, "server b has taken over the client", func() bool {
 		s, _ := readSession(t, b.store, "quick", "moves")
-		return moved.roundTrip(datagram.KindHeartbeat).Kind == datagram.KindOK && s.Incarnation == b.config.Incarnation
+		return moved.roundTrip(wire.DatagramHeartbeat).Kind == wire.DatagramOK && s.Incarnation == b.config.Incarnation
 	})
 	eventually(t, "the server is stopped for longer than a lease", func() bool {
-		moved.roundTrip(datagram.KindHeartbeat)
+		moved.roundTrip(wire.DatagramHeartbeat)
 		return time.Since(stopped) > 6*time.Second
 	})
 	unread()
@@ -450,12 +449,12 @@ func TestResumedServerDropsMovedDatagramClients(t *testing.T) {
 	// Datagrams from before the suspension don't prove that the client is still here. Later ones
 	// would.
 	eventually(t, "the resumed server doesn't count the client that moved", func() bool {
-		if m := stays.roundTripSkippingStale(datagram.KindHeartbeat); m.Kind != datagram.KindOK {
+		if m := stays.roundTripSkippingStale(wire.DatagramHeartbeat); m.Kind != wire.DatagramOK {
 			t.Fatalf("the client that stayed: got %+v, want OK", m)
 		}
 		return readServerRecord(t, b.store, "rollcall-system/child").Sessions["im/quick"] == 1
 	})
-	if m := moves.roundTripSkippingStale(datagram.KindHeartbeat); m.Kind != datagram.KindSessionGone {
+	if m := moves.roundTripSkippingStale(wire.DatagramHeartbeat); m.Kind != wire.DatagramSessionGone {
 		t.Errorf("the client that moved: got %+v, want Gone", m)
 	}
 	checkMovedOnce(t, etcd.Client(), "moves", b)

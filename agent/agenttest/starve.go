@@ -3,11 +3,11 @@ package agenttest
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 )
 
 // Starve records enough pauses before end that the process counts as starved, from now until a few seconds after end.
-func Starve(d *pausedetector.Detector, end time.Time) {
+func Starve(d *report.StallDetector, end time.Time) {
 	for at := end.Add(-3 * time.Second); at.Before(end); at = at.Add(time.Second) {
 		d.CheckForPause(at, at.Add(time.Second))
 	}

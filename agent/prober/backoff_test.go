@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rollcall-dev/rollcall/agent/probe"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -39,7 +39,7 @@ func newSimulatedServer(t *testing.T) *simulatedServer {
 		Server: "ns/web-0", Address: "127.0.0.1:80", Protocol: &HTTPProbe{}, Interval: wire.ServiceProbeInterval(3),
 		Limits:        probe.Limits{AnswerTime: 500 * time.Millisecond, Window: 2 * time.Second},
 		OnObservation: func(o wire.Observation) { s.reports = append(s.reports, o) },
-		PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	}
 	source := &timing.Source{Clock: func() time.Time { return s.now }, Random: rand.New(rand.NewPCG(1, 2))}
 	s.prober, err = Simulate(t.Context(), cfg, source, func(events SimulatedEvents) SimulatedConn {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -19,7 +19,7 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 	}
 	forgotten := 0
 	g := NewGroup(GroupConfig{
-		BaseConfig:        Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:        Config{PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:     func(Target, wire.Observation) {},
 		OnServerRemoved:   func(string) { forgotten++ },
 		ProtocolFor:       func(Target) Protocol { return MisconfiguredProbe{Reason: "this test asks nothing"} },

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/probe"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -62,7 +62,7 @@ type Config struct {
 	// goroutine. It must not block.
 	OnObservation func(wire.Observation)
 	// PauseDetector is shared by all loops of the process.
-	PauseDetector *pausedetector.Detector
+	PauseDetector *report.StallDetector
 	Logger        *slog.Logger
 	Metrics       *Metrics
 }

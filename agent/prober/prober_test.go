@@ -22,7 +22,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/agenttest"
 	"github.com/rollcall-dev/rollcall/agent/probe"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -69,7 +69,7 @@ func startHeartbeatProber(t *testing.T, address string, change func(*Config)) *o
 		User:          "rollcall-system/nodes",
 		Token:         func(context.Context) (string, error) { return "secret", nil },
 		OnObservation: w.observe,
-		PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	}
 	if change != nil {
 		change(&cfg)

@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rollcall-dev/rollcall/agent/progress"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -75,7 +75,7 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 	}
 	address := e.Listener.Addr().String()
 	g := NewGroup(GroupConfig{
-		BaseConfig:      Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:      Config{PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:   func(_ Target, o wire.Observation) { w.observe(o) },
 		OnServerRemoved: func(string) {},
 		ProtocolFor: func(Target) Protocol {

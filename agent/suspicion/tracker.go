@@ -1,6 +1,6 @@
 // Package suspicion decides from pings and TCP dials whether a node is alive. It distinguishes a dead node
 // from a dead agent: a live node still answers TCP on a port that was open before. The package does no I/O.
-// In the agent, package agent/peers supplies the results.
+// Package agent supplies the results.
 package suspicion
 
 import (

@@ -11,7 +11,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/check"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/report"
 )
@@ -91,7 +90,7 @@ func (p *plugin) checkInstallation(ctx context.Context, c *cluster.Client) error
 		return err
 	}
 	if err := check.Run(ctx, check.Config{API: api, SystemNamespace: p.installation.Namespace, Out: p.stdout}); err != nil {
-		return exit.Failure{Err: err}
+		return output.Failure{Err: err}
 	}
 	return nil
 }

@@ -24,8 +24,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -329,9 +329,9 @@ func TestDrainWaitsUntilFailoverEnds(t *testing.T) {
 			for e := range watch.ResultChan() {
 				fo, ok := e.Object.(*v1alpha1.Failover)
 				switch {
-				case !ok || !status.IsFailoverInProgress(fo):
+				case !ok || !cluster.IsFailoverInProgress(fo):
 					continue
-				case status.FailoverState(fo) == "":
+				case cluster.FailoverState(fo) == "":
 					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Pending: 7, Conditions: plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")}
 				default:
 					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Moved: 7, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, endReasons[0], "That was all.")}

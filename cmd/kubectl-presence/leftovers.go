@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
 	"github.com/rollcall-dev/rollcall/plugin/adopter"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 func (p *plugin) leftoversCommand() *cobra.Command {
@@ -52,7 +52,7 @@ func (p *plugin) finishUninstall(ctx context.Context, c *cluster.Client) error {
 	home, warnings := p.installation.Namespace, slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	switch err := uninstall.Finish(ctx, c.RESTConfig, home, warnings); {
 	case errors.Is(err, uninstall.ErrStillInstalled):
-		return exit.Failuref("nothing was changed, because Rollcall is still installed in namespace %s. Uninstall it first, or leave out --undo", home)
+		return output.Failuref("nothing was changed, because Rollcall is still installed in namespace %s. Uninstall it first, or leave out --undo", home)
 	case err != nil:
 		return c.WrapAPIError("undoing Rollcall's changes", err)
 	}
@@ -76,7 +76,7 @@ func (p *plugin) printLeftovers(ctx context.Context, c *cluster.Client) error {
 		}
 	}
 	if isHarmful {
-		return exit.Failuref("the workloads marked FIX depend on Rollcall")
+		return output.Failuref("the workloads marked FIX depend on Rollcall")
 	}
 	if len(byNamespace) == 0 {
 		fmt.Fprintln(p.stdout, "Found no workload that depends on Rollcall.")

@@ -23,7 +23,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/version"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
@@ -50,7 +49,7 @@ func run(ctx context.Context, args []string, p *plugin) int {
 		return 0
 	}
 	fmt.Fprintln(p.stderr, "error: "+output.SingleLine(strings.Join(strings.Fields(err.Error()), " ")))
-	if errors.As(err, new(exit.Failure)) {
+	if errors.As(err, new(output.Failure)) {
 		return exitFailed
 	}
 	return exitUsage

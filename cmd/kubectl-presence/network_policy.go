@@ -20,8 +20,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
-	"github.com/rollcall-dev/rollcall/plugin/networkpolicy"
+	"github.com/rollcall-dev/rollcall/plugin/output"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 // networkPolicyOptions holds the flags of kubectl presence network-policy.
@@ -53,7 +53,7 @@ command prints the policy as a comment, and fails.`,
 }
 
 func (p *plugin) printNetworkPolicy(ctx context.Context, arg string, o networkPolicyOptions) error {
-	var s networkpolicy.State
+	var s report.PolicyState
 	for _, text := range o.nodeCIDRs {
 		network, err := netip.ParsePrefix(text)
 		if err != nil {
@@ -78,9 +78,9 @@ func (p *plugin) printNetworkPolicy(ctx context.Context, arg string, o networkPo
 		return listErr
 	}
 	s.Policies = policies.Items
-	plan, err := networkpolicy.NewPlan(s)
+	plan, err := report.NewPolicyPlan(s)
 	if err != nil {
-		return exit.Failure{Err: err}
+		return output.Failure{Err: err}
 	}
 	for _, n := range plan.Notes {
 		fmt.Fprintln(p.stderr, "note: "+n)
@@ -89,7 +89,7 @@ func (p *plugin) printNetworkPolicy(ctx context.Context, arg string, o networkPo
 }
 
 // printPolicyPlan prints the safe policies, and with force also the unsafe one. It fails if there is nothing to apply.
-func (p *plugin) printPolicyPlan(s networkpolicy.State, plan networkpolicy.Plan, knowsPolicies, force bool) error {
+func (p *plugin) printPolicyPlan(s report.PolicyState, plan report.PolicyPlan, knowsPolicies, force bool) error {
 	namespace, name := s.Presence.Namespace, s.Presence.Name
 	risk := fmt.Sprintf("no NetworkPolicy in namespace %s restricts connections to the pods of presence/%s, so this one would lock out their clients. "+
 		"If the agents are blocked, look for egress policies in namespace %s, policies of your network plugin, or a firewall", namespace, name, s.SystemNamespace)
@@ -104,12 +104,12 @@ func (p *plugin) printPolicyPlan(s networkpolicy.State, plan networkpolicy.Plan,
 	case len(plan.Policies) > 0:
 		return p.printPolicies(plan.Policies, "")
 	case plan.Unsafe == nil:
-		return exit.Failuref("presence/%s needs no NetworkPolicy, because agents send it no probes", name)
+		return output.Failuref("presence/%s needs no NetworkPolicy, because agents send it no probes", name)
 	}
 	if err := p.printPolicies(plan.Unsafe, "# "); err != nil {
 		return err
 	}
-	return exit.Failuref("the policy is commented out, because %s. To print it anyway, add --force", risk)
+	return output.Failuref("the policy is commented out, because %s. To print it anyway, add --force", risk)
 }
 
 // getPresenceOrThatOfService reads the named Presence. If there is none, it reads the Presence of the named Service.
@@ -130,17 +130,17 @@ func getPresenceOrThatOfService(ctx context.Context, c *cluster.Client, name str
 
 // readProbeEndpoints reads both ends of the probes into s: a Presence with its pods, and the agents of its
 // installation.
-func (p *plugin) readProbeEndpoints(ctx context.Context, c *cluster.Client, name string, s *networkpolicy.State) error {
+func (p *plugin) readProbeEndpoints(ctx context.Context, c *cluster.Client, name string, s *report.PolicyState) error {
 	s.Presence = &v1alpha1.Presence{}
 	switch err := getPresenceOrThatOfService(ctx, c, name, s.Presence); {
 	case cluster.IsObjectNotFound(err):
-		return exit.Failuref("there is no Presence %s in namespace %s. Choose the namespace with -n, or list all: kubectl get presences -A", name, c.Namespace)
+		return output.Failuref("there is no Presence %s in namespace %s. Choose the namespace with -n, or list all: kubectl get presences -A", name, c.Namespace)
 	case err != nil:
 		return c.WrapAPIError("reading presence/"+name, err)
 	case s.Presence.Spec.Servers == nil:
-		return exit.Failuref("presence/%s has no spec.servers, so agents probe no pods for it. Name a Presence of servers", name)
+		return output.Failuref("presence/%s has no spec.servers, so agents probe no pods for it. Name a Presence of servers", name)
 	case s.Presence.ServiceProblem() != "":
-		return exit.Failuref("agents probe no pods for presence/%s. %s", name, strings.TrimSuffix(problem.OfService(s.Presence).Message(), "."))
+		return output.Failuref("agents probe no pods for presence/%s. %s", name, strings.TrimSuffix(problem.OfService(s.Presence).Message(), "."))
 	}
 	s.Presence = s.Presence.Resolved()
 	var servers, agents corev1.PodList
@@ -166,7 +166,7 @@ func (p *plugin) printPolicies(policies []networkingv1.NetworkPolicy, linePrefix
 	for i := range policies {
 		raw, err := yaml.Marshal(&policies[i])
 		if err != nil {
-			return exit.Failure{Err: err}
+			return output.Failure{Err: err}
 		}
 		documents[i] = string(raw)
 	}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/report"
 )
@@ -85,7 +84,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 	key := client.ObjectKey{Namespace: c.Namespace, Name: name}
 	kindAndName := kind + "/" + name
 	if err := c.Get(ctx, key, object); cluster.IsObjectNotFound(err) {
-		return exit.Failuref("there is no %s %s in namespace %s. Choose the namespace with -n, or list what is there: kubectl get presences,pods -n %s", kind, name, c.Namespace, c.Namespace)
+		return output.Failuref("there is no %s %s in namespace %s. Choose the namespace with -n, or list what is there: kubectl get presences,pods -n %s", kind, name, c.Namespace, c.Namespace)
 	} else if err != nil {
 		return p.wrapPauseError(c, "reading "+kindAndName, err)
 	}
@@ -106,7 +105,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 		"annotations": map[string]any{v1alpha1.PausedAnnotation: value},
 	}})
 	if err != nil {
-		return exit.Failure{Err: err}
+		return output.Failure{Err: err}
 	}
 	if err := c.Patch(ctx, object, client.RawPatch(types.MergePatchType, patch)); err != nil {
 		return p.wrapPauseError(c, "annotating "+kindAndName, err)
@@ -125,7 +124,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 func (p *plugin) wrapPauseError(c *cluster.Client, operation string, err error) error {
 	err = c.WrapAPIError(operation, err)
 	if errors.As(err, new(cluster.UnreachableError)) {
-		return exit.Failuref(`%w. To stop everything without the Kubernetes API, run "rollcall pause" in a controller pod`, err)
+		return output.Failuref(`%w. To stop everything without the Kubernetes API, run "rollcall pause" in a controller pod`, err)
 	}
 	return err
 }

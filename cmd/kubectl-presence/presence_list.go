@@ -11,7 +11,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // presenceListOptions are the argument and the flags of a command that prints a list for one Presence or for many.
@@ -57,7 +57,7 @@ func (o *presenceListOptions) listPresences(ctx context.Context, c *cluster.Clie
 		return p.Name != o.presenceName && p.Spec.Servers.Service != o.presenceName
 	})
 	if len(presences) == 0 {
-		return nil, "", exit.Failuref("there is no Presence of servers for %q in %s. Choose the namespace with -n, or list all %s: kubectl presence %s -A",
+		return nil, "", output.Failuref("there is no Presence of servers for %q in %s. Choose the namespace with -n, or list all %s: kubectl presence %s -A",
 			truncateForError(o.presenceName), scope, o.items, o.command)
 	}
 	return presences, c.Namespace + "/" + o.presenceName, nil

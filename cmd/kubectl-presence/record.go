@@ -16,7 +16,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 func (p *plugin) recordCommand() *cobra.Command {
@@ -56,9 +56,9 @@ Presences stay, and so do IP addresses.`,
 			}
 			switch {
 			case errors.Is(err, core.ErrSnapshotVersion):
-				return exit.Failuref("client IDs can't be hashed: %w", err)
+				return output.Failuref("client IDs can't be hashed: %w", err)
 			case err != nil:
-				return exit.Failuref("the recording isn't complete. You can replay what is there, or download it again (%w)", cluster.UnwrapURLError(err))
+				return output.Failuref("the recording isn't complete. You can replay what is there, or download it again (%w)", cluster.UnwrapURLError(err))
 			}
 			fmt.Fprint(p.stderr, origin.DownloadSummary(o))
 			return nil

@@ -11,7 +11,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/decision/replay"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/report"
 )
@@ -78,7 +77,7 @@ func (p *plugin) downloadRecentRecording(ctx context.Context) (*replay.Recording
 	defer lines.Close()
 	r, err := replay.Read(lines)
 	if err != nil {
-		return nil, exit.Failuref("the recording of controller %s can't be replayed: %w", origin.Controller, err)
+		return nil, output.Failuref("the recording of controller %s can't be replayed: %w", origin.Controller, err)
 	}
 	return r, nil
 }
@@ -89,7 +88,7 @@ func (p *plugin) readRecording(name string) (*replay.Recording, error) {
 	if name != "-" {
 		file, err := os.Open(name)
 		if err != nil {
-			return nil, exit.Failuref("the recording can't be opened: %w", err)
+			return nil, output.Failuref("the recording can't be opened: %w", err)
 		}
 		defer file.Close()
 		input = file
@@ -98,9 +97,9 @@ func (p *plugin) readRecording(name string) (*replay.Recording, error) {
 	}
 	r, err := replay.Read(input)
 	if pathErr := (*os.PathError)(nil); errors.As(err, &pathErr) { // the error already names the file
-		return nil, exit.Failuref("the recording can't be read: %w", pathErr)
+		return nil, output.Failuref("the recording can't be read: %w", pathErr)
 	} else if err != nil {
-		return nil, exit.Failuref("%s: %w", name, err)
+		return nil, output.Failuref("%s: %w", name, err)
 	}
 	return r, nil
 }

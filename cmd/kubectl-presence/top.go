@@ -12,9 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/top"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 // topOptions are the flags and the argument of kubectl presence top.
@@ -43,7 +42,7 @@ node. You need the permissions "list pods" and "get pods/proxy" in Rollcall's na
 		RunE: func(cmd *cobra.Command, _ []string) error { return p.printTop(cmd.Context(), o) },
 	}
 	o.addFlags(cmd, "pods")
-	cmd.Flags().IntVar(&o.maxNodes, "max-nodes", top.DefaultMaxNodes, "Ask at most this many nodes. Each costs two requests to the API server")
+	cmd.Flags().IntVar(&o.maxNodes, "max-nodes", report.DefaultTopNodes, "Ask at most this many nodes. Each costs two requests to the API server")
 	return cmd
 }
 
@@ -63,17 +62,17 @@ func (p *plugin) printTop(ctx context.Context, o topOptions) error {
 	if err != nil {
 		return err
 	}
-	query := top.Query{Servers: servers, Presences: presences, Installation: p.installation, MaxNodes: o.maxNodes, Fetch: c.FetchTraffic}
+	query := report.TopQuery{Servers: servers, Presences: presences, Installation: p.installation, MaxNodes: o.maxNodes, Fetch: c.FetchTraffic}
 	found := query.Read(ctx)
 	switch {
 	case ctx.Err() != nil:
-		return exit.Failuref("interrupted")
+		return output.Failuref("interrupted")
 	case o.format == "json" || o.format == "yaml":
 		return output.Print(p.stdout, o.format, found)
 	case len(found.Pods) == 0:
 		fmt.Fprintf(p.stdout, "Rollcall watches no pod in %s. To see what it watches: kubectl get presence -A\n", output.SingleLine(scope))
 	default:
-		fmt.Fprint(p.stdout, top.Format{IsWide: o.format == "wide", AllNamespaces: o.allNamespaces}.Text(found))
+		fmt.Fprint(p.stdout, report.TopFormat{IsWide: o.format == "wide", AllNamespaces: o.allNamespaces}.Text(found))
 	}
 	return nil
 }
@@ -98,7 +97,7 @@ func (p *plugin) fetchServers(ctx context.Context, c *cluster.Client, presences 
 		servers = append(servers, slices.DeleteFunc(overview.Servers, func(s explain.Server) bool { return systemNamespaces[s.Presence] != namespace })...)
 	}
 	if len(servers) == 0 && len(errs) > 0 {
-		return nil, exit.Failuref("can't list the watched pods: %w", errs[0])
+		return nil, output.Failuref("can't list the watched pods: %w", errs[0])
 	}
 	for _, err := range errs {
 		fmt.Fprintln(p.stderr, "warning: some pods are missing:", output.SingleLine(err.Error()))

@@ -14,10 +14,10 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/plugin/top"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 func serveJSON(v any) http.HandlerFunc {
@@ -73,7 +73,7 @@ func startFakeSeverers(t *testing.T) string {
 	api.Handle("GET /apis/rollcall.dev/v1alpha1/namespaces/shop/presences", serveJSON(v1alpha1.PresenceList{Items: presences[1:]}))
 	api.HandleFunc("GET /api/v1/namespaces/{namespace}/pods", serveRollcallPods)
 	api.Handle(pods+"controller:8080/proxy"+explain.OverviewPath, serveJSON(overview))
-	api.Handle(pods+"controller:8080/proxy"+traffic.RelayPath("good"), serveJSON(traffic.Report{Servers: map[string]traffic.Summary{
+	api.Handle(pods+"controller:8080/proxy"+wire.TrafficRelayPath("good"), serveJSON(wire.TrafficReport{Servers: map[string]wire.TrafficSummary{
 		"shop/web-0": {PerSecond: 1200.4, Ended: 12004, Failed: 1, Errors: 1, Waiting: 2, P50Millis: 0.6, P90Millis: 24.3},
 		"shop/web-1": {PerSecond: 4.4, Ended: 44, Failed: 11, Abandoned: 8, Dropped: 2, Shed: 1, Waiting: 9, P50Millis: 1536},
 		"shop/web-2": {PerSecond: 3, Ended: 30, Failed: 30, Abandoned: 30},
@@ -81,9 +81,9 @@ func startFakeSeverers(t *testing.T) string {
 		"shop/web-4": {},
 	}}))
 	for node, status := range map[string]int{"forbidden": http.StatusForbidden, "garbled": http.StatusOK} {
-		api.HandleFunc(pods+"controller:8080/proxy"+traffic.RelayPath(node), func(w http.ResponseWriter, _ *http.Request) { http.Error(w, node, status) })
+		api.HandleFunc(pods+"controller:8080/proxy"+wire.TrafficRelayPath(node), func(w http.ResponseWriter, _ *http.Request) { http.Error(w, node, status) })
 	}
-	api.HandleFunc(pods+"controller:8080/proxy"+traffic.RelayPath("dead"), func(w http.ResponseWriter, _ *http.Request) {
+	api.HandleFunc(pods+"controller:8080/proxy"+wire.TrafficRelayPath("dead"), func(w http.ResponseWriter, _ *http.Request) {
 		explain.Refuse(w, http.StatusBadGateway, "the severer doesn't answer the controller")
 	})
 	return startFakeAPI(t, api)
@@ -110,7 +110,7 @@ func TestPageGetsFiguresOnlyForTheServersThatItShows(t *testing.T) {
 	}
 	response := httptest.NewRecorder()
 	backend.Handler().ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/requests?server=shop/web-1&server=shop/gone", nil))
-	var got top.Report
+	var got report.Top
 	if err := json.Unmarshal(response.Body.Bytes(), &got); err != nil || len(got.Pods) != 1 || len(got.Notes) > 0 || got.Pods[0].Requests.Ended != 44 {
 		t.Errorf("got %s (%v)", response.Body, err)
 	}

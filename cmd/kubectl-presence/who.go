@@ -13,7 +13,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/wire"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/report"
 )
@@ -80,18 +79,18 @@ func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explai
 	}
 	answers, err := p.installation.QueryControllers(ctx, c, explain.SessionsPath, query)
 	if err != nil {
-		return nil, exit.Failuref("only a controller can find clients, and none has answered: %w", err)
+		return nil, output.Failuref("only a controller can find clients, and none has answered: %w", err)
 	}
 	var s explain.Sessions
 	if err := json.Unmarshal(answers[0], &s); err != nil {
-		return nil, exit.Failuref("the controller's answer is unreadable. Use the plugin of the same version as Rollcall (%w)", err)
+		return nil, output.Failuref("the controller's answer is unreadable. Use the plugin of the same version as Rollcall (%w)", err)
 	}
 	if len(s.Sessions) == 0 && len(s.Devices) == 0 {
 		scope := "the cluster"
 		if presence != "" {
 			scope = "Presence " + presence
 		}
-		return nil, exit.Failuref("%s has no client %s. Check the ID. Clients that have been offline for longer than clients.retention are forgotten", scope, output.SingleLine(id))
+		return nil, output.Failuref("%s has no client %s. Check the ID. Clients that have been offline for longer than clients.retention are forgotten", scope, output.SingleLine(id))
 	}
 	return &s, nil
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/rollcall-dev/rollcall/agent"
 	"github.com/rollcall-dev/rollcall/agent/gossip"
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/cmd/internal/idle"
 )
 
 func agentCommand() *cobra.Command {
@@ -76,7 +75,7 @@ func agentCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			idle.LimitToOneProcessor()
+			limitToOneProcessor()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				if err := httpServer.reviewTokens(config, log); err != nil {
@@ -96,7 +95,7 @@ func agentCommand() *cobra.Command {
 				}
 				group.Go(func() error { return cluster.Run(ctx) })
 				group.Go(func() error { return a.Run(ctx) })
-				group.Go(func() error { return idle.Run(ctx, 2*time.Second, log) })
+				group.Go(func() error { return idleCheaply(ctx, 2*time.Second, log) })
 				if o.gossipKeyFile != "" {
 					group.Go(func() error {
 						return watchGossipKeys(ctx, o.gossipKeyFile, gossipKeysReloadInterval, a.SetGossipKeys, log)

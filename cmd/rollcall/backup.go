@@ -7,7 +7,6 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/maintenance"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -23,8 +22,8 @@ Only etcd has these records. Running servers, agents and controllers write all
 others again after etcd has lost its data. Restore the backup with "rollcall restore".`,
 		Example: `  kubectl exec -n rollcall-system deploy/rollcall-controller -- /rollcall backup > rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *maintenance.Watchdog) error {
-				return maintenance.Backup(ctx, s, watchdog, cmd.OutOrStdout(), cmd.ErrOrStderr())
+			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
+				return backUpRecords(ctx, s, watchdog, cmd.OutOrStdout(), cmd.ErrOrStderr())
 			})
 		},
 	}
@@ -46,8 +45,8 @@ the command.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			// PowerShell saves the output of "rollcall backup" as UTF-16, with a byte-order mark.
 			input := transform.NewReader(cmd.InOrStdin(), unicode.BOMOverride(transform.Nop))
-			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *maintenance.Watchdog) error {
-				return maintenance.Restore(ctx, s, watchdog, input, cmd.ErrOrStderr())
+			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
+				return restoreRecords(ctx, s, watchdog, input, cmd.ErrOrStderr())
 			})
 		},
 	}

@@ -11,13 +11,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/cmd/internal/idle"
-	"github.com/rollcall-dev/rollcall/cmd/internal/routeauth"
 	"github.com/rollcall-dev/rollcall/controllers"
-	"github.com/rollcall-dev/rollcall/controllers/readers"
+	"github.com/rollcall-dev/rollcall/controllers/guard"
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
 	"github.com/rollcall-dev/rollcall/decision/derivation"
-	"github.com/rollcall-dev/rollcall/internal/nodedirectory"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
@@ -54,7 +52,7 @@ func controllerCommand() *cobra.Command {
 			o.commonOptions.validate(&c)
 			o.etcdOptions.validate(&c)
 			c.require("id", o.replicaID)
-			if _, err := readers.Parse(o.readers); err != nil {
+			if _, err := guard.ParseReaders(o.readers); err != nil {
 				c.addErrorf("readers", "%v", err)
 			}
 			if _, err := derivation.ParseTemplate(o.derivedSettings); err != nil {
@@ -94,7 +92,7 @@ func controllerCommand() *cobra.Command {
 					return err
 				}
 				group.Go(func() error { return o.serveWebhook(ctx, webhooks, log) })
-				group.Go(func() error { return idle.Run(ctx, time.Second, log) })
+				group.Go(func() error { return idleCheaply(ctx, time.Second, log) })
 				// Watch for uninstallation before connecting to etcd, because Rollcall may be uninstalled
 				// while etcd is down.
 				return uninstall.Around(ctx, uninstall.Config{RestConfig: config, Installation: o.installation(), Logger: log}, func(ctx context.Context) error {
@@ -124,7 +122,7 @@ func controllerCommand() *cobra.Command {
 					}
 					manager.Handle(httpServer.ServeMux)
 					manager.HandleRelay(httpServer.ServeMux, o.relayTokenFile)
-					httpServer.handleProtected("GET "+nodedirectory.Path, manager.NodeDirectory())
+					httpServer.handleProtected("GET "+kube.NodeDirectoryPath, manager.NodeDirectory())
 					httpServer.trustAddresses(manager.SplitCallers)
 					webhooks.openPods(manager, o.httpAddress)
 					httpServer.setReadyCheck(manager.Ready)
@@ -149,7 +147,7 @@ func controllerCommand() *cobra.Command {
 	f.BoolVar(&o.observeOnly, "observe-only", false, "only record what would be done, whatever the modes of Presences say. Rollcall's own heartbeat servers still fail over")
 	f.StringVar(&o.replicaID, "id", hostname, "`name` of this replica's pod, and its name in the election of the leader")
 	f.StringVar(&o.readers, "readers", "", "`namespaces`, IP addresses and CIDRs that may read recordings and evidence directly from --http, comma separated. Others must go through the API server")
-	f.StringVar(&o.relayTokenFile, "relay-token-file", "/var/run/secrets/rollcall/relay-token", "`file` with a token for the audience "+routeauth.Audience+". With it, the controller reads /metrics and /requests of the other parts for kubectl")
+	f.StringVar(&o.relayTokenFile, "relay-token-file", "/var/run/secrets/rollcall/relay-token", "`file` with a token for the audience "+routeAudience+". With it, the controller reads /metrics and /requests of the other parts for kubectl")
 	o.installationOptions.addFlags(f)
 	o.fallbackObserverOptions.addFlags(f, "")
 	o.recordingOptions.addFlags(f)

@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/etcdpods"
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
 )
 
@@ -54,7 +53,7 @@ their data. The command waits until one of these is possible.`,
 				return err
 			}
 			log := o.newLogger()
-			tlsConfig, err := etcdpods.MemberTLSConfig(etcdConfigYAML, log)
+			tlsConfig, err := memberTLSConfig(etcdConfigYAML, log)
 			if err != nil {
 				return fmt.Errorf("--settings: client-transport-security: %w", err)
 			}
@@ -65,7 +64,7 @@ their data. The command waits until one of these is possible.`,
 				}
 				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
 					MemberSettings: etcdConfigYAML, EtcdConfigPath: o.outputConfigFile, Logger: log,
-					Kubernetes: etcdpods.Client{API: client.CoreV1(), Namespace: o.namespace},
+					Kubernetes: etcdPods{API: client.CoreV1(), Namespace: o.namespace},
 					Etcd:       etcdbootstrap.EtcdClient{ClientURLs: o.clientURLs, TLS: tlsConfig},
 				})
 			})

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/pflag"
 
-	"github.com/rollcall-dev/rollcall/agent/fallbackprober"
+	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
@@ -39,7 +39,7 @@ func (o *fallbackObserverOptions) validate(c *flagValidator) {
 
 // newFallbackObserver returns a fallback observer, or nil if no credential is set. name identifies the
 // observer in reports. namespace is the namespace of the installation.
-func (o *fallbackObserverOptions) newFallbackObserver(s *store.Store, name, namespace string, log *slog.Logger, metrics prometheus.Registerer) (*fallbackprober.Observer, error) {
+func (o *fallbackObserverOptions) newFallbackObserver(s *store.Store, name, namespace string, log *slog.Logger, metrics prometheus.Registerer) (*prober.Fallback, error) {
 	if o.tokenFile == "" {
 		log.Info("Not observing servers in place of missing agents, because no credential is set")
 		return nil, nil
@@ -48,7 +48,7 @@ func (o *fallbackObserverOptions) newFallbackObserver(s *store.Store, name, name
 	if err != nil {
 		return nil, fmt.Errorf("connecting to servers to observe them: %w", err)
 	}
-	return fallbackprober.New(fallbackprober.Config{
+	return prober.NewFallback(prober.FallbackConfig{
 		Name: name, Node: o.node, Zone: o.zone, ProcessStartUnixNanos: time.Now().UnixNano(), Presence: namespace + "/nodes",
 		Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Store: s, Logger: log, Registerer: metrics,
 	})

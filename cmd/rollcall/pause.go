@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/maintenance"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
@@ -38,14 +37,14 @@ single server or Presence, use "kubectl presence pause".`,
 			return o.runWithFailoverPause(cmd.Context(), func(ctx context.Context, s *store.Store, current *record.FailoverPause) error {
 				out := cmd.OutOrStdout()
 				if current != nil {
-					fmt.Fprintf(out, "Rollcall was already paused, %s. Nothing was changed.\n", maintenance.FormatPause(current))
+					fmt.Fprintf(out, "Rollcall was already paused, %s. Nothing was changed.\n", formatPause(current))
 					return nil
 				}
 				p := record.FailoverPause{PausedBy: pausedBy, Reason: reason, Since: time.Now().UTC().Truncate(time.Second)}
 				if err := s.SetPause(ctx, p); err != nil {
 					return err
 				}
-				fmt.Fprintf(out, "Rollcall is paused, %s. It moves no clients until you run \"rollcall resume\".\n", maintenance.FormatPause(&p))
+				fmt.Fprintf(out, "Rollcall is paused, %s. It moves no clients until you run \"rollcall resume\".\n", formatPause(&p))
 				return nil
 			})
 		},
@@ -75,7 +74,7 @@ with "kubectl presence resume".`,
 				if current == nil {
 					fmt.Fprintln(cmd.OutOrStdout(), "Rollcall wasn't paused.")
 				} else {
-					fmt.Fprintf(cmd.OutOrStdout(), "Rollcall moves clients again. It was paused, %s.\n", maintenance.FormatPause(current))
+					fmt.Fprintf(cmd.OutOrStdout(), "Rollcall moves clients again. It was paused, %s.\n", formatPause(current))
 				}
 				return nil
 			})
@@ -88,8 +87,8 @@ with "kubectl presence resume".`,
 // runWithFailoverPause opens the store, reads the record that rollcall pause writes, and passes it to the
 // callback. The record is nil if Rollcall isn't paused.
 func (o *etcdOptions) runWithFailoverPause(ctx context.Context, do func(context.Context, *store.Store, *record.FailoverPause) error) error {
-	return o.runWithStore(ctx, func(ctx context.Context, s *store.Store, watchdog *maintenance.Watchdog) error {
-		current, err := maintenance.ReadPause(ctx, s)
+	return o.runWithStore(ctx, func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
+		current, err := readPause(ctx, s)
 		if err != nil {
 			return err
 		}
@@ -100,7 +99,7 @@ func (o *etcdOptions) runWithFailoverPause(ctx context.Context, do func(context.
 
 // runWithStore opens the etcd store and passes it to the callback. It cancels the callback's context if etcd
 // stops responding.
-func (o *etcdOptions) runWithStore(ctx context.Context, do func(context.Context, *store.Store, *maintenance.Watchdog) error) error {
+func (o *etcdOptions) runWithStore(ctx context.Context, do func(context.Context, *store.Store, *etcdWatchdog) error) error {
 	var c flagValidator
 	o.validate(&c)
 	if err := c.err(); err != nil {
@@ -108,7 +107,7 @@ func (o *etcdOptions) runWithStore(ctx context.Context, do func(context.Context,
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watchdog := maintenance.NewWatchdog(cancel)
+	watchdog := newEtcdWatchdog(cancel)
 	defer watchdog.Stop()
 	watchdog.Reset("Nothing was changed.")
 	s, err := o.openStore(ctx, slog.New(slog.DiscardHandler), prometheus.NewRegistry())

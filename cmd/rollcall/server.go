@@ -12,11 +12,10 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/cmd/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/access"
-	"github.com/rollcall-dev/rollcall/server/memtrim"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/presences"
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
@@ -189,7 +188,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 			return err
 		}
 		group.Go(func() error {
-			return memtrim.Run(ctx, memtrim.Config{GCPercent: o.gcPercent, MemoryLimit: o.memoryLimit})
+			return load.TrimMemory(ctx, load.TrimConfig{GCPercent: o.gcPercent, MemoryLimit: o.memoryLimit})
 		})
 		group.Go(func() error { return presences.Run(ctx) })
 		ready := s.Ready
@@ -198,8 +197,9 @@ func (o *serverOptions) run(ctx context.Context) error {
 			ready = func() error { return cmp.Or(s.Ready(), rbac.Ready()) }
 		}
 		group.Go(func() error { return s.Run(ctx) })
-		group.Go(func() error { return idle.Run(ctx, 400*time.Millisecond, log) }) // clients can come in a wave
-		httpServer.Handle("GET /sessions", s.SessionsHandler())                    // it checks the permission to watch itself
+		// The interval is short, because clients can come in a wave.
+		group.Go(func() error { return idleCheaply(ctx, 400*time.Millisecond, log) })
+		httpServer.Handle("GET /sessions", s.SessionsHandler()) // it checks the permission to watch itself
 		httpServer.setReadyCheck(ready)
 		return nil
 	})

@@ -13,8 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/cmd/internal/idle"
-	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/severer/handover"
 	"github.com/rollcall-dev/rollcall/severer/origin"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
@@ -91,7 +90,7 @@ func severCommand() *cobra.Command {
 			if err != nil {
 				log.Warn("The severer can't find the kubelet's address, and may take its probes for clients", "error", err)
 			}
-			idle.LimitToOneProcessor()
+			limitToOneProcessor()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				if err := httpServer.reviewTokens(config, log); err != nil {
@@ -149,7 +148,7 @@ func severCommand() *cobra.Command {
 						return err
 					}
 					group.Go(func() error { return kernel.Run(ctx) })
-					httpServer.handleProtected("GET "+traffic.Path, http.HandlerFunc(kernel.ServeTraffic))
+					httpServer.handleProtected("GET "+wire.TrafficPath, http.HandlerFunc(kernel.ServeTraffic))
 					sweepConfig.Reporter, sweepConfig.ObserverAddresses = kernel, cluster.Observers
 					history, followed = kernel, cluster
 				}
@@ -170,7 +169,7 @@ func severCommand() *cobra.Command {
 				}
 				group.Go(func() error { return sweeper.Run(ctx) })
 				group.Go(func() error { return s.Run(ctx) })
-				group.Go(func() error { return idle.Run(ctx, 2*time.Second, log) })
+				group.Go(func() error { return idleCheaply(ctx, 2*time.Second, log) })
 				httpServer.setReadyCheck(s.Ready)
 				return nil
 			})

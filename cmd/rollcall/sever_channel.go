@@ -17,8 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/rollcall-dev/rollcall/client"
-	"github.com/rollcall-dev/rollcall/cmd/internal/routeauth"
-	"github.com/rollcall-dev/rollcall/internal/nodedirectory"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/severer/channel"
 	"github.com/rollcall-dev/rollcall/severer/origin"
 	"github.com/rollcall-dev/rollcall/severer/sampler"
@@ -38,7 +37,7 @@ type channelOptions struct {
 func (o *channelOptions) addFlags(f *pflag.FlagSet) {
 	f.Uint16Var(&o.channelPort, "channel-port", channel.DefaultPort, "TCP `port` on which all severers answer each other")
 	f.StringVar(&o.channelTokenFile, "channel-token-file", "/var/run/secrets/rollcall/relay-token",
-		"`file` with this pod's token for the audience "+routeauth.Audience+". It is sent to other severers and to the controller")
+		"`file` with this pod's token for the audience "+routeAudience+". It is sent to other severers and to the controller")
 	f.StringVar(&o.controllerURL, "controller", "", "`URL` of the controllers' HTTP port. They know the nodes of all pods; empty: the severer can only guess them")
 }
 
@@ -66,7 +65,7 @@ func (o *channelOptions) connect(cfg linkConfig) (severerLinks, error) {
 		return severerLinks{}, fmt.Errorf("creating the client of the Kubernetes API: %w", err)
 	}
 	token := client.TokenFile(o.channelTokenFile)
-	others := channel.New(channel.Config{API: api, Namespace: cfg.namespace, Token: token, Audience: routeauth.Audience, Port: o.channelPort})
+	others := channel.New(channel.Config{API: api, Namespace: cfg.namespace, Token: token, Audience: routeAudience, Port: o.channelPort})
 	witness := origin.NewWitness(origin.WitnessConfig{
 		Tables: origin.NewTables(cfg.tables), PodAt: cfg.cluster.PodAt,
 		APIServerClusterIP: apiServerService().Addr(), APIServers: sampler.APIServers(api, apiServerService()),
@@ -89,7 +88,7 @@ func (o *channelOptions) connect(cfg linkConfig) (severerLinks, error) {
 			if err != nil {
 				return nil, err
 			}
-			return nodedirectory.Ask(ctx, directory, o.controllerURL, secret, addresses)
+			return kube.AskNodeDirectory(ctx, directory, o.controllerURL, secret, addresses)
 		},
 	})
 	return severerLinks{others, witness, origin.NewFinder(inquiry)}, nil

@@ -14,8 +14,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/rest"
-
-	"github.com/rollcall-dev/rollcall/cmd/internal/routeauth"
 )
 
 // errStarting is the answer of /readyz until setReadyCheck is called.
@@ -26,7 +24,7 @@ var errStarting = errors.New("starting: waiting for etcd and the Kubernetes API.
 type statusServer struct {
 	*http.ServeMux // handlers can be added at any time
 	readyCheck     atomic.Pointer[func() error]
-	gate           atomic.Pointer[routeauth.Gate]
+	gate           atomic.Pointer[tokenGate]
 	// addressGuard is nil, except in a controller that has started.
 	addressGuard atomic.Pointer[addressGuard]
 }
@@ -47,7 +45,7 @@ func (o *commonOptions) startStatusServer(ctx context.Context, group *errgroup.G
 func newStatusServer(gatherer prometheus.Gatherer) *statusServer {
 	e := &statusServer{ServeMux: http.NewServeMux()}
 	e.setReadyCheck(func() error { return errStarting })
-	e.gate.Store(routeauth.New(func(context.Context, string, string, string) error { return routeauth.ErrInvalidToken }, slog.New(slog.DiscardHandler)))
+	e.gate.Store(newTokenGate(func(context.Context, string, string, string) error { return errInvalidToken }, slog.New(slog.DiscardHandler)))
 	e.handleProtected("GET /metrics", promhttp.HandlerFor(gatherer, promhttp.HandlerOpts{}))
 	e.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	e.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
@@ -62,11 +60,11 @@ func newStatusServer(gatherer prometheus.Gatherer) *statusServer {
 
 // reviewTokens makes the protected routes answer the tokens that RBAC allows.
 func (e *statusServer) reviewTokens(config *rest.Config, log *slog.Logger) error {
-	review, err := routeauth.NewReviewFunc(config)
+	review, err := newReviewFunc(config)
 	if err != nil {
 		return err
 	}
-	e.gate.Store(routeauth.New(review, log))
+	e.gate.Store(newTokenGate(review, log))
 	return nil
 }
 
@@ -77,7 +75,7 @@ func (e *statusServer) trustAddresses(guard addressGuard) { e.addressGuard.Store
 func (e *statusServer) handleProtected(pattern string, route http.Handler) {
 	e.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		handler := e.gate.Load().Protect(route)
-		if guard := e.addressGuard.Load(); guard != nil && routeauth.Token(r) == "" {
+		if guard := e.addressGuard.Load(); guard != nil && routeToken(r) == "" {
 			handler = (*guard)(route, handler)
 		}
 		handler.ServeHTTP(w, r)

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/controllers/webhook"
-	"github.com/rollcall-dev/rollcall/internal/pki"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -22,11 +22,11 @@ import (
 const webhookName = "rollcall-webhook.im.svc"
 
 func TestControllerWithoutEtcdServesTheWebhook(t *testing.T) {
-	authority, err := pki.NewAuthority("test", pki.ECDSA, time.Now())
+	authority, err := certificate.NewAuthority("test", certificate.ECDSA, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair, err := authority.EnsureLeaf(pki.KeyPair{}, pki.LeafSpec{CommonName: "webhook", AltNames: []string{webhookName}}, time.Now())
+	pair, err := authority.EnsureLeaf(certificate.KeyPair{}, certificate.LeafSpec{CommonName: "webhook", AltNames: []string{webhookName}}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

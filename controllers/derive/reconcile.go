@@ -18,7 +18,7 @@ import (
 
 	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/controllers/readiness"
+	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/decision/derivation"
 )
 
@@ -134,7 +134,7 @@ func (d *deriver) restoreLabels(ctx context.Context, p *v1alpha1.Presence) error
 	var all corev1.PodList
 	err := d.Live.List(ctx, &all, client.InNamespace(p.Namespace), selector)
 	for _, pod := range all.Items {
-		err = errors.Join(err, readiness.Pods{API: d.API, Live: d.Live}.SetLabel(ctx, p.Namespace+"/"+pod.Name, pod.UID, "true"))
+		err = errors.Join(err, execute.PodWriter{API: d.API, Live: d.Live}.SetLabel(ctx, p.Namespace+"/"+pod.Name, pod.UID, "true"))
 	}
 	if err != nil {
 		return fmt.Errorf("setting the label %s to true on the pods of Presence %s: %w", v1alpha1.AcceptingLabel, p.Name, err)

@@ -7,9 +7,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/controllers/owners"
 	"github.com/rollcall-dev/rollcall/decision/effect"
 	"github.com/rollcall-dev/rollcall/internal/adoption"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 )
 
 // helmValueByResource maps a Kubernetes resource to the Helm value that grants the controller access to it.
@@ -42,7 +42,7 @@ func (x *Executor) readWorkloadSelector(ctx context.Context, e effect.ReadWorklo
 	switch {
 	case err == nil:
 		return effect.Result{Confirmed: selector != nil && adoption.DependsOnAcceptingLabel(selector), SelectorImmutable: immutable}, nil
-	case owners.IsTransient(err):
+	case kube.IsTransient(err):
 		return r, err
 	}
 	if apierrors.IsForbidden(err) && x.markWarningIfNew("selector "+e.Kind) {

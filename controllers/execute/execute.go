@@ -17,12 +17,10 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
-	"github.com/rollcall-dev/rollcall/controllers/owners"
-	"github.com/rollcall-dev/rollcall/controllers/readiness"
 	"github.com/rollcall-dev/rollcall/controllers/retry"
-	"github.com/rollcall-dev/rollcall/controllers/taint"
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/decision/effect"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -33,7 +31,7 @@ type Config struct {
 	APIReader    client.Reader
 	Store        *store.Store
 	Installation v1alpha1.Installation
-	Workloads    *owners.Reader
+	Workloads    *kube.WorkloadReader
 	Recorder     events.EventRecorder
 	Retrier      *retry.Retrier
 	Logger       *slog.Logger
@@ -50,9 +48,9 @@ type ResultSink interface{ Enqueue(core.Input) }
 // write to etcd or to the API server.
 type Executor struct {
 	cfg              Config
-	podReadiness     readiness.Pods
-	endpointSlices   readiness.Slices
-	nodeTainter      taint.Nodes
+	podReadiness     PodWriter
+	endpointSlices   SliceWriter
+	nodeTainter      NodeWriter
 	metrics          *metrics
 	overloadWarnings rate.Sometimes
 	// oldCRDErrors does the same for the writes that old CRDs refuse.
@@ -71,9 +69,9 @@ func New(cfg Config) (*Executor, error) {
 		return nil, err
 	}
 	return &Executor{
-		cfg: cfg, podReadiness: readiness.Pods{API: cfg.Client, Live: cfg.APIReader},
-		endpointSlices: readiness.Slices{API: cfg.Client, Installation: cfg.Installation.Namespace},
-		nodeTainter:    taint.Nodes{API: cfg.Client, Live: cfg.APIReader, Installation: cfg.Installation.Namespace},
+		cfg: cfg, podReadiness: PodWriter{API: cfg.Client, Live: cfg.APIReader},
+		endpointSlices: SliceWriter{API: cfg.Client, Installation: cfg.Installation.Namespace},
+		nodeTainter:    NodeWriter{API: cfg.Client, Live: cfg.APIReader, Installation: cfg.Installation.Namespace},
 		metrics:        m, cancelFuncByEffectKey: map[string]context.CancelFunc{},
 		overloadWarnings: rate.Sometimes{Interval: effect.ExecutionTimeout}, oldCRDErrors: rate.Sometimes{Interval: effect.ExecutionTimeout},
 	}, nil

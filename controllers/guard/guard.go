@@ -1,5 +1,5 @@
-// Package guard keeps strangers away from the controller's HTTP routes. Package readers has the rule. This
-// package gathers the facts for it, and carries its decisions out.
+// Package guard keeps strangers away from the controller's HTTP routes. The function decide is the rule. A
+// Guard gathers the facts for it, and carries its decisions out.
 package guard
 
 import (
@@ -22,13 +22,12 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/controllers/readers"
 )
 
 const (
 	// proxyHeader is a header that the API server adds to each request that it forwards to a pod.
 	proxyHeader = "X-Forwarded-Uri"
-	// repeatsParameter counts how often a request has followed the action readers.Repeat.
+	// repeatsParameter counts how often a request has followed the action actionRepeat.
 	repeatsParameter = "repeats"
 	// RefusePods remembers maxAdmitted addresses for admittedLifetime. Otherwise it would look at all pods for each new pod.
 	maxAdmitted, admittedLifetime = 256, time.Second
@@ -36,7 +35,7 @@ const (
 
 // Config configures a Guard. Only Readers is optional.
 type Config struct {
-	Readers readers.List
+	Readers Readers
 	// Namespace and PodName name the controller's own pod.
 	Namespace, PodName string
 	RestConfig         *rest.Config
@@ -45,7 +44,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Guard passes on only the requests that package readers admits.
+// Guard passes on only the requests that decide admits.
 type Guard struct {
 	cfg Config
 	api *typedcorev1.CoreV1Client
@@ -53,7 +52,7 @@ type Guard struct {
 	searchMu sync.Mutex // held during a search
 	// unclaimedSearches limits the searches for requests that don't claim to come through the API server.
 	unclaimedSearches *rate.Limiter
-	searches          atomic.Pointer[readers.Searches]
+	searches          atomic.Pointer[searches]
 	barrier           atomic.Pointer[barrier] // that of the latest search
 }
 
@@ -64,7 +63,7 @@ func New(cfg Config) (*Guard, error) {
 		return nil, fmt.Errorf("guard: %w", err)
 	}
 	g := &Guard{cfg: cfg, api: api, unclaimedSearches: rate.NewLimiter(1, 1)}
-	g.searches.Store(&readers.Searches{})
+	g.searches.Store(&searches{})
 	return g, nil
 }
 
@@ -105,9 +104,9 @@ func (g *Guard) RefusePods(next http.Handler, httpPort int) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		remote, _ := netip.ParseAddrPort(r.RemoteAddr) // no pod has an invalid address
 		if _, isAdmitted := admitted.Get(remote.Addr()); !isAdmitted {
-			request := readers.Request{Caller: readers.Identify(remote.Addr(), g.cfg.Pods), ArrivedAt: time.Now(), ClaimsProxy: true}
+			request := request{Caller: identify(remote.Addr(), g.cfg.Pods), ArrivedAt: time.Now(), ClaimsProxy: true}
 			if request.Caller.IsPod() {
-				if action, _ := g.decide(r.Context(), request, httpPort); action != readers.Answer {
+				if action, _ := g.decide(r.Context(), request, httpPort); action != actionAnswer {
 					warnings.Do(func() {
 						g.cfg.Logger.Warn("The webhook refuses a call from a pod. If that pod forwards the API server's calls, add its namespace to controller.readers", "address", remote.Addr())
 					})
@@ -122,27 +121,27 @@ func (g *Guard) RefusePods(next http.Handler, httpPort int) http.Handler {
 }
 
 // knowsAddress is decide with at most a quick search, because a Prometheus without a token asks again and again.
-func (g *Guard) knowsAddress(ctx context.Context, r readers.Request, port int) bool {
+func (g *Guard) knowsAddress(ctx context.Context, r request, port int) bool {
 	r.ClaimsProxy = true
-	action, _ := readers.Decide(r, g.cfg.Readers, *g.searches.Load())
-	if action == readers.SearchFirst && g.unclaimedSearches.Allow() && g.searchMu.TryLock() {
+	action, _ := decide(r, g.cfg.Readers, *g.searches.Load())
+	if action == actionSearchFirst && g.unclaimedSearches.Allow() && g.searchMu.TryLock() {
 		defer g.searchMu.Unlock()
 		g.searches.Store(new(g.searches.Load().With(g.search(ctx, port, quickSearch))))
-		action, _ = readers.Decide(r, g.cfg.Readers, *g.searches.Load())
+		action, _ = decide(r, g.cfg.Readers, *g.searches.Load())
 	}
-	return action == readers.Answer
+	return action == actionAnswer
 }
 
 // readRequest returns the facts of a request, and the port at which it has arrived. ok is false if it has no IP address.
-func (g *Guard) readRequest(r *http.Request) (_ readers.Request, port int, ok bool) {
+func (g *Guard) readRequest(r *http.Request) (_ request, port int, ok bool) {
 	remote, err := netip.ParseAddrPort(r.RemoteAddr)
 	local, isTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if err != nil || !isTCP {
-		return readers.Request{}, 0, false
+		return request{}, 0, false
 	}
 	repeats, _ := strconv.Atoi(r.URL.Query().Get(repeatsParameter)) // 0 if it is missing
-	return readers.Request{
-		Caller: readers.Identify(remote.Addr(), g.cfg.Pods), ArrivedAt: time.Now(),
+	return request{
+		Caller: identify(remote.Addr(), g.cfg.Pods), ArrivedAt: time.Now(),
 		ClaimsProxy: r.Header.Get(proxyHeader) != "", Repeats: repeats,
 	}, local.Port, true
 }
@@ -154,9 +153,9 @@ func (g *Guard) serve(w http.ResponseWriter, r *http.Request, routes http.Handle
 		return
 	}
 	switch action, refusal := g.decide(r.Context(), request, port); action {
-	case readers.Answer:
+	case actionAnswer:
 		routes.ServeHTTP(w, r)
-	case readers.Repeat:
+	case actionRepeat:
 		// The plugin follows a redirect. The location is relative, because proxies put a prefix before the path.
 		query := r.URL.Query()
 		query.Set(repeatsParameter, strconv.Itoa(request.Repeats+1))
@@ -168,20 +167,20 @@ func (g *Guard) serve(w http.ResponseWriter, r *http.Request, routes http.Handle
 	}
 }
 
-// decide is readers.Decide, with searches if the decision needs them. Requests that arrive together share them. A
+// decide is decide, with searches if the decision needs them. Requests that arrive together share them. A
 // search goes on if the client gives up, so that its next request is answered at once.
-func (g *Guard) decide(ctx context.Context, r readers.Request, port int) (action readers.Action, refusal string) {
-	action, refusal = readers.Decide(r, g.cfg.Readers, *g.searches.Load())
-	if action != readers.SearchFirst {
+func (g *Guard) decide(ctx context.Context, r request, port int) (action action, refusal string) {
+	action, refusal = decide(r, g.cfg.Readers, *g.searches.Load())
+	if action != actionSearchFirst {
 		return action, refusal
 	}
 	g.searchMu.Lock()
 	defer g.searchMu.Unlock()
 	for _, size := range []searchSize{quickSearch, fullSearch} {
 		known := g.searches.Load()
-		if action, _ := readers.Decide(r, g.cfg.Readers, *known); action == readers.SearchFirst {
+		if action, _ := decide(r, g.cfg.Readers, *known); action == actionSearchFirst {
 			g.searches.Store(new(known.With(g.search(context.WithoutCancel(ctx), port, size))))
 		}
 	}
-	return readers.Decide(r, g.cfg.Readers, *g.searches.Load())
+	return decide(r, g.cfg.Readers, *g.searches.Load())
 }

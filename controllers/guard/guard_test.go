@@ -13,8 +13,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
-
-	"github.com/rollcall-dev/rollcall/controllers/readers"
 )
 
 // The tests of package controllers have a real API server, but only one.
@@ -44,9 +42,9 @@ func TestOneSearchFindsAllAPIServersBehindAService(t *testing.T) {
 	now := time.Now()
 	for n := range byte(2 * apiServers) {
 		requests.Go(func() {
-			caller := readers.Identify(netip.AddrFrom4([4]byte{192, 0, 2, n}), g.cfg.Pods)
-			action, _ := g.decide(t.Context(), readers.Request{Caller: caller, ArrivedAt: now, ClaimsProxy: true}, 8080)
-			if isAPIServer := n < apiServers; (action == readers.Answer) != isAPIServer {
+			caller := identify(netip.AddrFrom4([4]byte{192, 0, 2, n}), g.cfg.Pods)
+			action, _ := g.decide(t.Context(), request{Caller: caller, ArrivedAt: now, ClaimsProxy: true}, 8080)
+			if isAPIServer := n < apiServers; (action == actionAnswer) != isAPIServer {
 				t.Errorf("address %d gets the action %d", n, action)
 			}
 		})

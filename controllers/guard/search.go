@@ -15,8 +15,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
-
-	"github.com/rollcall-dev/rollcall/controllers/readers"
 )
 
 // +kubebuilder:rbac:groups="",resources=pods/proxy,verbs=get
@@ -70,7 +68,7 @@ func newSearchClient(config *rest.Config) (*typedcorev1.CoreV1Client, error) {
 }
 
 // search finds the addresses from which the API servers reach a port of this pod.
-func (g *Guard) search(ctx context.Context, port int, size searchSize) (s readers.Search) {
+func (g *Guard) search(ctx context.Context, port int, size searchSize) (s search) {
 	ctx, cancel := context.WithTimeout(ctx, size.timeout)
 	defer cancel()
 	closed, open := context.WithTimeout(ctx, barrierTimeout)
@@ -87,7 +85,7 @@ func (g *Guard) search(ctx context.Context, port int, size searchSize) (s reader
 	slices.SortFunc(addresses, netip.Addr.Compare)
 	for _, address := range slices.Compact(addresses) {
 		if address.IsValid() {
-			s.Found = append(s.Found, readers.Identify(address, g.cfg.Pods))
+			s.Found = append(s.Found, identify(address, g.cfg.Pods))
 		}
 	}
 	s.IsPartial = size != fullSearch

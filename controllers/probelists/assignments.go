@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/assess"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
 // assignments holds what the list of each node should contain. It follows the judgements, and only works on
@@ -39,7 +39,7 @@ type assignedGroup struct {
 type assignedPod struct {
 	identity  podIdentity
 	observers []verdict.Observer
-	entry     probelist.Pod
+	entry     pods.ProbeTarget
 	lists     []string // the names of the lists that contain the pod
 }
 
@@ -124,13 +124,13 @@ func (a *assignments) assign(pod *cluster.Pod, presence string, observers []verd
 	if cached == nil || cached.UID != pod.UID {
 		return assigned
 	}
-	entry, isReachable := probelist.PodOf(cached, presence)
+	entry, isReachable := pods.ProbeTargetOf(cached, presence)
 	if !isReachable {
 		return assigned
 	}
 	for _, o := range observers {
 		if o.IsAgent() {
-			assigned.lists = append(assigned.lists, probelist.Name(o.Name))
+			assigned.lists = append(assigned.lists, pods.ProbeListName(o.Name))
 		}
 	}
 	entry.ObserverCount = len(assigned.lists)
@@ -163,14 +163,14 @@ func (a *assignments) replaceInLists(old, next *assignedPod) {
 func (a *assignments) names() []string { return slices.Collect(maps.Keys(a.lists)) }
 
 // list returns the pods of a list, sorted.
-func (a *assignments) list(name string) []probelist.Pod {
-	all := make([]probelist.Pod, 0, len(a.lists[name]))
+func (a *assignments) list(name string) []pods.ProbeTarget {
+	all := make([]pods.ProbeTarget, 0, len(a.lists[name]))
 	for pod, index := range a.lists[name] {
 		entry := pod.entry
 		entry.ObserverIndex = index
 		all = append(all, entry)
 	}
-	slices.SortFunc(all, func(a, b probelist.Pod) int {
+	slices.SortFunc(all, func(a, b pods.ProbeTarget) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return all

@@ -21,7 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/assess"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
@@ -102,18 +102,18 @@ func (f *fixture) decideIn(state verdict.ControllerState, groups ...*assess.Memb
 // lists describes the stored lists, by node. Each pod is "name uid ip index/count".
 func (f *fixture) lists() map[string]string {
 	f.t.Helper()
-	stored, err := f.api.CoreV1().ConfigMaps(f.namespace).List(f.t.Context(), metav1.ListOptions{LabelSelector: probelist.Label})
+	stored, err := f.api.CoreV1().ConfigMaps(f.namespace).List(f.t.Context(), metav1.ListOptions{LabelSelector: pods.ProbeListLabel})
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	all := map[string]string{}
 	for _, c := range stored.Items {
-		pods, _ := probelist.Decode(c.Data) // a damaged list has no pods
+		targets, _ := pods.DecodeProbeList(c.Data) // a damaged list has no pods
 		var lines []string
-		for _, p := range pods {
+		for _, p := range targets {
 			lines = append(lines, fmt.Sprintf("%s %s %s %d/%d", p.Name, p.UID, p.IP, p.ObserverIndex, p.ObserverCount))
 		}
-		all[strings.TrimPrefix(c.Name, probelist.Name(""))] = strings.Join(lines, ", ")
+		all[strings.TrimPrefix(c.Name, pods.ProbeListName(""))] = strings.Join(lines, ", ")
 	}
 	return all
 }

@@ -1,4 +1,4 @@
-// Package probelists publishes, for each node, the pods that its agent probes. Package probelist defines the
+// Package probelists publishes, for each node, the pods that its agent probes. Package pods defines the
 // format. The observers come from the core's latest judgement, so the core counts exactly the agents that probe.
 //
 // Only the leader writes, and only the lists that differ from what the API server has. Without a leader, the
@@ -20,7 +20,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/retry"
 	"github.com/rollcall-dev/rollcall/decision/assess"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -199,12 +199,12 @@ func (t *term) dueLists(now time.Time) []*pendingList {
 
 func (t *term) encode(l *pendingList) {
 	l.data, l.digest, l.isEncoded = "", digest{}, true
-	pods := t.wanted.list(l.name)
-	if len(pods) == 0 {
+	targets := t.wanted.list(l.name)
+	if len(targets) == 0 {
 		return
 	}
 	var omitted int
-	l.data, omitted = probelist.Encode(pods)
+	l.data, omitted = pods.EncodeProbeList(targets)
 	if omitted > 0 {
 		t.sizeWarning.Do(func() {
 			t.cfg.Logger.Warn("An agent has too many pods to probe, so some pods lack an observer. Add nodes to its zone", "configMap", l.name, "omitted", omitted)

@@ -19,7 +19,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
 // ownerName is the name of the chart's ConfigMap that owns the lists. Kubernetes deletes them together with it.
@@ -35,7 +35,7 @@ func digestOf(c *corev1.ConfigMap) digest {
 			owner = ref.UID
 		}
 	}
-	return sha256.Sum256([]byte(string(owner) + "\n" + c.Data[probelist.DataKey]))
+	return sha256.Sum256([]byte(string(owner) + "\n" + c.Data[pods.ProbeListKey]))
 }
 
 // storedLists reads and writes the lists in the API server.
@@ -54,7 +54,7 @@ type storedLists struct {
 func newStoredLists(api kubernetes.Interface, namespace string, onChange func()) (*storedLists, error) {
 	s := &storedLists{configMaps: api.CoreV1().ConfigMaps(namespace), digests: map[string]digest{}, changed: map[string]bool{}}
 	s.informer = coreinformers.NewFilteredConfigMapInformer(api, namespace, 0, nil, func(o *metav1.ListOptions) {
-		o.LabelSelector = probelist.Label + "=true"
+		o.LabelSelector = pods.ProbeListLabel + "=true"
 	})
 	record := func(o any, exists bool) {
 		name, err := cache.DeletionHandlingObjectToName(o)
@@ -134,8 +134,8 @@ func (s *storedLists) refreshOwner(ctx context.Context) (hasChanged bool, err er
 // configMap returns the object for an encoded list.
 func (s *storedLists) configMap(name, data string) *corev1.ConfigMap {
 	c := &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{probelist.Label: "true"}},
-		Data:       map[string]string{probelist.DataKey: data},
+		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{pods.ProbeListLabel: "true"}},
+		Data:       map[string]string{pods.ProbeListKey: data},
 	}
 	if s.owner != "" {
 		c.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "ConfigMap", Name: ownerName, UID: s.owner}}

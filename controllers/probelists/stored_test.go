@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -21,7 +21,7 @@ func TestDamagedListsAreRepaired(t *testing.T) {
 	f.start()
 	longName := strings.Repeat("node.", 50) + "abc"
 	f.decide(f.group("shop", testPod{"a", "a1", "10.0.0.1", []string{"n1", longName}}))
-	want := map[string]string{"n1": "a a1 10.0.0.1 0/2", probelist.Name(longName): "a a1 10.0.0.1 1/2"}
+	want := map[string]string{"n1": "a a1 10.0.0.1 0/2", pods.ProbeListName(longName): "a a1 10.0.0.1 1/2"}
 	f.waitForLists("the first lists", want)
 
 	configMaps := f.api.CoreV1().ConfigMaps(f.namespace)
@@ -30,12 +30,12 @@ func TestDamagedListsAreRepaired(t *testing.T) {
 		"a list without its label": `{"metadata": {"labels": null}}`,
 		"an immutable, empty list": `{"immutable": true, "data": null}`,
 	} {
-		if _, err := configMaps.Patch(t.Context(), probelist.Name("n1"), types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
+		if _, err := configMaps.Patch(t.Context(), pods.ProbeListName("n1"), types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		f.waitForLists(name+" is repaired", want)
 	}
-	if err := configMaps.Delete(t.Context(), probelist.Name("n1"), metav1.DeleteOptions{}); err != nil {
+	if err := configMaps.Delete(t.Context(), pods.ProbeListName("n1"), metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	f.waitForLists("a deleted list is recreated", want)

@@ -30,8 +30,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/derive"
 	"github.com/rollcall-dev/rollcall/controllers/execute"
-	"github.com/rollcall-dev/rollcall/controllers/readiness"
-	"github.com/rollcall-dev/rollcall/controllers/taint"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/effect"
 	"github.com/rollcall-dev/rollcall/decision/presence"
@@ -87,7 +85,7 @@ func inParallel(steps ...func() error) error {
 // restoreEndpoints puts back in service all pods that this installation has listed in the out-of-service
 // annotations of EndpointSlices.
 func restoreEndpoints(ctx context.Context, api client.Client, cfg Config) error {
-	all := readiness.Slices{API: api, Installation: cfg.Installation.Namespace}
+	all := execute.SliceWriter{API: api, Installation: cfg.Installation.Namespace}
 	annotated, err := all.Annotated(ctx)
 	if apierrors.IsForbidden(err) && !cfg.needsAllPermissions {
 		cfg.Logger.Warn("Endpoints may stay out of service until their Service changes, because the controller isn't allowed to list EndpointSlices", "error", err)
@@ -108,7 +106,7 @@ func releaseReadinessGates(ctx context.Context, api client.Client, cfg Config) e
 	if err := api.Delete(ctx, binding); client.IgnoreNotFound(err) != nil && !apierrors.IsForbidden(err) { // Helm may have deleted this permission already
 		return fmt.Errorf("deleting RoleBinding %s: %w", readinessGateRoleBinding, err)
 	}
-	return readiness.Release(ctx, api, cfg.Logger)
+	return execute.ReleasePods(ctx, api, cfg.Logger)
 }
 
 // forEachParallel calls do for all items in parallel, and returns all errors.
@@ -152,8 +150,8 @@ func removeNodeTaints(ctx context.Context, api client.Client, cfg Config) error 
 	})
 }
 
-func newNodeTainter(api client.Client, cfg Config) taint.Nodes {
-	return taint.Nodes{API: api, Live: api, Installation: cfg.Installation.Namespace}
+func newNodeTainter(api client.Client, cfg Config) execute.NodeWriter {
+	return execute.NodeWriter{API: api, Live: api, Installation: cfg.Installation.Namespace}
 }
 
 // listOwnedPresences returns the Presences of this installation. It returns none if the CRD is deleted.
@@ -221,7 +219,7 @@ func restorePods(ctx context.Context, api client.Client, p *v1alpha1.Presence) e
 		if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse {
 			return nil
 		}
-		if err := (readiness.Pods{API: api, Live: api}).Restore(ctx, p.Namespace+"/"+pod.Name); err != nil {
+		if err := (execute.PodWriter{API: api, Live: api}).Restore(ctx, p.Namespace+"/"+pod.Name); err != nil {
 			return fmt.Errorf("putting pod %s/%s back in service: %w", p.Namespace, pod.Name, err)
 		}
 		return nil

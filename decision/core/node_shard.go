@@ -5,7 +5,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/assess"
-	"github.com/rollcall-dev/rollcall/internal/nodeshard"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
 // minOutagesForShards is how many nodes must have failed before the Failovers of their pods go to fewer severers.
@@ -23,6 +23,6 @@ func setNodeShard(fo *v1alpha1.Failover, r *assess.Result) {
 		return
 	}
 	if pod, exists := r.Pod(server); exists && string(pod.UID) == fo.Spec.Incarnation && r.OutagesByNode[pod.Node].Cause != "" {
-		metav1.SetMetaDataLabel(&fo.ObjectMeta, nodeshard.Label, nodeshard.Of(pod.Node))
+		metav1.SetMetaDataLabel(&fo.ObjectMeta, pods.NodeShardLabel, pods.NodeShardOf(pod.Node))
 	}
 }

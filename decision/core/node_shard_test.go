@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/nodeshard"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
 func TestOnlyThePodsOfManyFailedNodesHaveFailoversWithAShard(t *testing.T) {
@@ -31,10 +31,10 @@ func TestOnlyThePodsOfManyFailedNodesHaveFailoversWithAShard(t *testing.T) {
 					ofNodes++
 				} else if fo.Namespace != fleetNamespace {
 					if ofPods++; tt.hasShard {
-						want = nodeshard.Of(z.pods[fo.Spec.Server].Spec.NodeName)
+						want = pods.NodeShardOf(z.pods[fo.Spec.Server].Spec.NodeName)
 					}
 				}
-				if got := fo.Labels[nodeshard.Label]; got != want {
+				if got := fo.Labels[pods.NodeShardLabel]; got != want {
 					t.Errorf("the Failover of %s has the shard %q, want %q", fo.Spec.Server, got, want)
 				}
 			}

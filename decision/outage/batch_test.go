@@ -19,10 +19,10 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/fake"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
-	"github.com/rollcall-dev/rollcall/severer/orders"
+	"github.com/rollcall-dev/rollcall/severer/sweep"
 )
 
-// sweptZone is a cluster in which some nodes have lost their power. Its severers use package orders.
+// sweptZone is a cluster in which some nodes have lost their power. Its severers use sweep.OrderBook.
 type sweptZone struct {
 	*testCluster
 	lost     []string
@@ -44,7 +44,7 @@ type sweptZone struct {
 type zoneSeverer struct {
 	zone    *sweptZone
 	node    string
-	book    *orders.Book
+	book    *sweep.OrderBook
 	reports map[string]wire.SweepReport
 }
 
@@ -107,7 +107,7 @@ func newSweptZone(t *testing.T, lost int) *sweptZone {
 			continue
 		}
 		s := &zoneSeverer{zone: z, node: node, reports: map[string]wire.SweepReport{node: {}}}
-		s.book, z.severers[node] = orders.NewBook(s), s
+		s.book, z.severers[node] = sweep.NewOrderBook(s), s
 		z.reportNode(node, wire.KernelObserverName(node), wire.Suspicion{State: wire.NodeSweepReportOnly})
 	}
 	z.deployApp("web", append([]string{"node-0"}, z.lost...)...)
@@ -246,7 +246,7 @@ func TestTheFailoversOfAZoneSayWhatTheyMayHaveMissed(t *testing.T) {
 }
 
 func TestCountsThatASevererOmitsAreNotCalledComplete(t *testing.T) {
-	z := newSweptZone(t, orders.MaxBatchedReports+1)
+	z := newSweptZone(t, sweep.MaxBatchedReports+1)
 	z.find = func(severer, _ string) (r wire.SweepReport) {
 		if severer == "node-1" {
 			r.ClosedConnections = 1
@@ -255,7 +255,7 @@ func TestCountsThatASevererOmitsAreNotCalledComplete(t *testing.T) {
 	}
 	z.runUntilOrdered()
 	z.run(6 * second)
-	if z.wantAll("Moved", "closed at least"); z.mostReports != orders.MaxBatchedReports {
+	if z.wantAll("Moved", "closed at least"); z.mostReports != sweep.MaxBatchedReports {
 		t.Errorf("The severer has had %d reports", z.mostReports)
 	}
 }

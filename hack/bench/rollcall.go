@@ -16,7 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
-	"github.com/rollcall-dev/rollcall/server/memtrim"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
@@ -71,6 +71,6 @@ func serveRollcall(ctx context.Context, p benchConfig, transport, listen, etcd s
 	if err != nil {
 		return err
 	}
-	go func() { _ = memtrim.Run(ctx, memtrim.Config{GCPercent: p.gcPercent}) }() // return unused memory, as `rollcall server` does
+	go func() { _ = load.TrimMemory(ctx, load.TrimConfig{GCPercent: p.gcPercent}) }() // return unused memory, as `rollcall server` does
 	return srv.Run(ctx)
 }

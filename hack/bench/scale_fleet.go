@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/controllers/defaults"
+	"github.com/rollcall-dev/rollcall/controllers"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -103,7 +103,7 @@ func (f *fakeFleet) connectAgents() {
 			a.name = wire.KernelObserverName(nodeName(a.nodeIndex))
 		}
 		for n := range a.sessions {
-			a.sessions[n].key = record.SessionKey{Namespace: rollcallNamespace, Presence: defaults.Nodes, Client: fmt.Sprintf("%s:%d", a.name, n)}
+			a.sessions[n].key = record.SessionKey{Namespace: rollcallNamespace, Presence: controllers.DefaultNodesPresence, Client: fmt.Sprintf("%s:%d", a.name, n)}
 		}
 		order := rand.Perm(len(f.servers))
 		a.connect(f.servers[order[0]], f.servers[order[1]])

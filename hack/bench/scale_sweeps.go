@@ -14,7 +14,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/wire"
-	"github.com/rollcall-dev/rollcall/severer/orders"
+	"github.com/rollcall-dev/rollcall/severer/sweep"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 	severersWithClients = 20
 )
 
-// fakeSweeps imitates the sweepers of all severers, with the product's package orders. They share one watch, and sweep
+// fakeSweeps imitates the sweepers of all severers, with the product's sweep.OrderBook. They share one watch, and sweep
 // in no time.
 type fakeSweeps struct {
 	groups []*severerGroup
@@ -44,7 +44,7 @@ type severerGroup struct {
 	hasClientsOf func(node string) bool
 
 	mu   sync.Mutex
-	book *orders.Book
+	book *sweep.OrderBook
 	// reports are those on failed nodes. version counts the changes of reports and batch.
 	reports map[string]wire.SweepReport
 	batch   wire.BatchReport
@@ -56,7 +56,7 @@ func newFakeSweeps(f *fakeFleet) *fakeSweeps {
 	count := max(1, f.nodes/severersWithClients)
 	for i := range count {
 		g := &severerGroup{reports: map[string]wire.SweepReport{}, hasClientsOf: func(node string) bool { return (i+nodeIndexOf(node))%count == 0 }}
-		g.book, s.groups = orders.NewBook(g), append(s.groups, g)
+		g.book, s.groups = sweep.NewOrderBook(g), append(s.groups, g)
 	}
 	for _, severer := range f.agents[f.nodes:] {
 		if g := s.groups[severer.nodeIndex%count]; !inFailedZone(severer.nodeIndex) {

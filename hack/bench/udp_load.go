@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -28,7 +27,7 @@ type udpLoad struct {
 }
 
 type udpClient struct {
-	codec               *datagram.ClientCipher
+	codec               *wire.ClientCipher
 	serverTimeAtGrant   uint64
 	keyGrantedAt        time.Time
 	heartbeatCounter    uint32
@@ -38,8 +37,8 @@ type udpClient struct {
 // newUDPLoad connects n clients, inFlight of them at a time, and closes their connections. It returns how
 // long that took.
 func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad, time.Duration, error) {
-	p := &udpLoad{fd: -1, clients: make([]udpClient, n), clientIndexBySlot: make(map[uint32]int32, n), buf: make([]byte, 2*datagram.Size)}
-	grants := make([]datagram.Grant, n)
+	p := &udpLoad{fd: -1, clients: make([]udpClient, n), clientIndexBySlot: make(map[uint32]int32, n), buf: make([]byte, 2*wire.DatagramSize)}
+	grants := make([]wire.DatagramGrant, n)
 	start := time.Now()
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(inFlight)
@@ -58,7 +57,7 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 	}
 	took := time.Since(start)
 	for i, g := range grants {
-		codec, err := datagram.NewClientCipher(g.Session, g.Key)
+		codec, err := wire.NewClientCipher(g.Session, g.Key)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -78,8 +77,8 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 
 // requestDatagramGrant connects a client, and closes the connection once the client has its key for
 // datagrams.
-func requestDatagramGrant(ctx context.Context, address string, i int) (datagram.Grant, error) {
-	var g datagram.Grant
+func requestDatagramGrant(ctx context.Context, address string, i int) (wire.DatagramGrant, error) {
+	var g wire.DatagramGrant
 	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // the benchmark has started this server on loopback
 	c, err := d.DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -107,7 +106,7 @@ func requestDatagramGrant(ctx context.Context, address string, i int) (datagram.
 	}
 	for _, u := range ack.Properties.User {
 		if u.Key == wire.PropUDPHeartbeats {
-			return datagram.ParseGrant(u.Value)
+			return wire.ParseDatagramGrant(u.Value)
 		}
 	}
 	return g, fmt.Errorf("client %d was given no key", i)
@@ -135,8 +134,8 @@ func (p *udpLoad) sendHeartbeats(rate int, d time.Duration) ([]time.Duration, er
 			}
 			c.heartbeatCounter++
 			c.heartbeatSentOffset = time.Since(start) + 1
-			c.codec.Seal(p.buf, datagram.Message{Kind: datagram.KindHeartbeat, RequestCounter: c.heartbeatCounter, ServerTimeMillis: c.serverTimeAtGrant + uint64(time.Since(c.keyGrantedAt).Milliseconds())})
-			if _, err := unix.Write(p.fd, p.buf[:datagram.Size]); err != nil && !errors.Is(err, unix.EAGAIN) {
+			c.codec.Seal(p.buf, wire.Datagram{Kind: wire.DatagramHeartbeat, RequestCounter: c.heartbeatCounter, ServerTimeMillis: c.serverTimeAtGrant + uint64(time.Since(c.keyGrantedAt).Milliseconds())})
+			if _, err := unix.Write(p.fd, p.buf[:wire.DatagramSize]); err != nil && !errors.Is(err, unix.EAGAIN) {
 				return nil, fmt.Errorf("send a beat: %w", err)
 			}
 		}
@@ -164,7 +163,7 @@ func (p *udpLoad) sendHeartbeats(rate int, d time.Duration) ([]time.Duration, er
 
 // handleResponse matches a datagram from the server to its heartbeat, and returns the latency.
 func (p *udpLoad) handleResponse(b []byte, now time.Duration) (took time.Duration, ok bool) {
-	if len(b) != datagram.Size {
+	if len(b) != wire.DatagramSize {
 		return 0, false
 	}
 	i, known := p.clientIndexBySlot[uint32(b[4])<<24|uint32(b[5])<<16|uint32(b[6])<<8|uint32(b[7])]
@@ -173,7 +172,7 @@ func (p *udpLoad) handleResponse(b []byte, now time.Duration) (took time.Duratio
 	}
 	c := &p.clients[i]
 	m, err := c.codec.Open(b)
-	if err != nil || m.Kind != datagram.KindOK || m.RequestCounter != c.heartbeatCounter || c.heartbeatSentOffset == 0 {
+	if err != nil || m.Kind != wire.DatagramOK || m.RequestCounter != c.heartbeatCounter || c.heartbeatSentOffset == 0 {
 		return 0, false
 	}
 	took = now - (c.heartbeatSentOffset - 1)

@@ -18,7 +18,7 @@ var solitaryPackages = []string{modulePrefix + "server", modulePrefix + "client"
 // longestPackages start early. Otherwise the last of them would run alone at the end.
 var longestPackages = []string{
 	"./test/chart", "./controllers", "./test/failstatic", "./server", "./test/fewnodes", "./hack/demo",
-	"./cmd/internal/etcdpods", "./test/clients", "./test/engines", "./test/history", "./test/page", "./test/versions",
+	"./cmd/rollcall", "./test/clients", "./test/engines", "./test/history", "./test/page", "./test/versions",
 	"./test/sim/heartbeats", "./test/sim/services",
 }
 

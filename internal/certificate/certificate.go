@@ -1,5 +1,6 @@
 // Package certificate reads TLS certificates from files, and reads them again when the files
-// change. So a renewed certificate needs no restart.
+// change. So a renewed certificate needs no restart. The package also creates the certificates of an installation, and
+// limits TLS handshakes.
 package certificate
 
 import (

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"net"
 	"runtime"
-
-	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
 )
 
 // handshakeLimiter limits the concurrent client handshakes of this process, because one program may have
 // thousands of clients.
-var handshakeLimiter = handshakelimit.New(runtime.GOMAXPROCS(0))
+var handshakeLimiter = NewHandshakeLimiter(runtime.GOMAXPROCS(0))
 
 // ClientHandshake starts TLS on a connection to address, with the settings from ClientConfigForAddress. It closes
 // the connection if that fails.

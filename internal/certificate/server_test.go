@@ -10,16 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/internal/pki"
 )
 
 // writeCertFiles creates an authority and a certificate, and returns the certificate's path. The authority's path ends in .ca
 // and the key's in .key.
-func writeCertFiles(t *testing.T, algorithm pki.KeyAlgorithm, names ...string) string {
+func writeCertFiles(t *testing.T, algorithm KeyAlgorithm, names ...string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "tls")
-	authority, err := pki.NewAuthority(fmt.Sprint("authority of ", names), algorithm, time.Now())
+	authority, err := NewAuthority(fmt.Sprint("authority of ", names), algorithm, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,9 +25,9 @@ func writeCertFiles(t *testing.T, algorithm pki.KeyAlgorithm, names ...string) s
 	return path
 }
 
-func issueCertFiles(t *testing.T, a *pki.Authority, path string, names ...string) {
+func issueCertFiles(t *testing.T, a *Authority, path string, names ...string) {
 	t.Helper()
-	pair, err := a.EnsureLeaf(pki.KeyPair{}, pki.LeafSpec{CommonName: names[0], AltNames: names}, time.Now())
+	pair, err := a.EnsureLeaf(KeyPair{}, LeafSpec{CommonName: names[0], AltNames: names}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,9 +85,9 @@ func servedCommonName(t *testing.T, address, name string) string {
 const internalServerName = "parts.rollcall-server.im.svc"
 
 func TestServerNameSelectsOwnOrPublicCertificate(t *testing.T) {
-	own := writeCertFiles(t, pki.ECDSA, "own", "*.rollcall-server.im.svc", "rollcall.im.svc", "localhost")
+	own := writeCertFiles(t, ECDSA, "own", "*.rollcall-server.im.svc", "rollcall.im.svc", "localhost")
 	// The certificate may also have the names of Services, so that clients in the cluster can use it.
-	public := writeCertFiles(t, pki.RSA, "public", "mqtt.example.com", "rollcall.im.svc", "*.rollcall-server.im.svc")
+	public := writeCertFiles(t, RSA, "public", "mqtt.example.com", "rollcall.im.svc", "*.rollcall-server.im.svc")
 	now := time.Now()
 	clock := func() time.Time { return now }
 	at := startTLSServer(t, ServerCerts{Primary: newTestReloader(t, own, own+".ca", clock), Public: newTestReloader(t, public, "", clock), InternalServerName: internalServerName}.TLSConfig(false))
@@ -110,7 +108,7 @@ func TestServerNameSelectsOwnOrPublicCertificate(t *testing.T) {
 	if err := os.WriteFile(public, []byte("half of a certi"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	authority, err := pki.NewAuthority("next", pki.ECDSA, now)
+	authority, err := NewAuthority("next", ECDSA, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +126,7 @@ func TestClientsThatSupportOnlyRSACanConnect(t *testing.T) {
 	if err != nil {
 		t.Skip("openssl is missing: run hack/test-packages as root")
 	}
-	own, rsa := writeCertFiles(t, pki.ECDSA, "own", "localhost"), writeCertFiles(t, pki.RSA, "rsa", "localhost")
+	own, rsa := writeCertFiles(t, ECDSA, "own", "localhost"), writeCertFiles(t, RSA, "rsa", "localhost")
 	ask := func(at, ca string, args ...string) string {
 		args = append([]string{"s_client", "-connect", at, "-servername", "localhost", "-verify_hostname", "localhost", "-CAfile", ca, "-verify_return_error"}, args...)
 		cmd := exec.CommandContext(t.Context(), openssl, args...)

@@ -4,8 +4,6 @@ import (
 	"crypto/tls"
 	"testing"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/internal/pki"
 )
 
 // singleSessionCache keeps the last TLS session for all servers.
@@ -34,14 +32,14 @@ func didResume(t *testing.T, address string, config *tls.Config) bool {
 }
 
 func TestTLSSessionsResumeOnAnotherServer(t *testing.T) {
-	path := writeCertFiles(t, pki.ECDSA, "own", "localhost")
+	path := writeCertFiles(t, ECDSA, "own", "localhost")
 	now := time.Now()
 	clock := func() time.Time { return now }
 	server := func(path string) string {
 		return startTLSServer(t, newTestReloader(t, path, path+".ca", clock).ServerConfig(false))
 	}
 	a, b := server(path), server(path)
-	other := writeCertFiles(t, pki.ECDSA, "other", "localhost")
+	other := writeCertFiles(t, ECDSA, "other", "localhost")
 	otherKeyServer := server(other)
 	own, _ := newTestReloader(t, path, "", nil).currentCerts()
 	config := func(change func(*tls.Config)) *tls.Config {
@@ -82,7 +80,7 @@ func TestTLSSessionsResumeOnAnotherServer(t *testing.T) {
 // An attacker who has stolen the private key can make tickets. The server must refuse a ticket
 // that contains a client certificate.
 func TestForgedTicketWithClientCertificateIsRefused(t *testing.T) {
-	path := writeCertFiles(t, pki.ECDSA, "own", "localhost")
+	path := writeCertFiles(t, ECDSA, "own", "localhost")
 	f := newTestReloader(t, path, path+".ca", nil)
 	own, _ := f.currentCerts()
 	forger := &tls.Config{Certificates: []tls.Certificate{*own}, ClientAuth: tls.RequestClientCert}

@@ -1,5 +1,6 @@
 // Package kube connects the agent and the severer to the Kubernetes API. Both cache the objects that they
-// need, and continue with the last known state while the API is down.
+// need, and continue with the last known state while the API is down. The package also has other requests to
+// Kubernetes that several parts need.
 package kube
 
 import (

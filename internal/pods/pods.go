@@ -1,5 +1,5 @@
-// Package pods reads addresses, ports and containers from pod objects. It doesn't call the
-// Kubernetes API.
+// Package pods reads addresses, ports and containers from pod objects. It also defines the lists of pods that
+// agents probe, and the shards of nodes. It doesn't call the Kubernetes API.
 package pods
 
 import (

@@ -1,5 +1,6 @@
 // Package report collects an observer's findings about servers and nodes, and decides which changes need
-// a new report. Each report contains all current findings. The package sends nothing.
+// a new report. Each report contains all current findings. The package sends nothing. It also notices when the
+// observer itself has stalled, which makes its findings unreliable.
 package report
 
 import (

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 // handshakePacer lets the sessions of a starved process connect one at a time. Parallel handshakes would share the
 // little CPU time, and all of them would time out.
 type handshakePacer struct {
-	pauseDetector   *pausedetector.Detector
+	pauseDetector   *report.StallDetector
 	lastHandshakeAt atomic.Pointer[time.Time]
 }
 

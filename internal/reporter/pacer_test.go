@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/agent/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 )
 
 func TestOnlyStarvedProcessPacesHandshakes(t *testing.T) {
-	p, now := handshakePacer{pauseDetector: &pausedetector.Detector{}}, time.Unix(1000, 0)
+	p, now := handshakePacer{pauseDetector: &report.StallDetector{}}, time.Unix(1000, 0)
 	for range 3 {
 		if p.mustWait(0, now) || !p.tryStartHandshake(now) {
 			t.Fatal("a healthy process has to wait")
@@ -31,7 +31,7 @@ func TestOnlyStarvedProcessPacesHandshakes(t *testing.T) {
 }
 
 func TestWaitForPacerDoesNotUseUpSearchForBestServer(t *testing.T) {
-	p, now := &handshakePacer{pauseDetector: &pausedetector.Detector{}}, time.Unix(1000, 0)
+	p, now := &handshakePacer{pauseDetector: &report.StallDetector{}}, time.Unix(1000, 0)
 	agenttest.Starve(p.pauseDetector, now.Add(time.Hour))
 	var first, second reportSession
 	if !first.mustWait(p, now) || !second.mustWait(p, now) {

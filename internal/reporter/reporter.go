@@ -16,7 +16,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -47,7 +46,7 @@ type Config struct {
 	// Endpoints returns the heartbeat servers that are known now. It must not block.
 	Endpoints func() []report.ServerEndpoint
 	// PauseDetector is shared by all loops of the process.
-	PauseDetector *pausedetector.Detector
+	PauseDetector *report.StallDetector
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer

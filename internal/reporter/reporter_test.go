@@ -15,7 +15,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rollcall-dev/rollcall/agent/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -48,7 +47,7 @@ func startReporter(t *testing.T, endpoints []report.ServerEndpoint, servers ...s
 		Node: "node-1", Zone: func() string { return "z1" }, BootTime: 7,
 		Presence: "rollcall-system/nodes", Servers: servers,
 		Collector: f.collector, Endpoints: func() []report.ServerEndpoint { return *f.endpoints.Load() },
-		PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -48,7 +48,7 @@ const (
 	// PropUnused (PUBACK of a probe's heartbeat) is "1" while the server has had no clients but Rollcall's own.
 	PropUnused = "rollcall-unused"
 	// PropUDPHeartbeats (CONNECT, CONNACK) negotiates heartbeats over UDP. The client requests them with the
-	// value "1". The server answers with the UDP address and key (see datagram.ParseGrant), but only over
+	// value "1". The server answers with the UDP address and key (see ParseDatagramGrant), but only over
 	// TLS.
 	PropUDPHeartbeats = "rollcall-udp"
 	// PropHeartbeatKey (CONNACK) is a key of HeartbeatKeySize bytes (base64url, unpadded) for this connection.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/controllers/owners"
 	"github.com/rollcall-dev/rollcall/internal/adoption"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // Adopter adopts Services in the namespace of its client.
@@ -33,12 +33,12 @@ type Adopter struct {
 	Stdin                                io.Reader
 	Stdout, Stderr                       io.Writer
 
-	ownerSelectorReader *owners.Reader
+	ownerSelectorReader *kube.WorkloadReader
 }
 
 // Run prints the changes that a Service needs, and makes them after the user has confirmed.
 func (a *Adopter) Run(ctx context.Context, name string) (err error) {
-	if a.ownerSelectorReader, err = owners.NewReader(a.RESTConfig); err != nil {
+	if a.ownerSelectorReader, err = kube.NewWorkloadReader(a.RESTConfig); err != nil {
 		return err
 	}
 	if a.PatchFormat != "" {
@@ -66,7 +66,7 @@ func (a *Adopter) Run(ctx context.Context, name string) (err error) {
 	}
 	for i, s := range plan.Steps {
 		if err := a.applyAdoptionStep(ctx, name, s); err != nil {
-			return exit.Failuref("%w. %s", err, failedAdoptionHint(plan, i, a.Undo))
+			return output.Failuref("%w. %s", err, failedAdoptionHint(plan, i, a.Undo))
 		}
 	}
 	if a.ReplaceLivenessProbe && !a.Undo {
@@ -93,7 +93,7 @@ func (a *Adopter) planAdoption(ctx context.Context, name string) (adoption.Plan,
 	}
 	plan, err := adoption.NewPlan(state, a.Options)
 	if err != nil {
-		return adoption.Plan{}, exit.Failuref("%w", err)
+		return adoption.Plan{}, output.Failuref("%w", err)
 	}
 	return plan, nil
 }
@@ -110,13 +110,13 @@ func (a *Adopter) confirmChanges(ctx context.Context) error {
 	}()
 	select {
 	case <-ctx.Done():
-		return exit.Failuref("interrupted, nothing was changed")
+		return output.Failuref("interrupted, nothing was changed")
 	case line := <-answered:
 		switch strings.ToLower(strings.TrimSpace(line)) {
 		case "y", "yes":
 			return nil
 		}
-		return exit.Failuref("nothing was changed. Answer y, or add --yes")
+		return output.Failuref("nothing was changed. Answer y, or add --yes")
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/adoption"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // applyAdoptionStep applies the changes of one step of an adoption plan, and waits until Kubernetes has
@@ -29,7 +29,7 @@ func (a *Adopter) applyAdoptionStep(ctx context.Context, name string, s adoption
 			return err
 		}
 		if err := remaining.CheckPrerequisites(); err != nil {
-			return exit.Failuref("service/%s was not changed, because it would lose pods: %w", name, err)
+			return output.Failuref("service/%s was not changed, because it would lose pods: %w", name, err)
 		}
 	}
 	generations := make([]int64, len(s.Changes))
@@ -65,7 +65,7 @@ func (a *Adopter) ApplyObjectChange(ctx context.Context, change adoption.ObjectC
 		}
 		patch, err := change.MergePatch(current)
 		if err != nil {
-			return exit.Failuref("%w", err)
+			return output.Failuref("%w", err)
 		}
 		patched = patch != nil
 		if patched {
@@ -74,7 +74,7 @@ func (a *Adopter) ApplyObjectChange(ctx context.Context, change adoption.ObjectC
 		generation = current.GetGeneration()
 		return err
 	})
-	var cmdErr exit.Failure
+	var cmdErr output.Failure
 	switch {
 	case err == nil && patched:
 		fmt.Fprintf(a.Stdout, "%s changed\n", change.Object)
@@ -84,7 +84,7 @@ func (a *Adopter) ApplyObjectChange(ctx context.Context, change adoption.ObjectC
 	case apierrors.IsNotFound(err) && change.Object.Kind.Kind == "Pod":
 		return 0, nil
 	case cluster.IsObjectNotFound(err):
-		return 0, exit.Failuref("%s was deleted in the meantime", change.Object)
+		return 0, output.Failuref("%s was deleted in the meantime", change.Object)
 	case errors.As(err, &cmdErr):
 		return 0, cmdErr
 	default:
@@ -99,7 +99,7 @@ func (a *Adopter) waitForChangePropagation(ctx context.Context) error {
 	defer t.Stop()
 	select {
 	case <-ctx.Done():
-		return exit.Failuref("interrupted")
+		return output.Failuref("interrupted")
 	case <-t.C:
 		return nil
 	}
@@ -129,12 +129,12 @@ func (a *Adopter) waitForCondition(ctx context.Context, ref adoption.ObjectRef, 
 		}
 		select {
 		case <-ctx.Done():
-			return exit.Failuref("interrupted")
+			return output.Failuref("interrupted")
 		case <-waitCtx.Done():
 			if condition == adoption.WaitRolledOut {
-				return exit.Failuref("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", ref, a.WorkloadWaitTimeout, a.Namespace)
+				return output.Failuref("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", ref, a.WorkloadWaitTimeout, a.Namespace)
 			}
-			return exit.Failuref("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", ref, a.WorkloadWaitTimeout)
+			return output.Failuref("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", ref, a.WorkloadWaitTimeout)
 		case <-tick.C:
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/internal/adoption"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
@@ -20,7 +19,7 @@ func (a *Adopter) printManifestPatches(ctx context.Context, name string) error {
 	}
 	patches, notes, err := adoption.ManifestPatches(state, a.Options)
 	if err != nil {
-		return exit.Failuref("%w", err)
+		return output.Failuref("%w", err)
 	}
 	for _, n := range notes {
 		fmt.Fprintln(a.Stderr, "note: "+n)
@@ -57,7 +56,7 @@ func patchToYAML(m adoption.ManifestPatch, namespace string) (string, error) {
 	}
 	raw, err := yaml.Marshal(object)
 	if err != nil {
-		return "", exit.Failure{Err: err}
+		return "", output.Failure{Err: err}
 	}
 	return string(raw), nil
 }

@@ -16,11 +16,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/controllers/owners"
 	"github.com/rollcall-dev/rollcall/internal/adoption"
+	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
-	"github.com/rollcall-dev/rollcall/plugin/status"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // readState reads a Service, its pods and their workloads. It lists only the kinds of workloads
@@ -29,7 +28,7 @@ func (a *Adopter) readState(ctx context.Context, name string) (adoption.State, e
 	var s adoption.State
 	err := a.Get(ctx, client.ObjectKey{Namespace: a.Namespace, Name: name}, &s.Service)
 	if cluster.IsObjectNotFound(err) {
-		return s, exit.Failuref("there is no Service %s in namespace %s. Choose the namespace with -n, or list its Services: kubectl get services -n %s", name, a.Namespace, a.Namespace)
+		return s, output.Failuref("there is no Service %s in namespace %s. Choose the namespace with -n, or list its Services: kubectl get services -n %s", name, a.Namespace, a.Namespace)
 	} else if err != nil {
 		return s, a.WrapAPIError("reading service/"+name, err)
 	}
@@ -58,7 +57,7 @@ func (a *Adopter) readState(ctx context.Context, name string) (adoption.State, e
 	if apierrors.IsNotFound(err) && !cluster.IsObjectNotFound(err) {
 		return s, nil // the Presence CRD is missing: Rollcall may be installed later
 	}
-	s.Presences = status.ServerPresences(&presences)
+	s.Presences = cluster.ServerPresences(&presences)
 	return s, a.WrapAPIError("listing the Presences in namespace "+a.Namespace, err)
 }
 
@@ -127,7 +126,7 @@ func (a *Adopter) readOtherOwnersAndPolicies(ctx context.Context, s *adoption.St
 		selector, _, err := a.ownerSelectorReader.Selector(ctx, a.Namespace, *owner)
 		b := adoption.WorkloadSelector{Selector: selector}
 		if err != nil {
-			b.ReadError = owners.DescribeError(*owner, err)
+			b.ReadError = kube.DescribeError(*owner, err)
 		}
 		s.OtherWorkloadSelectors[owner.UID] = b
 	}

@@ -1,5 +1,5 @@
 // Package cluster is the plugin's client for the Kubernetes API and for Rollcall's controllers and severers. Its
-// errors tell the user what to do.
+// errors tell the user what to do. The package also interprets the status of Presences and Failovers.
 package cluster
 
 import (
@@ -28,7 +28,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/adoption"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // defaultRequestTimeout applies if --request-timeout isn't set.
@@ -145,7 +145,7 @@ func (c *Client) ListAllNamespaces(ctx context.Context, kindName string, into cl
 		return c.WrapAPIError("listing the "+kindName+" of all namespaces", err)
 	}
 	if c.ListInNamespace(ctx, kindName, c.Namespace, into) == nil {
-		return exit.Failuref("you see only the %s of namespace %s. You need the permission to list them in all namespaces (%w)", kindName, c.Namespace, err)
+		return output.Failuref("you see only the %s of namespace %s. You need the permission to list them in all namespaces (%w)", kindName, c.Namespace, err)
 	}
 	return c.WrapAPIError("listing the "+kindName, err)
 }

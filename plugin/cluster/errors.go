@@ -12,7 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // WrapAPIError wraps an error from the Kubernetes API with an explanation and advice for the user. It has no
@@ -24,21 +24,21 @@ func (c *Client) WrapAPIError(operation string, err error) error {
 	case err == nil:
 		return nil
 	case apierrors.IsForbidden(err):
-		return exit.Failuref("%s is not allowed: ask an administrator of the cluster for this permission (%w)", operation, err)
+		return output.Failuref("%s is not allowed: ask an administrator of the cluster for this permission (%w)", operation, err)
 	case apierrors.IsUnauthorized(err):
-		return exit.Failuref("%s: the Kubernetes API at %s rejects your credentials. Log in to the cluster again", operation, c.apiServerHost)
+		return output.Failuref("%s: the Kubernetes API at %s rejects your credentials. Log in to the cluster again", operation, c.apiServerHost)
 	case apierrors.IsNotFound(err) && !IsObjectNotFound(err):
-		return exit.Failuref("%s: the cluster at %s has no such resource. Choose the cluster with --context, or install Rollcall's CRDs", operation, c.apiServerHost)
+		return output.Failuref("%s: the cluster at %s has no such resource. Choose the cluster with --context, or install Rollcall's CRDs", operation, c.apiServerHost)
 	case errors.Is(err, context.Canceled):
-		return exit.Failuref("%s: interrupted", operation)
+		return output.Failuref("%s: interrupted", operation)
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return exit.Failuref("%s: the certificate of the Kubernetes API at %s isn't trusted. Check certificate-authority and server in your kubeconfig (%w)", operation, c.apiServerHost, UnwrapURLError(err))
+		return output.Failuref("%s: the certificate of the Kubernetes API at %s isn't trusted. Check certificate-authority and server in your kubeconfig (%w)", operation, c.apiServerHost, UnwrapURLError(err))
 	case strings.Contains(err.Error(), "getting credentials: "): // client-go has no error type for this case
-		return exit.Failuref("%s: your kubeconfig's credential plugin failed. Log in to the cluster again, or choose another with --context (%w)", operation, UnwrapURLError(err))
+		return output.Failuref("%s: your kubeconfig's credential plugin failed. Log in to the cluster again, or choose another with --context (%w)", operation, UnwrapURLError(err))
 	case errors.As(err, &transport), errors.As(err, &network), errors.Is(err, context.DeadlineExceeded):
-		return UnreachableError{exit.Failuref("%s: can't reach the Kubernetes API at %s. Check the connection, or choose another cluster with --context (%w)", operation, c.apiServerHost, UnwrapURLError(err))}
+		return UnreachableError{output.Failuref("%s: can't reach the Kubernetes API at %s. Check the connection, or choose another cluster with --context (%w)", operation, c.apiServerHost, UnwrapURLError(err))}
 	default:
-		return exit.Failuref("%s: %w", operation, err)
+		return output.Failuref("%s: %w", operation, err)
 	}
 }
 

@@ -20,7 +20,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/rollcall-dev/rollcall/controllers/recording"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
@@ -56,12 +55,12 @@ func (in Installation) DownloadRecording(ctx context.Context, c *Client, o Downl
 		body, err = c.streamRecordingViaProxy(ctx, in.Namespace, origin.Controller, query)
 	}
 	if err != nil {
-		return nil, nil, exit.Failuref("controller %s doesn't send its recording: %w", origin.Controller, UnwrapURLError(err))
+		return nil, nil, output.Failuref("controller %s doesn't send its recording: %w", origin.Controller, UnwrapURLError(err))
 	}
 	lines, err := decompressRecording(body)
 	if err != nil {
 		body.Close()
-		return nil, nil, exit.Failuref("controller %s doesn't send its recording: %w", origin.Controller, err)
+		return nil, nil, output.Failuref("controller %s doesn't send its recording: %w", origin.Controller, err)
 	}
 	return lines, origin, nil
 }
@@ -164,7 +163,7 @@ func (r *RecordingSource) DownloadSummary(o DownloadOptions) string {
 func (in Installation) findRecordingController(ctx context.Context, c *Client, name string) (*RecordingSource, error) {
 	answers, err := in.QueryControllers(ctx, c, recording.StatePath, nil)
 	if err != nil {
-		return nil, exit.Failuref("no controller has a recording for you: %w", err)
+		return nil, output.Failuref("no controller has a recording for you: %w", err)
 	}
 	var best *recording.State
 	var longest recording.State
@@ -186,10 +185,10 @@ func (in Installation) findRecordingController(ctx context.Context, c *Client, n
 	}
 	switch {
 	case len(names) == 0:
-		return nil, exit.Failuref("the controller's answer is unreadable. Use the plugin of the same version as Rollcall")
+		return nil, output.Failuref("the controller's answer is unreadable. Use the plugin of the same version as Rollcall")
 	case best == nil:
 		slices.Sort(names)
-		return nil, exit.Failuref("no controller %s has answered. Set --replica to one of: %s", output.SingleLine(name), strings.Join(names, ", "))
+		return nil, output.Failuref("no controller %s has answered. Set --replica to one of: %s", output.SingleLine(name), strings.Join(names, ", "))
 	}
 	return &RecordingSource{*best, longest}, nil
 }

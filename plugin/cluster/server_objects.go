@@ -14,15 +14,14 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
-	"github.com/rollcall-dev/rollcall/plugin/status"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // ServerObjects are the Kubernetes objects that concern one server.
 type ServerObjects struct {
 	client.ObjectKey
 	Pod       *corev1.Pod         // nil if the pod doesn't exist
-	Presences []v1alpha1.Presence // the result of status.ServerPresences for the namespace
+	Presences []v1alpha1.Presence // the result of ServerPresences for the namespace
 	Failovers []v1alpha1.Failover // the server's Failovers, the newest first
 	// RemovedFromServices are the Services that Rollcall has taken the pod out of.
 	RemovedFromServices []string
@@ -34,7 +33,7 @@ func (c *Client) ReadServerObjects(ctx context.Context, key client.ObjectKey) (*
 	if err := c.ListInNamespace(ctx, "Presences", key.Namespace, &presences); err != nil {
 		return nil, err
 	}
-	s := &ServerObjects{ObjectKey: key, Pod: &corev1.Pod{}, Presences: status.ServerPresences(&presences)}
+	s := &ServerObjects{ObjectKey: key, Pod: &corev1.Pod{}, Presences: ServerPresences(&presences)}
 	if err := c.Get(ctx, key, s.Pod); apierrors.IsNotFound(err) {
 		s.Pod = nil
 	} else if err != nil {
@@ -93,9 +92,9 @@ func (c *Client) ListServerEvents(ctx context.Context, key client.ObjectKey) []c
 // UnknownServerError returns the error for a server that doesn't exist, or that no Presence selects.
 func (c *Client) UnknownServerError(ctx context.Context, s *ServerObjects) error {
 	if s.Pod != nil {
-		return exit.Failuref("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.suggestServers(ctx, s))
+		return output.Failuref("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.suggestServers(ctx, s))
 	}
-	return exit.Failuref("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.suggestServers(ctx, s))
+	return output.Failuref("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.suggestServers(ctx, s))
 }
 
 // suggestServers returns a sentence that lists the servers in the namespace, for the error about an unknown
@@ -136,7 +135,7 @@ func ActiveDrainFailover(s *ServerObjects) *v1alpha1.Failover {
 	}
 	for i := range failovers {
 		fo := &failovers[i]
-		if fo.Spec.Reason == v1alpha1.FailoverDrain && fo.Spec.Count == nil && !status.IsFailoverInProgress(fo) && status.FailoverState(fo) != v1alpha1.ReasonCancelled &&
+		if fo.Spec.Reason == v1alpha1.FailoverDrain && fo.Spec.Count == nil && !IsFailoverInProgress(fo) && FailoverState(fo) != v1alpha1.ReasonCancelled &&
 			fo.CreationTimestamp.After(pod.CreationTimestamp.Time) {
 			return fo
 		}

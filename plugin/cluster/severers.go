@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
-	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 const (
@@ -33,7 +33,7 @@ type Severer struct{ Namespace, Node string }
 
 // FetchTraffic asks a severer, through the API server and a controller, for the current requests of its node's pods.
 // Its errors name neither node nor pod, so that callers can print a cause once for all nodes.
-func (c *Client) FetchTraffic(ctx context.Context, s Severer) (*traffic.Report, error) {
+func (c *Client) FetchTraffic(ctx context.Context, s Severer) (*wire.TrafficReport, error) {
 	ctx, cancel := context.WithTimeout(ctx, severerQueryTimeout)
 	defer cancel()
 	pod, err := c.findSevererPod(ctx, s)
@@ -45,12 +45,12 @@ func (c *Client) FetchTraffic(ctx context.Context, s Severer) (*traffic.Report, 
 		return nil, err
 	}
 	raw, err := firstAnswer(controllers, func(controller controllerPod) ([]byte, error) {
-		return c.relayThrough(ctx, controller, traffic.RelayPath(pod.Name))
+		return c.relayThrough(ctx, controller, wire.TrafficRelayPath(pod.Name))
 	})
 	if err != nil {
 		return nil, err
 	}
-	var report traffic.Report
+	var report wire.TrafficReport
 	if err := json.Unmarshal(raw, &report); err != nil {
 		return nil, errors.New("the severer's answer is unreadable. Use the plugin of the same version as Rollcall")
 	}

@@ -13,8 +13,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
-	"github.com/rollcall-dev/rollcall/plugin/status"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // Check returns the Presence of a server. It returns an error if the server can't be drained.
@@ -31,7 +30,7 @@ func Check(ctx context.Context, c *cluster.Client, key client.ObjectKey, presenc
 		reason = drainBlockedReason(owner, s)
 	}
 	if reason != "" {
-		return nil, exit.Failuref("can't drain pod %s: %s", key.Name, reason)
+		return nil, output.Failuref("can't drain pod %s: %s", key.Name, reason)
 	}
 	return owner, nil
 }
@@ -39,13 +38,13 @@ func Check(ctx context.Context, c *cluster.Client, key client.ObjectKey, presenc
 // choosePresence returns the Presence that manages a pod. If there is none, or if name is set and differs
 // from that Presence's name, it returns an explanation instead.
 func choosePresence(presences []v1alpha1.Presence, pod *corev1.Pod, name string) (presence *v1alpha1.Presence, reason string) {
-	presence = status.PresenceForPod(presences, pod)
+	presence = cluster.PresenceForPod(presences, pod)
 	if name != "" && (presence == nil || presence.Name != name) {
 		i := slices.IndexFunc(presences, func(p v1alpha1.Presence) bool { return p.Name == name })
 		switch {
 		case i < 0:
 			return nil, fmt.Sprintf("namespace %s has no Presence %s of servers. Leave out --presence, or list them: kubectl get presences -n %s", pod.Namespace, name, pod.Namespace)
-		case !status.SelectsPod(&presences[i], pod):
+		case !cluster.SelectsPod(&presences[i], pod):
 			return nil, fmt.Sprintf("Presence %s doesn't select it. Leave out --presence, or change spec.servers.selector", name)
 		}
 		return nil, fmt.Sprintf("the older Presence %s selects it too, and only that one applies. Leave out --presence", presence.Name)
@@ -67,14 +66,14 @@ func drainBlockedReason(presence *v1alpha1.Presence, s *cluster.ServerObjects) s
 		return "it has ended and has no clients"
 	}
 	for i := range failovers {
-		if fo := &failovers[i]; fo.Spec.Count == nil && status.IsFailoverInProgress(fo) {
+		if fo := &failovers[i]; fo.Spec.Count == nil && cluster.IsFailoverInProgress(fo) {
 			return fmt.Sprintf("Failover %s is already moving its clients. To follow it: kubectl get failover %s -n %s -w", fo.Name, fo.Name, fo.Namespace)
 		}
 	}
 	if fo := cluster.ActiveDrainFailover(s); fo != nil {
-		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, status.UndrainCommand(fo))
+		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, cluster.UndrainCommand(fo))
 	}
-	if c := status.BlockingDivertCondition(presence, pod); c != nil {
+	if c := cluster.BlockingDivertCondition(presence, pod); c != nil {
 		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, c.Message)
 	}
 	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {

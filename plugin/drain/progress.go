@@ -14,9 +14,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // ProgressPrinter prints the progress of a Failover, and skips repeated lines.
@@ -51,7 +49,7 @@ func (v *ProgressPrinter) Follow(ctx context.Context, c *cluster.Client, fo *v1a
 		}
 		select {
 		case <-ctx.Done():
-			return exit.Failuref("interrupted. The drain continues. To cancel it: %s", status.UndrainCommand(fo))
+			return output.Failuref("interrupted. The drain continues. To cancel it: %s", cluster.UndrainCommand(fo))
 		case <-tick.C:
 		}
 		var current v1alpha1.Failover
@@ -61,7 +59,7 @@ func (v *ProgressPrinter) Follow(ctx context.Context, c *cluster.Client, fo *v1a
 			fo = &current
 			v.printAPIRecoveredNote()
 		case err == nil || apierrors.IsNotFound(err):
-			return exit.Failuref("Failover %s was deleted. This cancels the drain and puts the server back in service", key.Name)
+			return output.Failuref("Failover %s was deleted. This cancels the drain and puts the server back in service", key.Name)
 		case ctx.Err() == nil:
 			v.printAPIUnavailableNote(c.WrapAPIError("reading Failover "+key.Name, err))
 		}
@@ -70,7 +68,7 @@ func (v *ProgressPrinter) Follow(ctx context.Context, c *cluster.Client, fo *v1a
 
 // printProgress prints a line if the Failover has changed. It returns true when the Failover has ended.
 func (v *ProgressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err error) {
-	row := status.FailoverRow(fo, v.Now())[2:7]
+	row := cluster.FailoverRow(fo, v.Now())[2:7]
 	if row[4] == "" {
 		row[4] = "Waiting"
 	}
@@ -83,19 +81,19 @@ func (v *ProgressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err e
 		}
 	}
 	// Most drains end before the second measurement, and the command doesn't wait for it.
-	if impact := fo.Status.Impact; !status.IsFailoverInProgress(fo) && impact != nil && impact.After != nil {
-		fmt.Fprintln(v.Stdout, strings.Join(status.DescribeImpact(fo, v.Now()), "\n"))
+	if impact := fo.Status.Impact; !cluster.IsFailoverInProgress(fo) && impact != nil && impact.After != nil {
+		fmt.Fprintln(v.Stdout, strings.Join(cluster.DescribeImpact(fo, v.Now()), "\n"))
 	}
 	switch {
-	case !status.IsFailoverInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
+	case !cluster.IsFailoverInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
 		fmt.Fprintln(v.Stdout, output.Sentence(processing.Message))
 		return true, nil
-	case status.FailoverState(fo) == v1alpha1.ReasonNotCounted:
-		return true, exit.Failuref("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message)
-	case !status.IsFailoverInProgress(fo) && processing.Reason == v1alpha1.ReasonCancelled:
-		return true, exit.Failuref("the drain was cancelled: %s", processing.Message)
-	case !status.IsFailoverInProgress(fo):
-		return true, exit.Failuref("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message)
+	case cluster.FailoverState(fo) == v1alpha1.ReasonNotCounted:
+		return true, output.Failuref("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message)
+	case !cluster.IsFailoverInProgress(fo) && processing.Reason == v1alpha1.ReasonCancelled:
+		return true, output.Failuref("the drain was cancelled: %s", processing.Message)
+	case !cluster.IsFailoverInProgress(fo):
+		return true, output.Failuref("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message)
 	case processing == nil && v.Now().Sub(v.lastRowChangeAt) >= v.NoProgressHintDelay:
 		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.SystemNamespace))
 	}

@@ -9,9 +9,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/plugintest"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // timedStatus is the status of a Failover at a certain time after the start.
@@ -71,12 +71,12 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 				now = plugintest.Now.Add(s.elapsed)
 				fo := plugintest.NewFailover("server-2-x7k4q", v1alpha1.FailoverDrain, plugintest.Now, s.status)
 				done, err := v.printProgress(&fo)
-				if last := !status.IsFailoverInProgress(&fo); done != last {
+				if last := !cluster.IsFailoverInProgress(&fo); done != last {
 					t.Errorf("done %v after %v", done, s.elapsed)
 				}
 				failed = err
 			}
-			if tt.fails != errors.As(failed, new(exit.Failure)) {
+			if tt.fails != errors.As(failed, new(output.Failure)) {
 				t.Errorf("ended with %v", failed)
 			}
 			if failed != nil {

@@ -15,8 +15,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/cli-runtime/pkg/printers"
 	"sigs.k8s.io/yaml"
-
-	"github.com/rollcall-dev/rollcall/plugin/exit"
 )
 
 // Print writes v as JSON if format is "json", and otherwise as YAML.
@@ -34,7 +32,7 @@ func Print(w io.Writer, format string, v any) error {
 		_, err = w.Write(raw)
 	}
 	if err != nil {
-		return exit.Failure{Err: err}
+		return Failure{Err: err}
 	}
 	return nil
 }

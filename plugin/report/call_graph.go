@@ -9,7 +9,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // Party is a pod in trouble, or something that such a pod waits for. Its fields are empty as far as they are unknown.
@@ -50,10 +49,10 @@ func newCallGraph(s *cluster.Statuses) *callGraph {
 	g := &callGraph{Statuses: s, byPresence: map[client.ObjectKey][]*node{}, unlisted: map[Party]*node{}}
 	for i := range s.Presences {
 		p := &s.Presences[i]
-		if !status.IsPresenceAccepted(p) || p.Spec.Servers == nil {
+		if !cluster.IsPresenceAccepted(p) || p.Spec.Servers == nil {
 			continue
 		}
-		for _, t := range status.TroubledPods(p, s.Failovers) {
+		for _, t := range cluster.TroubledPods(p, s.Failovers) {
 			g.pods = append(g.pods, &node{Party: Party{Namespace: p.Namespace, Presence: p.Name, Service: p.Spec.Servers.Service, Pod: t.Name}, presence: p, trouble: &t})
 		}
 	}
@@ -79,12 +78,12 @@ func (g *callGraph) findCallee(n *node) *node {
 	if w := n.trouble.WaitsFor; w != nil {
 		return g.resolve(w)
 	}
-	dependency := status.AwaitedDependency(n.presence, n.trouble)
+	dependency := cluster.AwaitedDependency(n.presence, n.trouble)
 	if dependency == "" {
 		return nil
 	}
 	for _, other := range g.pods {
-		if other.presence != n.presence && severityRank(other.trouble.Symptom) <= severityRank(status.SymptomOverloaded) &&
+		if other.presence != n.presence && severityRank(other.trouble.Symptom) <= severityRank(cluster.SymptomOverloaded) &&
 			strings.HasPrefix(dependency, other.Service+"."+other.Namespace+":") {
 			return other
 		}
@@ -128,7 +127,7 @@ func (g *callGraph) findPod(p *v1alpha1.Presence, pod string) *node {
 func (n *node) answersAgain() bool {
 	for _, h := range slices.Backward(n.presence.Status.Hangs) {
 		if h.Server == n.Pod {
-			isHang := n.trouble.Symptom == v1alpha1.SymptomHangs || n.trouble.Symptom == status.SymptomOverloaded
+			isHang := n.trouble.Symptom == v1alpha1.SymptomHangs || n.trouble.Symptom == cluster.SymptomOverloaded
 			return isHang && h.EndedAt != nil && h.EndedAt.After(n.trouble.Since.Time)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // containedAfter is how old a fault must be to count as handled, if its pod is out of service and no pod waits for it.
@@ -69,9 +68,9 @@ func diagnose(s *cluster.Statuses, namespace string, warnings []string, now time
 		return r
 	}
 	r.Summary = r.summarizeWithoutFaults(s.Presences)
-	if fo := status.NewestFailover(s.Failovers, func(fo *v1alpha1.Failover) bool { return r.covers(fo.Namespace) && !status.OnlyEvensLoad(fo) }); fo != nil {
+	if fo := cluster.NewestFailover(s.Failovers, func(fo *v1alpha1.Failover) bool { return r.covers(fo.Namespace) && !cluster.OnlyEvensLoad(fo) }); fo != nil {
 		r.LastFailover = fmt.Sprintf("The last Failover was %s, %s ago, for %s (%s). Its state is %s.", r.nameOf(fo.Namespace, fo.Name),
-			output.Age(fo.CreationTimestamp.Time, now), fo.Spec.Server, fo.Spec.Reason, cmp.Or(status.FailoverState(fo), v1alpha1.ReasonPending))
+			output.Age(fo.CreationTimestamp.Time, now), fo.Spec.Server, fo.Spec.Reason, cmp.Or(cluster.FailoverState(fo), v1alpha1.ReasonPending))
 	}
 	return r
 }
@@ -97,7 +96,7 @@ func (f *Fault) rank(now time.Time) []int {
 		harm = 4
 	case len(f.Callers) > 0:
 		harm = 0
-	case c.Symptom == status.SymptomSuspect:
+	case c.Symptom == cluster.SymptomSuspect:
 		harm = 3
 	case c.OutOfService && now.Sub(c.Since) >= containedAfter:
 		harm = 2
@@ -116,7 +115,7 @@ func (r *Diagnosis) summarizeWithoutFaults(presences []v1alpha1.Presence) string
 	}
 	pods, watching := 0, 0
 	for i := range presences {
-		if p := &presences[i]; r.covers(p.Namespace) && p.Spec.Servers != nil && status.IsPresenceAccepted(p) && p.Status.Counts.Members > 0 {
+		if p := &presences[i]; r.covers(p.Namespace) && p.Spec.Servers != nil && cluster.IsPresenceAccepted(p) && p.Status.Counts.Members > 0 {
 			pods, watching = pods+int(p.Status.Counts.Members), watching+1
 		}
 	}
@@ -181,7 +180,7 @@ func findWarning(p *v1alpha1.Presence, hasTrouble bool) *conditionSummary {
 	}
 	accepted, ready, healthy := find(v1alpha1.ConditionAccepted), find(v1alpha1.ConditionReady), find(v1alpha1.ConditionHealthy)
 	switch {
-	case !status.IsPresenceAccepted(p):
+	case !cluster.IsPresenceAccepted(p):
 		if p.IsDerived() && (accepted.Reason == v1alpha1.ReasonConflict || accepted.Reason == v1alpha1.ReasonServiceUnusable) {
 			return nil // another Presence watches its pods, or its Service selects none
 		}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/problem"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // Fault is a root cause, and the pods that suffer from it.
@@ -92,12 +92,12 @@ func (d faultDescriber) describe(root *node) Fault {
 // describePod fills in a fault whose culprit is a troubled pod.
 func (d faultDescriber) describePod(f *Fault, n *node) {
 	p, t := n.presence, n.trouble
-	f.IsStale = !status.IsPresenceReady(p)
+	f.IsStale = !cluster.IsPresenceReady(p)
 	f.Summary = fmt.Sprintf("%s %s%s.", output.Capitalize(n.describe(d.home)), describeSymptom(t.Symptom), forHowLong(t.Since.Time, d.now))
 	if t.Message != "" {
 		f.Evidence = append(f.Evidence, describeEvidence(t))
 	}
-	fo := status.FailoverOfTrouble(p, t, d.Failovers)
+	fo := cluster.FailoverOfTrouble(p, t, d.Failovers)
 	if fo != nil {
 		f.Failover = fo.Name
 	}
@@ -119,7 +119,7 @@ func (d faultDescriber) describePod(f *Fault, n *node) {
 		f.NextStep, f.Command = "Check whether the pod has crashed, and whether its node works.", podCommand("describe pod", n)
 	case t.Symptom == v1alpha1.SymptomSlow:
 		f.NextStep, f.Command = "Check the pod's CPU limit and its node.", podCommand("describe pod", n)
-	case t.Symptom == status.SymptomSuspect:
+	case t.Symptom == cluster.SymptomSuspect:
 		f.NextStep, f.Command = "Look at the evidence.", podCommand("presence why", n)
 	default:
 		f.NextStep, f.Command = "Read the pod's log.", podCommand("logs", n)
@@ -129,12 +129,12 @@ func (d faultDescriber) describePod(f *Fault, n *node) {
 // findCause returns why a pod hangs, or nil if that isn't known.
 func findCause(n *node, fo *v1alpha1.Failover) *v1alpha1.HangCause {
 	var cause *v1alpha1.HangCause
-	if h := status.OpenHang(n.presence, n.Pod); h != nil && h.Cause != nil {
+	if h := cluster.OpenHang(n.presence, n.Pod); h != nil && h.Cause != nil {
 		cause = h.Cause
 	} else if fo != nil {
 		cause = fo.Status.Cause
 	}
-	if cause == nil || cause.Reason == v1alpha1.CauseUnknown || status.NamesCallee(cause) || n.trouble.Symptom == v1alpha1.SymptomDead {
+	if cause == nil || cause.Reason == v1alpha1.CauseUnknown || cluster.NamesCallee(cause) || n.trouble.Symptom == v1alpha1.SymptomDead {
 		return nil
 	}
 	return cause
@@ -146,7 +146,7 @@ func podCommand(verb string, n *node) string {
 
 // describeUnlisted fills in a fault whose culprit only its callers name. direct isn't empty.
 func (d faultDescriber) describeUnlisted(f *Fault, n *node, direct []*node) {
-	f.IsStale = !slices.ContainsFunc(direct, func(c *node) bool { return status.IsPresenceReady(c.presence) })
+	f.IsStale = !slices.ContainsFunc(direct, func(c *node) bool { return cluster.IsPresenceReady(c.presence) })
 	for _, c := range direct {
 		if since := c.trouble.Since.Time; f.Culprit.Since.IsZero() || !since.IsZero() && since.Before(f.Culprit.Since) {
 			f.Culprit.Since = since
@@ -154,7 +154,7 @@ func (d faultDescriber) describeUnlisted(f *Fault, n *node, direct []*node) {
 	}
 	name := n.describe(d.home)
 	subject := output.Capitalize(name)
-	if n.Dependency != "" && n.Dependency != status.UnnamedDependency {
+	if n.Dependency != "" && n.Dependency != cluster.UnnamedDependency {
 		subject = "Dependency " + name
 	}
 	f.Summary = fmt.Sprintf("%s keeps %s waiting%s.", subject, countOf(len(f.Callers), "pod"), forHowLong(f.Culprit.Since, d.now))
@@ -178,7 +178,7 @@ func (d faultDescriber) describeUnlisted(f *Fault, n *node, direct []*node) {
 // describeDependencyActions says what Rollcall does about the pods that wait for a dependency.
 func (d faultDescriber) describeDependencyActions(waiting []*node) []string {
 	for _, n := range waiting {
-		if fo := status.FailoverOfTrouble(n.presence, n.trouble, d.Failovers); fo != nil && status.FailoverState(fo) != v1alpha1.ReasonAdvised {
+		if fo := cluster.FailoverOfTrouble(n.presence, n.trouble, d.Failovers); fo != nil && cluster.FailoverState(fo) != v1alpha1.ReasonAdvised {
 			return []string{"It can't act on the dependency, only on the pods that wait.", describeFailover(fo, d.now)}
 		}
 	}
@@ -198,13 +198,13 @@ func (d faultDescriber) describeActions(n *node, fo *v1alpha1.Failover) (sentenc
 	if err := d.UnreadFailovers[n.Namespace]; err != nil {
 		return append(sentences, "Its Failovers are unknown: "+err.Error())
 	}
-	if fo != nil && status.FailoverState(fo) != v1alpha1.ReasonAdvised {
+	if fo != nil && cluster.FailoverState(fo) != v1alpha1.ReasonAdvised {
 		sentences = append(sentences, describeFailover(fo, d.now))
-		if impact := status.DescribeImpact(fo, d.now); impact != nil && fo.Status.Impact.After != nil {
+		if impact := cluster.DescribeImpact(fo, d.now); impact != nil && fo.Status.Impact.After != nil {
 			sentences = append(sentences, impact...)
 		}
 	}
-	if n.trouble.OutOfService || n.answersAgain() || fo != nil && status.FailoverState(fo) == v1alpha1.ReasonMoving {
+	if n.trouble.OutOfService || n.answersAgain() || fo != nil && cluster.FailoverState(fo) == v1alpha1.ReasonMoving {
 		return sentences
 	}
 	if obstacle := explainInaction(n); obstacle != "" {
@@ -221,12 +221,12 @@ const trialSentence = "The pod is out of service on trial: Rollcall checks wheth
 // isOnTrial reports whether a pod is out of service only because it is slow.
 func (n *node) isOnTrial() bool {
 	m := findNotAliveMember(n.presence, n.Pod)
-	return n.trouble.OutOfService && n.trouble.Symptom == v1alpha1.SymptomSlow && (m == nil || m.State != string(status.SymptomOverloaded))
+	return n.trouble.OutOfService && n.trouble.Symptom == v1alpha1.SymptomSlow && (m == nil || m.State != string(cluster.SymptomOverloaded))
 }
 
 // describeFailover says how far a Failover has come, or how it has ended.
 func describeFailover(fo *v1alpha1.Failover, now time.Time) string {
-	if status.IsFailoverInProgress(fo) {
+	if cluster.IsFailoverInProgress(fo) {
 		return describeFailoverProgress(fo)
 	}
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
@@ -240,7 +240,7 @@ func explainInaction(n *node) string {
 	frozen, diverted := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen), meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionDiverted)
 	_, isPaused := p.Annotations[v1alpha1.PausedAnnotation]
 	switch mode := p.Spec.Servers.Failover.Mode; {
-	case n.trouble.Symptom == status.SymptomSuspect:
+	case n.trouble.Symptom == cluster.SymptomSuspect:
 		return "Nothing yet, because the evidence isn't enough."
 	case isPaused:
 		return fmt.Sprintf("Nothing, because the Presence is paused. To resume: kubectl presence resume %s -n %s", p.Name, p.Namespace)
@@ -251,7 +251,7 @@ func explainInaction(n *node) string {
 	case problem.Obstacle(s).Exists():
 		return problem.Obstacle(s).Message()
 	case mode != v1alpha1.ModeAutomatic:
-		return "Nothing, because the mode is Advise. To have clients moved, " + status.AutomaticModeStep(p.Namespace, p.Name, status.DerivedFrom(p))
+		return "Nothing, because the mode is Advise. To have clients moved, " + cluster.AutomaticModeStep(p.Namespace, p.Name, cluster.DerivedFrom(p))
 	case problem.DueRestart(s).Exists():
 		return problem.DueRestart(s).Cause
 	case frozen != nil && frozen.Status == metav1.ConditionTrue:
@@ -265,7 +265,7 @@ func explainInaction(n *node) string {
 // explainFromHealth returns what the condition Healthy says about a pod, apart from the evidence and the usual fix.
 func explainFromHealth(n *node) string {
 	c := meta.FindStatusCondition(n.presence.Status.Conditions, v1alpha1.ConditionHealthy)
-	if c == nil || status.PodNamedIn(c.Message, n.Namespace) != n.Pod {
+	if c == nil || cluster.PodNamedIn(c.Message, n.Namespace) != n.Pod {
 		return ""
 	}
 	text := c.Message

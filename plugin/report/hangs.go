@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/hangs"
 	"github.com/rollcall-dev/rollcall/internal/problem"
-	"github.com/rollcall-dev/rollcall/plugin/status"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 )
 
 // Hangs is the output of kubectl presence hangs. The web page shows it, too.
@@ -90,7 +90,7 @@ func ForHangs(presences []v1alpha1.Presence, since, now time.Time) *Hangs {
 		if p.Spec.Servers == nil {
 			continue
 		}
-		if status.IsPresenceReady(p) {
+		if cluster.IsPresenceReady(p) {
 			r.WatchingPresences++
 			r.WatchedPods += int(p.Status.Counts.Members)
 		} else {
@@ -116,7 +116,7 @@ func hangsOf(p *v1alpha1.Presence, since time.Time) presenceHangs {
 	found := presenceHangs{Presence: p.Namespace + "/" + p.Name, Mode: string(p.Spec.Servers.Failover.Mode), Notes: []string{}}
 	for _, h := range slices.Backward(p.Status.Hangs) {
 		if h.EndedAt == nil || !h.EndedAt.Time.Before(since) {
-			found.Hangs = append(found.Hangs, hangRow{Hang: h, StillHangs: h.EndedAt == nil && status.IsPresenceReady(p), Action: cmp.Or(actionByOutcome[h.Outcome], "none: "+h.Outcome)})
+			found.Hangs = append(found.Hangs, hangRow{Hang: h, StillHangs: h.EndedAt == nil && cluster.IsPresenceReady(p), Action: cmp.Or(actionByOutcome[h.Outcome], "none: "+h.Outcome)})
 		}
 	}
 	found.IsTruncated = len(found.Hangs) >= v1alpha1.MaxHangs
@@ -165,7 +165,7 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 	if p.IsTruncated {
 		p.Notes = append(p.Notes, fmt.Sprintf("A Presence keeps only %d hangs, so there may have been more.", v1alpha1.MaxHangs))
 	}
-	if !status.IsPresenceReady(presence) {
+	if !cluster.IsPresenceReady(presence) {
 		p.Notes = append(p.Notes, fmt.Sprintf("Rollcall doesn't watch these pods now (%s), so the list may be out of date.", cmp.Or(presence.Status.Reason, v1alpha1.ReasonUnknown)))
 	}
 	for _, h := range p.Hangs {
@@ -182,7 +182,7 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 	switch advised := p.count(func(h hangRow) bool { return h.Outcome == v1alpha1.ReasonAdvised }); {
 	case advised > 0:
 		p.Notes = append(p.Notes, fmt.Sprintf("In the mode Automatic, Rollcall would have moved the clients in %d of %s.", advised, countOf(len(p.Hangs), "hang")))
-		p.Command = status.AutomaticModeCommand(presence)
+		p.Command = cluster.AutomaticModeCommand(presence)
 	case p.count(func(h hangRow) bool { return actionByOutcome[h.Outcome] != "" || h.Outcome == v1alpha1.ReasonModeOff }) == 0:
 		p.Notes = append(p.Notes, "The mode Automatic wouldn't have moved any clients.")
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // PrintCancelledFailovers lists the running Failovers that are cancelled by pausing the given Presence or
@@ -27,7 +26,7 @@ func PrintCancelledFailovers(ctx context.Context, w io.Writer, c *cluster.Client
 	}
 	for i := range all.Items {
 		fo := &all.Items[i]
-		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && status.IsFailoverInProgress(fo) {
+		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && cluster.IsFailoverInProgress(fo) {
 			fmt.Fprintf(w, "note: this cancels Failover %s, which is in progress\n", fo.Name)
 		}
 	}

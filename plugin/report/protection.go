@@ -14,8 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/optout"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
-	"github.com/rollcall-dev/rollcall/plugin/status"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // Protections is the output of kubectl presence check for a namespace.
@@ -56,7 +55,7 @@ func ForProtections(ctx context.Context, c *cluster.Client, in cluster.Installat
 		return nil, err
 	}
 	if service != "" && !slices.ContainsFunc(o.services.Items, func(s corev1.Service) bool { return s.Name == service }) {
-		return nil, exit.Failuref("there is no Service %.63q in namespace %s. To list all: kubectl presence check -n %s", service, c.Namespace, c.Namespace)
+		return nil, output.Failuref("there is no Service %.63q in namespace %s. To list all: kubectl presence check -n %s", service, c.Namespace, c.Namespace)
 	}
 	r := &Protections{Namespace: c.Namespace}
 	if len(o.services.Items) > 0 {
@@ -72,7 +71,7 @@ func ForProtections(ctx context.Context, c *cluster.Client, in cluster.Installat
 }
 
 func (r *Protections) describe(o *namespaceObjects, only string) {
-	presences := status.ServerPresences(&o.presences)
+	presences := cluster.ServerPresences(&o.presences)
 	r.Services = make([]ServiceProtection, 0, len(o.services.Items))
 	for i := range o.services.Items {
 		s := &o.services.Items[i]
@@ -131,12 +130,12 @@ func (o *namespaceObjects) podsOf(s *corev1.Service) (members []*corev1.Pod) {
 // presenceOfService returns the Presence that names a Service, or else one that has its pods, or nil.
 func presenceOfService(presences []v1alpha1.Presence, s *corev1.Service, members []*corev1.Pod) *v1alpha1.Presence {
 	for i := range presences {
-		if p := &presences[i]; p.Spec.Servers.Service == s.Name && status.IsPresenceAccepted(p) {
+		if p := &presences[i]; p.Spec.Servers.Service == s.Name && cluster.IsPresenceAccepted(p) {
 			return p
 		}
 	}
 	for _, pod := range members {
-		if p := status.PresenceForPod(presences, pod); p != nil {
+		if p := cluster.PresenceForPod(presences, pod); p != nil {
 			return p
 		}
 	}
@@ -147,7 +146,7 @@ func presenceOfService(presences []v1alpha1.Presence, s *corev1.Service, members
 func whyNoProtection(p *v1alpha1.Presence, s *corev1.Service) string {
 	servers := p.Spec.Servers
 	switch {
-	case !status.IsPresenceAccepted(p):
+	case !cluster.IsPresenceAccepted(p):
 		return "its Presence is rejected (" + p.Status.Reason + ")"
 	case servers.Service != "" && servers.Service != s.Name:
 		return "shares pods with " + servers.Service

@@ -1,5 +1,5 @@
 // Package report builds the reports that the plugin prints and that its web page shows: about a namespace, a
-// server, hangs, sessions and recordings. It changes nothing in the cluster.
+// server, hangs, sessions, recordings, current requests and NetworkPolicies. It changes nothing in the cluster.
 package report
 
 import (
@@ -21,8 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/presence"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/exit"
-	"github.com/rollcall-dev/rollcall/plugin/status"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // maxFinishedFailovers limits how many finished Failovers a report lists.
@@ -132,7 +131,7 @@ func ForServer(ctx context.Context, c *cluster.Client, in cluster.Installation, 
 	j, err := in.FetchServerJudgement(ctx, c, key)
 	if err != nil {
 		if apiErr != nil {
-			return nil, exit.Failuref("neither the Kubernetes API nor a controller answers: %s. %w", apiErr, err)
+			return nil, output.Failuref("neither the Kubernetes API nor a controller answers: %s. %w", apiErr, err)
 		}
 		r.setControllerError(err, in)
 		r.Events = recentEvents(c.ListServerEvents(ctx, key))
@@ -170,7 +169,7 @@ func (r *Server) fillFromKubeObjects(s *cluster.ServerObjects) *v1alpha1.Presenc
 	pod := &corev1.Pod{}
 	var presence *v1alpha1.Presence
 	if s.Pod != nil {
-		pod, presence = s.Pod, status.PresenceForPod(s.Presences, s.Pod)
+		pod, presence = s.Pod, cluster.PresenceForPod(s.Presences, s.Pod)
 		r.Pod = &podState{AcceptingLabelValue: pod.Labels[v1alpha1.AcceptingLabel], ReadinessGateStatus: v1alpha1.GateOf(pod), RemovedFromServices: s.RemovedFromServices, Terminating: pod.DeletionTimestamp != nil}
 		if _, ok := pod.Annotations[v1alpha1.PausedAnnotation]; ok {
 			r.PausedObjects = append(r.PausedObjects, "pod/"+pod.Name)
@@ -186,7 +185,7 @@ func (r *Server) fillFromKubeObjects(s *cluster.ServerObjects) *v1alpha1.Presenc
 		return nil
 	}
 	r.PresenceName, r.FailoverMode = presence.Namespace+"/"+presence.Name, string(presence.Spec.Servers.Failover.Mode)
-	r.DerivedFrom = status.DerivedFrom(presence)
+	r.DerivedFrom = cluster.DerivedFrom(presence)
 	r.StateFromPresence = serverStateFromPresence(presence, s.Name)
 	if s.Pod == nil && findNotAliveMember(presence, s.Name) == nil {
 		r.StateFromPresence = &reportedServerState{State: stateGone, Message: "The pod no longer exists. This is what Rollcall has recorded about it"}
@@ -198,7 +197,7 @@ func (r *Server) fillFromKubeObjects(s *cluster.ServerObjects) *v1alpha1.Presenc
 	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {
 		r.PausedObjects = append(r.PausedObjects, "presence/"+presence.Name)
 	}
-	if c := status.BlockingDivertCondition(presence, pod); c != nil && s.Pod != nil {
+	if c := cluster.BlockingDivertCondition(presence, pod); c != nil && s.Pod != nil {
 		r.DivertBlockedReason = &conditionSummary{Reason: c.Reason, Message: c.Message}
 	}
 	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionBalanced); c != nil && c.Status == metav1.ConditionFalse {
@@ -250,7 +249,7 @@ func isObservedOnly(p *v1alpha1.Presence) bool {
 func recentFailovers(all []v1alpha1.Failover) []v1alpha1.Failover {
 	finished := 0
 	return slices.DeleteFunc(all, func(fo v1alpha1.Failover) bool {
-		if status.IsFailoverInProgress(&fo) {
+		if cluster.IsFailoverInProgress(&fo) {
 			return false
 		}
 		finished++
@@ -301,7 +300,7 @@ func PresenceWarnings(p *v1alpha1.Presence) (all []conditionSummary) {
 			all = append(all, conditionSummary{Reason: c.Reason, Message: problem.OfCondition(&p.Status, &c).Message()})
 		}
 	}
-	if reason := status.ReasonWithoutCondition(p); reason != "" {
+	if reason := cluster.ReasonWithoutCondition(p); reason != "" {
 		all = append(all, conditionSummary{Reason: reason, Message: problem.OfReason(&p.Status, reason).Message()})
 	}
 	return all

@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 const (
@@ -70,7 +70,7 @@ func recentEvents(events []corev1.Event) (all []serverEvent) {
 
 // writeCause prints why the server hung, according to its newest Failover that says so.
 func (r *Server) writeCause(b *strings.Builder, now time.Time) {
-	fo := status.NewestWithCause(r.Failovers, func(*v1alpha1.Failover) bool { return true })
+	fo := cluster.NewestWithCause(r.Failovers, func(*v1alpha1.Failover) bool { return true })
 	if fo == nil || r.waitsForCallee() {
 		return
 	}
@@ -85,7 +85,7 @@ func (r *Server) writeCause(b *strings.Builder, now time.Time) {
 	if advisesThreadDump && r.Stacks != nil && r.Stacks.Failover == fo.Name || advisesRestart && !r.mayStillHang() {
 		fmt.Fprintln(b, sectionIndent+output.Sentence(cause.Message))
 	} else {
-		fmt.Fprintln(b, sectionIndent+status.DescribeCause(cause))
+		fmt.Fprintln(b, sectionIndent+cluster.DescribeCause(cause))
 	}
 	if advisesThreadDump && r.Stacks == nil {
 		fmt.Fprintln(b, sectionIndent+"To have the stacks of the next hang saved, see docs/stacks.md.")

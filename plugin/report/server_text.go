@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/problem"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 const sectionIndent = "  "
@@ -44,9 +44,9 @@ func (r *Server) FormatText(now time.Time) string {
 	r.writeHangs(&b, now)
 	if len(r.Failovers) > 0 {
 		writeHeading(&b, "Failovers of its clients")
-		rows := [][]string{status.FailoverTableHeader}
+		rows := [][]string{cluster.FailoverTableHeader}
 		for i := range r.Failovers {
-			rows = append(rows, status.FailoverRow(&r.Failovers[i], now))
+			rows = append(rows, cluster.FailoverRow(&r.Failovers[i], now))
 		}
 		b.WriteString(output.Table(sectionIndent, rows...))
 	}
@@ -58,8 +58,8 @@ func (r *Server) FormatText(now time.Time) string {
 
 // writeImpact prints what a Failover has done for clients, if that is known.
 func writeImpact(b *strings.Builder, fo *v1alpha1.Failover, now time.Time) {
-	lines := status.DescribeImpact(fo, now)
-	if status.IsFailoverUndone(fo) {
+	lines := cluster.DescribeImpact(fo, now)
+	if cluster.IsFailoverUndone(fo) {
 		lines = append(lines, "The move didn't help them, so Rollcall undid it.")
 	}
 	if len(lines) == 0 {
@@ -182,7 +182,7 @@ func (r *Server) DescribeActions(now time.Time) []string {
 	moving := false
 	for i := range r.Failovers {
 		fo := &r.Failovers[i]
-		if status.IsFailoverInProgress(fo) {
+		if cluster.IsFailoverInProgress(fo) {
 			moving = true
 			sentences = append(sentences, describeFailoverProgress(fo))
 		}
@@ -225,7 +225,7 @@ func (r *Server) describeFailoverPolicy() string {
 			return fmt.Sprintf("Presence %s has the mode Automatic, but no clients are moved. %s", presence, problem.Usual(v1alpha1.ReasonObserveOnly).Message())
 		}
 		return fmt.Sprintf("Presence %s has the mode Advise: Rollcall records what it would do, and moves no clients. To have them moved, %s",
-			presence, status.AutomaticModeStep(namespace, presence, r.DerivedFrom))
+			presence, cluster.AutomaticModeStep(namespace, presence, r.DerivedFrom))
 	case v1alpha1.ModeOff:
 		return fmt.Sprintf("Presence %s has the mode Off: Rollcall moves no clients.", presence)
 	}
@@ -249,7 +249,7 @@ func (r *Server) describeObstacle() string {
 
 // describeUndo returns a sentence if the server's last Failover was undone, and otherwise "".
 func (r *Server) describeUndo(now time.Time) string {
-	fo := status.LastMoveIfUndone(r.Failovers, func(*v1alpha1.Failover) bool { return true })
+	fo := cluster.LastMoveIfUndone(r.Failovers, func(*v1alpha1.Failover) bool { return true })
 	if fo == nil || fo.Status.CompletedAt == nil {
 		return ""
 	}
@@ -293,11 +293,11 @@ func describeClientCounts(fo *v1alpha1.Failover) string {
 	switch {
 	case fo.ClosesStuckConnections():
 		return fmt.Sprintf("Failover %s closes only the connections that wait for a hung process: %d have left, %d still wait. The pod stays in service.", fo.Name, fo.Status.Moved, fo.Status.Pending)
-	case status.FailoverState(fo) == v1alpha1.ReasonMoving && status.ClientCountsMayBeUnknown(fo):
+	case cluster.FailoverState(fo) == v1alpha1.ReasonMoving && cluster.ClientCountsMayBeUnknown(fo):
 		return fmt.Sprintf("Failover %s is moving its clients. Nobody has counted them yet.", fo.Name)
-	case status.FailoverState(fo) == v1alpha1.ReasonMoving:
+	case cluster.FailoverState(fo) == v1alpha1.ReasonMoving:
 		return fmt.Sprintf("Failover %s is moving its clients: %d have moved, %d are left.", fo.Name, fo.Status.Moved, fo.Status.Pending)
-	case status.FailoverState(fo) == v1alpha1.ReasonNoHeadroom:
+	case cluster.FailoverState(fo) == v1alpha1.ReasonNoHeadroom:
 		return fmt.Sprintf("Failover %s waits: the other servers have no capacity left. The clients stay connected to this server.", fo.Name)
 	default:
 		return fmt.Sprintf("Failover %s hasn't moved any clients yet.", fo.Name)

@@ -12,7 +12,6 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // serverTrouble is what the clients of a server get, and whose fault that is.
@@ -77,7 +76,7 @@ func (r *Server) writeHeadline(b *strings.Builder, now time.Time) {
 		state = &reportedServerState{State: j.State, Since: j.Since, Message: j.Message}
 	}
 	since, message, t := state.Since, clarifyWaits(state.Message), r.Trouble
-	if t != nil && t.Symptom != status.SymptomOverloaded && t.Symptom != status.SymptomSuspect {
+	if t != nil && t.Symptom != cluster.SymptomOverloaded && t.Symptom != cluster.SymptomSuspect {
 		symptom, since = t.Symptom, t.Since
 		if state.State == string(verdict.Alive) { // the state's message is about probes, and not about the trouble
 			message = cmp.Or(t.Message, message)

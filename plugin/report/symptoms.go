@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 type symptomWords struct {
@@ -20,10 +20,10 @@ type symptomWords struct {
 var symptomsBySeverity = []symptomWords{
 	{v1alpha1.SymptomDead, "is down"},
 	{v1alpha1.SymptomHangs, "hangs"},
-	{status.SymptomOverloaded, "answers late or not at all"},
+	{cluster.SymptomOverloaded, "answers late or not at all"},
 	{v1alpha1.SymptomRequestsFail, "fails requests"},
 	{v1alpha1.SymptomSlow, "is slow"},
-	{status.SymptomSuspect, "may be failing"},
+	{cluster.SymptomSuspect, "may be failing"},
 }
 
 // severityRank is 0 for the worst symptom. A symptom of a later release comes last.

@@ -10,9 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/plugintest"
 	"github.com/rollcall-dev/rollcall/plugin/report"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // The statuses have no status.problems, so the advice is the usual one for each reason.
@@ -68,9 +68,9 @@ func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 		}
 	}
 	settings := &v1alpha1.ServiceSettings{Service: "web", Selector: map[string]string{"app": "web"}}
-	all := status.ServerPresences(&v1alpha1.PresenceList{Items: []v1alpha1.Presence{presence("a.derived", "true", settings), presence("unread", "", nil), presence("web", "", settings)}})
+	all := cluster.ServerPresences(&v1alpha1.PresenceList{Items: []v1alpha1.Presence{presence("a.derived", "true", settings), presence("unread", "", nil), presence("web", "", settings)}})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: settings.Selector}}
-	if p := status.PresenceForPod(all, pod); p == nil || p.Name != "web" || status.PresenceForPod(all, &corev1.Pod{}) != nil {
+	if p := cluster.PresenceForPod(all, pod); p == nil || p.Name != "web" || cluster.PresenceForPod(all, &corev1.Pod{}) != nil {
 		t.Errorf("got %+v, want the user's Presence, and only for the pods of the Service", p)
 	}
 	if issues := findIssues(all, nil, nil); len(issues) != 1 || issues[0].PresenceName != "shop/web" {

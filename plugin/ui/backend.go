@@ -1,4 +1,4 @@
-// Package ui is the back end of kubectl presence ui. Package page has the front end, and controls access.
+// Package ui is the web page of kubectl presence ui. The folder src has its front end, and a Page controls access.
 //
 // The map of calls and its figures come from the severers, which find callers in samples of a pod's sockets. Nothing is
 // written to etcd for them. Each node costs two requests to the API server, so the front end pauses between two rounds
@@ -33,7 +33,6 @@ import (
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/report"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // Backend serves the JSON API of the web page.
@@ -221,7 +220,7 @@ func (s *Snapshot) AreAllMembersAlive() bool {
 	return len(s.Warnings) == 0 && !slices.ContainsFunc(s.Presences, func(p v1alpha1.Presence) bool {
 		healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
 		isAlive := healthy != nil && (healthy.Status == metav1.ConditionTrue || healthy.Reason == v1alpha1.ReasonCannotAct)
-		return !isDerivedWithoutPods(&p) && (!status.IsPresenceReady(&p) || !isAlive)
+		return !isDerivedWithoutPods(&p) && (!cluster.IsPresenceReady(&p) || !isAlive)
 	})
 }
 

@@ -14,9 +14,9 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/top"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 // callGraph says which services call each other, and what their clients get. Its size doesn't depend on the number of
@@ -25,7 +25,7 @@ type callGraph struct {
 	Calls []call `json:"calls"`
 	// Requests has the sums of each service's pods, by its ID. Percentiles can't be added, so they are those of the
 	// slowest pod.
-	Requests map[string]traffic.Summary `json:"requests"`
+	Requests map[string]wire.TrafficSummary `json:"requests"`
 	// Notes says why the graph is partial.
 	Notes []string `json:"notes"`
 	// AskedNodes lets the page ask less often in a large cluster.
@@ -91,12 +91,12 @@ func (o addressOwners) add(address netip.Addr, id string) {
 
 // lacksFamilyOfCaller reports whether a caller uses an IP family in which no address is known. That happens with dual
 // stack, because the controller tells only the primary addresses.
-func (o addressOwners) lacksFamilyOfCaller(report *top.Report) bool {
+func (o addressOwners) lacksFamilyOfCaller(top *report.Top) bool {
 	knownLengths := map[int]bool{}
 	for address := range o {
 		knownLengths[address.BitLen()] = true
 	}
-	return slices.ContainsFunc(report.Pods, func(p top.Pod) bool {
+	return slices.ContainsFunc(top.Pods, func(p report.TopPod) bool {
 		return slices.ContainsFunc(p.Callers, func(a netip.Addr) bool { return !knownLengths[a.Unmap().BitLen()] })
 	})
 }
@@ -116,8 +116,8 @@ func (o addressOwners) addSecondAddresses(servers []explain.Server, all []corev1
 }
 
 // summarizeCalls adds up the pods of each service. The notes are about the map of namespace.
-func summarizeCalls(report *top.Report, owners addressOwners, namespace string) *callGraph {
-	graph := &callGraph{Requests: map[string]traffic.Summary{}, Notes: explainGaps(report.Pods, namespace), AskedNodes: report.AskedNodes}
+func summarizeCalls(report *report.Top, owners addressOwners, namespace string) *callGraph {
+	graph := &callGraph{Requests: map[string]wire.TrafficSummary{}, Notes: explainGaps(report.Pods, namespace), AskedNodes: report.AskedNodes}
 	calls := map[call]bool{}
 	for _, pod := range report.Pods {
 		if pod.Requests != nil {
@@ -134,7 +134,7 @@ func summarizeCalls(report *top.Report, owners addressOwners, namespace string) 
 	return graph
 }
 
-func addRequests(sum, pod traffic.Summary) traffic.Summary {
+func addRequests(sum, pod wire.TrafficSummary) wire.TrafficSummary {
 	if sum.Ended == 0 {
 		sum.P50Millis, sum.P90Millis = pod.P50Millis, pod.P90Millis
 	} else if pod.Ended > 0 {
@@ -161,7 +161,7 @@ func slowerOf(a, b float64) float64 {
 }
 
 // explainGaps says once for each cause why the map of a namespace may lack calls or requests.
-func explainGaps(all []top.Pod, namespace string) []string {
+func explainGaps(all []report.TopPod, namespace string) []string {
 	notAsked, countByCause := 0, map[string]int{}
 	for i := range all {
 		switch pod := &all[i]; {
@@ -173,7 +173,7 @@ func explainGaps(all []top.Pod, namespace string) []string {
 	}
 	notes := []string{}
 	if notAsked > 0 {
-		countByCause[fmt.Sprintf("the page asks at most %d nodes, and begins with those of troubled pods and of this namespace", top.DefaultMaxNodes)] = notAsked
+		countByCause[fmt.Sprintf("the page asks at most %d nodes, and begins with those of troubled pods and of this namespace", report.DefaultTopNodes)] = notAsked
 	}
 	for _, cause := range slices.Sorted(maps.Keys(countByCause)) {
 		subject := "1 pod"

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
-	"github.com/rollcall-dev/rollcall/plugin/top"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 // serverAt returns an alive pod such as "shop/web-0" of the Presence "shop/web", on a node of its own.
@@ -35,12 +35,12 @@ func TestCallersBecomeCallsBetweenServices(t *testing.T) {
 		{"a Service that calls itself has no arrow", "10.0.0.3", ""},
 		{"a pod without callers has no arrow", "", ""},
 	} {
-		callee := top.Pod{Name: "bank/db-0", Presence: "bank/db"}
+		callee := report.TopPod{Name: "bank/db-0", Presence: "bank/db"}
 		for address := range strings.FieldsSeq(tt.callers) {
 			callee.Callers = append(callee.Callers, netip.MustParseAddr(address))
 		}
 		var got strings.Builder
-		for _, c := range summarizeCalls(&top.Report{Pods: []top.Pod{callee, callee}}, ownersOfAddresses(servers), "shop").Calls {
+		for _, c := range summarizeCalls(&report.Top{Pods: []report.TopPod{callee, callee}}, ownersOfAddresses(servers), "shop").Calls {
 			got.WriteString("[" + c.From + "]")
 		}
 		if got.String() != tt.want {
@@ -50,13 +50,13 @@ func TestCallersBecomeCallsBetweenServices(t *testing.T) {
 }
 
 func TestAServiceHasTheSumsOfItsPodsAndTheWaitsOfTheSlowest(t *testing.T) {
-	quick, slow := traffic.Summary{PerSecond: 10, Ended: 100, P50Millis: 2, P90Millis: 4}, traffic.Summary{PerSecond: 1, Ended: 10, Failed: 3, Abandoned: 3, Waiting: 5, P50Millis: 800}
+	quick, slow := wire.TrafficSummary{PerSecond: 10, Ended: 100, P50Millis: 2, P90Millis: 4}, wire.TrafficSummary{PerSecond: 1, Ended: 10, Failed: 3, Abandoned: 3, Waiting: 5, P50Millis: 800}
 	for _, tt := range []struct {
 		name       string
-		a, b, want traffic.Summary
+		a, b, want wire.TrafficSummary
 	}{
-		{"an idle pod changes nothing", quick, traffic.Summary{}, quick},
-		{"unanswered is the slowest", quick, slow, traffic.Summary{PerSecond: 11, Ended: 110, Failed: 3, Abandoned: 3, Waiting: 5, P50Millis: 800}},
+		{"an idle pod changes nothing", quick, wire.TrafficSummary{}, quick},
+		{"unanswered is the slowest", quick, slow, wire.TrafficSummary{PerSecond: 11, Ended: 110, Failed: 3, Abandoned: 3, Waiting: 5, P50Millis: 800}},
 	} {
 		if ab, ba := addRequests(tt.a, tt.b), addRequests(tt.b, tt.a); ab != tt.want || ba != tt.want {
 			t.Errorf("%s: got %+v and %+v, want %+v", tt.name, ab, ba, tt.want)
@@ -65,9 +65,11 @@ func TestAServiceHasTheSumsOfItsPodsAndTheWaitsOfTheSlowest(t *testing.T) {
 }
 
 func TestAPartialMapSaysWhy(t *testing.T) {
-	query := top.Query{
+	query := report.TopQuery{
 		Servers:  []explain.Server{serverAt("shop/web-0", ""), serverAt("shop/web-1", ""), serverAt("bank/db-0", ""), serverAt("bank/db-1", "")},
-		MaxNodes: 3, Fetch: func(context.Context, cluster.Severer) (*traffic.Report, error) { return nil, errors.New("no answer") },
+		MaxNodes: 3, Fetch: func(context.Context, cluster.Severer) (*wire.TrafficReport, error) {
+			return nil, errors.New("no answer")
+		},
 	}
 	graph := summarizeCalls(query.Read(t.Context()), nil, "shop")
 	want := []string{"They lack 2 pods: no answer.", "They lack 1 pod: the page asks at most 200 nodes"}

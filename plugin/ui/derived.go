@@ -7,14 +7,14 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/problem"
-	"github.com/rollcall-dev/rollcall/plugin/status"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 )
 
 // isUsualForDerived reports whether a Presence is derived, and works as well as its user can expect. A cluster
 // has hundreds of them, which must not fill the list of issues. In the mode Advise, one only has to notice
 // hangs. The report of hangs says whether something would have kept Rollcall from acting.
 func isUsualForDerived(p *v1alpha1.Presence) bool {
-	if status.DerivedFrom(p) == "" {
+	if cluster.DerivedFrom(p) == "" {
 		return false
 	}
 	usual := []string{v1alpha1.ReasonModeAdvise, v1alpha1.ReasonObserveOnly, v1alpha1.ReasonKernelOnly, v1alpha1.ReasonOnlyServer, v1alpha1.ReasonNoHeadroom}
@@ -36,7 +36,7 @@ func isDerivedWithoutPods(p *v1alpha1.Presence) bool {
 // Presence. It returns "" unless the Presence is derived, and a setting may fix the reason. The note begins with a
 // space.
 func derivedSettingsNote(p *v1alpha1.Presence, reason string) string {
-	service := status.DerivedFrom(p)
+	service := cluster.DerivedFrom(p)
 	if service == "" || problem.IsOfInstallation(reason) {
 		return ""
 	}

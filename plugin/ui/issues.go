@@ -16,7 +16,6 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
-	"github.com/rollcall-dev/rollcall/plugin/status"
 )
 
 // Severities of a presenceIssue, the most urgent first.
@@ -79,7 +78,7 @@ func issueOfConditions(p *v1alpha1.Presence, failovers []v1alpha1.Failover, lack
 		return livePodIssue(p, healthy.Reason, "belongs to a bad revision")
 	case healthy != nil && healthy.Reason == v1alpha1.ReasonRequestsFail:
 		return livePodIssue(p, healthy.Reason, "fails its clients")
-	case healthy != nil && healthy.Status == metav1.ConditionFalse && status.IsPresenceAccepted(p):
+	case healthy != nil && healthy.Status == metav1.ConditionFalse && cluster.IsPresenceAccepted(p):
 		if lacksController(p) {
 			inactive = &presenceIssue{Problem: "There is no controller.", NextStep: checkControllerHint}
 		}
@@ -128,7 +127,7 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		c.settingsNote = derivedSettingsNote(p, obstacle.Reason)
 		return c
 	}
-	enableHint := "To have it act, " + status.AutomaticModeStep(p.Namespace, p.Name, status.DerivedFrom(p))
+	enableHint := "To have it act, " + cluster.AutomaticModeStep(p.Namespace, p.Name, cluster.DerivedFrom(p))
 	if p.Spec.Nodes != nil && p.Name == chartNodePresence {
 		enableHint = "To have it act, set the Helm values agent.sever.enabled=true and controller.nodeFailover=Automatic."
 	} else if p.Spec.Nodes != nil {
@@ -176,10 +175,10 @@ func (c *presenceIssue) show(p problem.Problem) {
 
 // remainingReason returns a reason that the user should know of although the conditions allow failover, or "".
 func remainingReason(p *v1alpha1.Presence) string {
-	if reason := status.ReasonWithoutCondition(p); reason != "" {
+	if reason := cluster.ReasonWithoutCondition(p); reason != "" {
 		return reason
 	}
-	if c := status.PartlyDivertedCondition(p); c != nil {
+	if c := cluster.PartlyDivertedCondition(p); c != nil {
 		return c.Reason
 	}
 	return ""
@@ -239,13 +238,13 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 func (c *presenceIssue) fillFromStuckConnections(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) {
 	c.Severity = severityFailed
 	c.show(problem.OfCondition(&p.Status, healthy))
-	if cause := status.CauseOfStuckProcess(p); cause != "" && c.NextStep == problem.UsualFix(healthy.Reason) {
+	if cause := cluster.CauseOfStuckProcess(p); cause != "" && c.NextStep == problem.UsualFix(healthy.Reason) {
 		c.NextStep = cause
 	} else if cause != "" {
 		c.NextStep = cause + " " + c.NextStep
 	}
 	isClosing := slices.ContainsFunc(failovers, func(fo v1alpha1.Failover) bool {
-		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && status.IsFailoverInProgress(&fo)
+		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && cluster.IsFailoverInProgress(&fo)
 	})
 	switch {
 	case isClosing:
@@ -327,7 +326,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 		failed := slices.IndexFunc(failedMembers, func(m v1alpha1.MemberStatus) bool { return m.Name == fo.Spec.Server })
 		switch {
 		case fo.Namespace != p.Namespace || fo.Spec.Presence != p.Name || failed < 0 || fo.ClosesStuckConnections():
-		case status.IsFailoverInProgress(fo):
+		case cluster.IsFailoverInProgress(fo):
 			moving++
 		case meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded) && !fo.CreationTimestamp.Time.Before(failedMembers[failed].Since.Truncate(time.Second)):
 			moved++
@@ -337,7 +336,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	if len(failedMembers) > 1 {
 		possessive, noun = "their", "the servers"
 	}
-	cause := status.CauseOfFailure(p, failedMembers, failovers)
+	cause := cluster.CauseOfFailure(p, failedMembers, failovers)
 	nextStep := cause
 	undone := findUndoneMove(p, failedMembers, failovers)
 	switch {
@@ -375,7 +374,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 // findUndoneMove returns the last Failover of a failed server if it was undone during the present failure, or nil.
 func findUndoneMove(p *v1alpha1.Presence, failedMembers []v1alpha1.MemberStatus, failovers []v1alpha1.Failover) *v1alpha1.Failover {
 	for _, m := range failedMembers {
-		fo := status.LastMoveIfUndone(failovers, func(fo *v1alpha1.Failover) bool {
+		fo := cluster.LastMoveIfUndone(failovers, func(fo *v1alpha1.Failover) bool {
 			return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.Spec.Server == m.Name && !fo.ClosesStuckConnections()
 		})
 		if fo != nil && !fo.Status.CompletedAt.Before(&m.Since) {

@@ -5,12 +5,12 @@ import (
 	"slices"
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/plugin/top"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 // readRequests returns the report of kubectl presence top for the servers that the page shows. It leaves out unknown
 // servers.
-func (d *Backend) readRequests(ctx context.Context, names []string) (*top.Report, error) {
+func (d *Backend) readRequests(ctx context.Context, names []string) (*report.Top, error) {
 	snapshot, err := d.recentSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func (d *Backend) recentSnapshot(ctx context.Context) (*Snapshot, error) {
 	return d.ReadSnapshot(ctx)
 }
 
-func (d *Backend) askSeverers(ctx context.Context, snapshot *Snapshot, servers []explain.Server) *top.Report {
-	query := top.Query{Servers: servers, Presences: snapshot.Presences, Installation: d.Installation, MaxNodes: top.DefaultMaxNodes, Fetch: d.KubeClient.FetchTraffic}
+func (d *Backend) askSeverers(ctx context.Context, snapshot *Snapshot, servers []explain.Server) *report.Top {
+	query := report.TopQuery{Servers: servers, Presences: snapshot.Presences, Installation: d.Installation, MaxNodes: report.DefaultTopNodes, Fetch: d.KubeClient.FetchTraffic}
 	return query.Read(ctx)
 }

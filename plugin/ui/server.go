@@ -15,8 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/plugin/exit"
-	"github.com/rollcall-dev/rollcall/plugin/page"
+	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
 // Server serves the page on loopback.
@@ -29,9 +28,9 @@ type Server struct {
 func (o Server) Serve(ctx context.Context, api http.Handler, stdout, stderr io.Writer) error {
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(o.Port)))
 	if err != nil {
-		return exit.Failuref("can't serve the page: %w. Choose another --port, or leave it out", err)
+		return output.Failuref("can't serve the page: %w. Choose another --port, or leave it out", err)
 	}
-	web := page.New(api)
+	web := NewPage(api)
 	server := &http.Server{Handler: web, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Serve(l) }()
@@ -51,7 +50,7 @@ func (o Server) Serve(ctx context.Context, api http.Handler, stdout, stderr io.W
 	case <-ctx.Done():
 		return server.Close()
 	case err := <-stopped:
-		return exit.Failuref("the page has ended: %w", err)
+		return output.Failuref("the page has ended: %w", err)
 	}
 }
 

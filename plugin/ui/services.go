@@ -8,7 +8,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/plugin/status"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 )
 
 // Roles of a service in a fault.
@@ -121,7 +121,7 @@ func serviceOf(p *v1alpha1.Presence) *service {
 		s.State = s.describePods(1, "isn't alive")
 	case len(p.Status.NotAlive) > 1:
 		s.State = s.describePods(max(len(p.Status.NotAlive), s.Pods-int(p.Status.Counts.Alive)), "aren't alive")
-	case !status.IsPresenceReady(p):
+	case !cluster.IsPresenceReady(p):
 		s.State = "unknown"
 	case s.Pods == 0:
 		s.State = "no pods"

@@ -4,14 +4,14 @@ import (
 	"hash/maphash"
 	"slices"
 
-	"github.com/rollcall-dev/rollcall/server/index"
+	"github.com/rollcall-dev/rollcall/server/session"
 )
 
 // denseMap is a map that stores its entries without gaps. It needs about half the memory of a built-in map, and
 // shrinks when entries are deleted. The zero value is empty. It isn't safe for concurrent use.
 type denseMap[K comparable, V any] struct {
 	entries []denseEntry[K, V]
-	index   index.Index // a position is an index into entries, plus 1
+	index   session.Index // a position is an index into entries, plus 1
 	seed    maphash.Seed
 }
 
@@ -50,7 +50,7 @@ func (m *denseMap[K, V]) deleteFunc(shouldDelete func(V) bool) {
 	if len(kept) == len(m.entries) {
 		return
 	}
-	m.entries, m.index = slices.Clone(kept), index.Index{}
+	m.entries, m.index = slices.Clone(kept), session.Index{}
 	for i := range m.entries {
 		m.addToIndex(uint32(i + 1))
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
-	"github.com/rollcall-dev/rollcall/server/index"
+	"github.com/rollcall-dev/rollcall/server/session"
 )
 
 // compactClientEntry is a smaller form of clientEntry (72 bytes instead of 160) for an online client whose
@@ -30,7 +30,7 @@ const entriesPerChunk = 113
 // compactEntryTable holds all compact entries. Their positions are 1 to count, without holes, so that the table
 // shrinks when many clients leave.
 type compactEntryTable struct {
-	index  index.Index
+	index  session.Index
 	chunks []*[entriesPerChunk]compactClientEntry
 	count  uint32
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/wire"
-	"github.com/rollcall-dev/rollcall/server/index"
+	"github.com/rollcall-dev/rollcall/server/session"
 )
 
 // clientEntry is the Recorder's full state for one client. It is used while the client's record in etcd needs
@@ -124,7 +124,7 @@ func (e *clientEntry) setRecord(s record.Session) {
 // guarded by Recorder.mu.
 type entryTable struct {
 	seed           maphash.Seed
-	index          index.Index
+	index          session.Index
 	fullEntries    []*clientEntry // indexed by clientEntry.tablePosition minus 1; free slots are nil
 	freePositions  []uint32
 	compactEntries compactEntryTable
@@ -199,7 +199,7 @@ func (es *entryTable) remove(e *clientEntry) {
 	es.freePositions = append(es.freePositions, e.tablePosition)
 	e.tablePosition = 0
 	if es.index.Len() == 0 && len(es.fullEntries) > maxRetainedEmptySlots { // free the memory after a burst of clients
-		es.index, es.fullEntries, es.freePositions = index.Index{}, nil, nil
+		es.index, es.fullEntries, es.freePositions = session.Index{}, nil, nil
 	}
 }
 

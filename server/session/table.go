@@ -7,8 +7,6 @@ import (
 	"hash/maphash"
 	"sync"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/server/index"
 )
 
 const (
@@ -32,7 +30,7 @@ type Table[L any] struct {
 // tableShard is a part of the table with its own lock and memory.
 type tableShard[L any] struct {
 	mu                    sync.Mutex
-	sessionIndexByKey     index.Index // the sessions by Session.indexInShard
+	sessionIndexByKey     Index // the sessions by Session.indexInShard
 	sessionChunks         []*[sessionsPerChunk]Session[L]
 	heartbeatChunks       []*[sessionsPerChunk]heartbeatState // one for each chunk
 	nextExpiryScanByChunk []Tick                              // when ExpireSilent must scan each chunk next

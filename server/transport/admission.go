@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/rollcall-dev/rollcall/server/proxyproto"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
@@ -132,7 +131,7 @@ func (e *connAdmission) parseProxyHeader(b []byte, remote string) (n int, err er
 	if e.proxyHeaderErr != nil {
 		return 0, e.proxyHeaderErr
 	}
-	client, n, err := proxyproto.Parse(b)
+	client, n, err := parseProxyHeader(b)
 	switch {
 	case err != nil:
 		e.logRefusal(refusals.Proxy, remote, "Refused a connection without a valid PROXY protocol v2 header. "+

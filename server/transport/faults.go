@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // Faults injects a delay into everything that a server sends, for demonstrations and tests. If Config.Faults
@@ -129,7 +129,7 @@ type delayedUDPBatch struct {
 }
 
 func (b *delayedUDPBatch) reply(int) {
-	data, to := slices.Clone(b.buf[:datagram.Size]), b.remote
+	data, to := slices.Clone(b.buf[:wire.DatagramSize]), b.remote
 	b.queue.schedule(func() { _, _ = b.socket.WriteToUDPAddrPort(data, to) })
 }
 

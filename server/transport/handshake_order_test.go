@@ -7,14 +7,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 )
 
 // A single waiting handshake can outlast a lease, although all others are fast. So servers must count
 // HandshakeWait as lateness.
 func TestNewerHandshakesStarveOldestAndHandshakeWaitShowsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &Listeners{handshakeLimiter: handshakelimit.New(0)}
+		l := &Listeners{handshakeLimiter: certificate.NewHandshakeLimiter(0)}
 		startHandshake := func() <-chan error {
 			result, h := make(chan error, 1), newHandshakeState(l.handshakeLimiter)
 			go func() {

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 )
 
 // handshakeSlotTimeout is how long a connection waits in total for a slot of the handshake limiter. A client
@@ -17,15 +17,15 @@ const handshakeSlotTimeout = 15 * time.Second
 // newHandshakeLimiter limits the TLS handshakes that use the processors at the same time, so that many new
 // clients don't delay the responses to others. It leaves one processor for everything else if there are
 // several. hack/bench/change.go measures the response times.
-func newHandshakeLimiter() *handshakelimit.Limiter {
-	return handshakelimit.New(max(1, runtime.GOMAXPROCS(0)-1))
+func newHandshakeLimiter() *certificate.HandshakeLimiter {
+	return certificate.NewHandshakeLimiter(max(1, runtime.GOMAXPROCS(0)-1))
 }
 
 // handshakeState tracks one connection's TLS handshake. A semaphore limits concurrent handshakes. The
 // handshake holds a slot of it from reading the client's first message until writing the response, which is
 // when the keys are computed.
 type handshakeState struct {
-	limiter *handshakelimit.Limiter
+	limiter *certificate.HandshakeLimiter
 	// connectDeadline is when the client must have connected. Waiting for a slot postpones it, because the
 	// wait isn't the client's fault. slotWaitDeadline is when the connection stops waiting for a slot.
 	connectDeadline, slotWaitDeadline time.Time
@@ -33,7 +33,7 @@ type handshakeState struct {
 	needsNoMoreSlots                  bool // the handshake needs no slot any more
 }
 
-func newHandshakeState(limiter *handshakelimit.Limiter) handshakeState {
+func newHandshakeState(limiter *certificate.HandshakeLimiter) handshakeState {
 	now := time.Now()
 	return handshakeState{limiter: limiter, connectDeadline: now.Add(ConnectWithin), slotWaitDeadline: now.Add(handshakeSlotTimeout)}
 }

@@ -7,13 +7,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 )
 
 // The client isn't late if it was the server that made it wait.
 func TestHandshakeWaitExtendsConnectTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		limiter := handshakelimit.New(0)
+		limiter := certificate.NewHandshakeLimiter(0)
 		h := newHandshakeState(limiter)
 		due := h.connectDeadline
 		time.AfterFunc(2*ConnectWithin, limiter.Release)

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -118,7 +118,7 @@ type Config struct {
 type Listeners struct {
 	cfg              Config
 	limits           connLimits
-	handshakeLimiter *handshakelimit.Limiter
+	handshakeLimiter *certificate.HandshakeLimiter
 	transportsByName map[Listener]listenerTransport
 	transports       []listenerTransport
 	// loopBusyTimeFuncs has one function per listener. Each returns how long the listener's slowest event

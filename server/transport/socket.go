@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/server/proxyproto"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -82,7 +81,7 @@ func (s *tcpSocket) read(b []byte) (int, ReadInfo, error) {
 func (s *tcpSocket) readProxyHeader(e *connAdmission) error {
 	for e.awaitsProxyHeader && e.proxyHeaderErr == nil {
 		buffered := len(s.partialProxyHeader)
-		s.partialProxyHeader = append(s.partialProxyHeader, make([]byte, proxyproto.RemainingHeaderBytes(s.partialProxyHeader))...)
+		s.partialProxyHeader = append(s.partialProxyHeader, make([]byte, remainingProxyHeaderBytes(s.partialProxyHeader))...)
 		n, _, err := s.readFromKernel(s.partialProxyHeader[buffered:])
 		s.partialProxyHeader = s.partialProxyHeader[:buffered+n]
 		if err != nil {

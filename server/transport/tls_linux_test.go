@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/internal/certificate/certificatetest"
-	"github.com/rollcall-dev/rollcall/internal/handshakelimit"
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -247,7 +247,7 @@ func TestConcurrentTLSHandshakesAreLimited(t *testing.T) {
 func testHandshakeWaitsForSlot(t *testing.T, blockingWrites bool) {
 	s, client := acceptTestSocket(t, New(testConfig(session.NewClock(nil))))
 	c := newStreamConn(s, true, blockingWrites)
-	limiter := handshakelimit.New(0) // another connection has the only slot
+	limiter := certificate.NewHandshakeLimiter(0) // another connection has the only slot
 	c.handshake.limiter = limiter
 	if _, err := client.Write([]byte("hello")); err != nil {
 		t.Fatal(err)

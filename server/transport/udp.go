@@ -8,14 +8,14 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 const (
 	// udpReadBufferSize is the buffer size for one datagram, in bytes. The extra byte reveals a datagram that is
 	// too long.
-	udpReadBufferSize = datagram.Size + 1
+	udpReadBufferSize = wire.DatagramSize + 1
 	// udpSocketBufferSize is how much the kernel may buffer while the server is busy, in bytes: thousands of
 	// heartbeats, for a few milliseconds.
 	udpSocketBufferSize = 4 << 20
@@ -54,7 +54,7 @@ type udpBatch interface {
 	// payload returns datagram i. The caller may overwrite it with a reply.
 	payload(i int) []byte
 	sourceAddr(i int) netip.AddrPort
-	// reply sends the first datagram.Size bytes of datagram i back, at the latest when flush is called.
+	// reply sends the first wire.DatagramSize bytes of datagram i back, at the latest when flush is called.
 	reply(i int)
 	flush()
 	close() error
@@ -126,7 +126,7 @@ func (s *portableUDPBatch) read(newReadInfo func() ReadInfo) (int, ReadInfo, err
 func (s *portableUDPBatch) payload(int) []byte            { return s.buf[:s.payloadLen] }
 func (s *portableUDPBatch) sourceAddr(int) netip.AddrPort { return s.remote }
 func (s *portableUDPBatch) reply(int) {
-	_, _ = s.socket.WriteToUDPAddrPort(s.buf[:datagram.Size], s.remote)
+	_, _ = s.socket.WriteToUDPAddrPort(s.buf[:wire.DatagramSize], s.remote)
 }
 func (s *portableUDPBatch) flush()       {}
 func (s *portableUDPBatch) close() error { return s.socket.Close() }

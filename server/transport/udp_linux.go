@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/rollcall-dev/rollcall/internal/datagram"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 const (
@@ -64,7 +64,7 @@ func newUDPBatch(socket *net.UDPConn) (udpBatch, error) {
 		l.inIovecs[i].SetLen(udpReadBufferSize)
 		l.receivedHeaders[i].Name, l.receivedHeaders[i].Iov = (*byte)(unsafe.Pointer(&l.addrs[i])), &l.inIovecs[i]
 		l.receivedHeaders[i].SetIovlen(1)
-		l.outIovecs[i].SetLen(datagram.Size)
+		l.outIovecs[i].SetLen(wire.DatagramSize)
 		l.replyHeaders[i].Iov = &l.outIovecs[i]
 		l.replyHeaders[i].SetIovlen(1)
 	}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"github.com/rollcall-dev/rollcall/severer/bpfmap"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
 // pinDirs are where Cilium pins its maps. It uses the second if something else occupies the first.
@@ -111,7 +111,7 @@ func search[K key](path string, isWanted func(client, backend netip.AddrPort) bo
 // forEachEntry visits the entries of outgoing TCP connections through Services.
 func forEachEntry[K key](table *ebpf.Map, visit func(entry)) error {
 	const batchSize = 4096
-	err := bpfmap.ForEach(table, make([]K, batchSize), make([]value, batchSize), func(k *K, v *value) {
+	err := sockets.ForEachMapEntry(table, make([]K, batchSize), make([]value, batchSize), func(k *K, v *value) {
 		if e, isThroughService := parseEntry((*k).tuple(), v); isThroughService {
 			visit(e)
 		}

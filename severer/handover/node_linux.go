@@ -15,7 +15,6 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/severer/takeover"
-	"github.com/rollcall-dev/rollcall/severer/watchdog"
 )
 
 const (
@@ -42,7 +41,7 @@ type Node struct {
 	problem  error
 	capture  *capture
 	counter  *outcomes.Counter
-	watchdog *watchdog.Watchdog
+	watchdog *takeover.Watchdog
 	// The three semaphores enforce MaxRelays, MaxHeld and maxUnreadBytes.
 	slots, heldSlots, unreadBytes *semaphore.Weighted
 	// returnedCount counts the connections that are returned to their pods: see MaxReturned.
@@ -64,7 +63,7 @@ type Node struct {
 // New returns a Node. namespacesDir has the network namespaces of the pods, and procDir is the node's /proc. counter
 // may be nil. If a privilege is missing, New still succeeds, and Problem returns the error for each pod.
 func New(namespacesDir, procDir string, counter *outcomes.Counter) (*Node, error) {
-	w, watchdogErr := watchdog.New(maxStall)
+	w, watchdogErr := takeover.NewWatchdog(maxStall)
 	c, err := newCapture(httpflow.Budget(maxProofBytes), counter)
 	if err := errors.Join(watchdogErr, err); err != nil {
 		return nil, fmt.Errorf("handover: %w", err)

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/decision/policy"
-	"github.com/rollcall-dev/rollcall/severer/bpfmap"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
 // batchSize is how many entries of a map one system call reads.
@@ -103,5 +103,5 @@ type batch[K, V any] struct {
 }
 
 func (b *batch[K, V]) forEach(m *ebpf.Map, visit func(*K, *V)) error {
-	return bpfmap.ForEach(m, b.keys[:], b.values[:], visit)
+	return sockets.ForEachMapEntry(m, b.keys[:], b.values[:], visit)
 }

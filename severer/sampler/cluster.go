@@ -21,7 +21,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/kube"
-	"github.com/rollcall-dev/rollcall/internal/nodeshard"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/severer/origin"
@@ -74,7 +73,7 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, node st
 	}
 	k.nodeLocalCache, err = api.Cache(map[client.Object]cache.ByObject{
 		&v1alpha1.Presence{}: {Transform: kube.StripPresence},
-		&v1alpha1.Failover{}: {Label: nodeshard.Selector(node), Transform: stripFailover},
+		&v1alpha1.Failover{}: {Label: pods.NodeShardSelector(node), Transform: stripFailover},
 		&corev1.Pod{}:        {Field: fields.OneTermEqualSelector("spec.nodeName", node), Transform: stripLocalPod},
 	})
 	if err != nil {

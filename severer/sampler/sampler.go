@@ -33,7 +33,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/reporter"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -140,7 +139,7 @@ type Sampler struct {
 	cgroupFS             fs.FS          // nil if the cgroups can't be read
 	nodeProcesses        processReader  // nil if they can't be read
 	source               *timing.Source // nil, except in the simulator
-	pauseDetector        pausedetector.Detector
+	pauseDetector        report.StallDetector
 	traceBudget          *traceBudget
 	fullScansTotal       prometheus.Counter
 	serversByProbeResult *prometheus.GaugeVec
@@ -387,7 +386,7 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 }
 
 // checkForProcessPause checks for a pause of this process, and updates the health score in the reports. The
-// controller ignores the reports for pausedetector.UnreliableAfterPause after a pause. Each watcher calls
+// controller ignores the reports for report.UnreliableAfterStall after a pause. Each watcher calls
 // checkForProcessPause before it scans, and often enough to notice the end of that period.
 func (s *Sampler) checkForProcessPause(due, now time.Time) {
 	s.mu.Lock() // hold the lock, so that an older health score can't overwrite a newer one

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -29,10 +29,10 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		late  time.Duration
 		want  int // reported health
 	}{
-		{"as late as allowed", time.Second, pausedetector.MaxTimerDelay, 0},
-		{"later", time.Second, pausedetector.MaxTimerDelay + time.Millisecond, 1},
+		{"as late as allowed", time.Second, report.MaxTimerDelay, 0},
+		{"later", time.Second, report.MaxTimerDelay + time.Millisecond, 1},
 		{"in time, soon after a late one", time.Second, 0, 1},
-		{"in time, after the late one no longer counts", pausedetector.UnreliableAfterPause - time.Second, 0, 0},
+		{"in time, after the late one no longer counts", report.UnreliableAfterStall - time.Second, 0, 0},
 	} {
 		now = now.Add(wakeup.after)
 		s.checkForProcessPause(now.Add(-wakeup.late), now)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/kube"
-	"github.com/rollcall-dev/rollcall/internal/nodeshard"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/severer/sever"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -105,8 +105,8 @@ func TestTheAPIServerSendsNoFailoversOfOtherShards(t *testing.T) {
 	isCached := func(key types.NamespacedName) bool {
 		return k.nodeLocalCache.Get(t.Context(), key, &v1alpha1.Failover{}) == nil
 	}
-	other := create("other", map[string]string{nodeshard.Label: nodeshard.Of("dead")})
-	own, unlabelled := create("own", map[string]string{nodeshard.Label: nodeshard.Of(node)}), create("unlabelled", nil)
+	other := create("other", map[string]string{pods.NodeShardLabel: pods.NodeShardOf("dead")})
+	own, unlabelled := create("own", map[string]string{pods.NodeShardLabel: pods.NodeShardOf(node)}), create("unlabelled", nil)
 	harness.Eventually(t, "the severer has the Failover of its shard, and that without one", func() bool { return isCached(own) && isCached(unlabelled) })
 	if isCached(other) { // a watch keeps the order of the writes
 		t.Error("the severer has the Failover of another shard")

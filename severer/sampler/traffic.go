@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/traffic"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 )
@@ -17,7 +16,7 @@ import (
 // minReadingInterval limits the number of recentReadings, because a watcher can wake up much more often.
 const minReadingInterval = quickScanInterval / 2
 
-// ServeTraffic answers with a traffic.Report. It uses the watchers' last readings, and doesn't ask the kernel.
+// ServeTraffic answers with a wire.TrafficReport. It uses the watchers' last readings, and doesn't ask the kernel.
 func (s *Sampler) ServeTraffic(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(s.traffic.report(s.source.Now())) // fails only if the caller has gone
@@ -75,11 +74,11 @@ func (t *nodeTraffic) forget(server string) {
 	}
 }
 
-func (t *nodeTraffic) report(now time.Time) traffic.Report {
+func (t *nodeTraffic) report(now time.Time) wire.TrafficReport {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.viewedAt = now
-	report := traffic.Report{Servers: map[string]traffic.Summary{}, Callers: map[string][]netip.Addr{}}
+	report := wire.TrafficReport{Servers: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
 	for server, readings := range t.servers {
 		if summary, ok := readings.summarize(now); ok {
 			report.Servers[server] = summary
@@ -117,12 +116,12 @@ func (r recentReadings) add(now time.Time, total *outcomes.Counts, waiting int) 
 }
 
 // summarize returns false if there is no current reading.
-func (r recentReadings) summarize(now time.Time) (traffic.Summary, bool) {
+func (r recentReadings) summarize(now time.Time) (wire.TrafficSummary, bool) {
 	if len(r) == 0 || now.Sub(r[len(r)-1].at) > wire.RequestWindow {
-		return traffic.Summary{}, false
+		return wire.TrafficSummary{}, false
 	}
 	first, last := &r[0], &r[len(r)-1]
-	s := traffic.Summary{
+	s := wire.TrafficSummary{
 		Ended: last.ended - first.ended, Abandoned: last.abandoned - first.abandoned, Dropped: last.dropped - first.dropped,
 		Errors: last.errors - first.errors, Shed: last.shed - first.shed, Rejected: last.rejected - first.rejected, Waiting: last.waiting,
 	}

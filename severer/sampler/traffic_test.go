@@ -11,7 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 )
 
@@ -19,20 +19,20 @@ func TestSummaryShowsWhatClientsSee(t *testing.T) {
 	type waits = [outcomes.WaitBuckets]uint64
 	for name, tt := range map[string]struct {
 		inTwoSeconds outcomes.Counts
-		want         traffic.Summary
+		want         wire.TrafficSummary
 	}{
-		"no request has ended": {outcomes.Counts{}, traffic.Summary{Waiting: 3}},
+		"no request has ended": {outcomes.Counts{}, wire.TrafficSummary{Waiting: 3}},
 		"a fifth of the answers are late": {
 			outcomes.Counts{Answered: 100, AnswerWaits: waits{5: 80, 11: 20}},
-			traffic.Summary{PerSecond: 50, Ended: 100, Waiting: 3, P50Millis: 26, P90Millis: 1536},
+			wire.TrafficSummary{PerSecond: 50, Ended: 100, Waiting: 3, P50Millis: 26, P90Millis: 1536},
 		},
 		"a few quick answers don't hide a hang": {
 			outcomes.Counts{Answered: 8, Abandoned: 36, AnswerWaits: waits{0: 8}},
-			traffic.Summary{PerSecond: 22, Ended: 44, Failed: 36, Abandoned: 36, Waiting: 3},
+			wire.TrafficSummary{PerSecond: 22, Ended: 44, Failed: 36, Abandoned: 36, Waiting: 3},
 		},
 		"a 5xx status is an answer, and a drop isn't": {
 			outcomes.Counts{Errors: 5, Shed: 3, Dropped: 2, AnswerWaits: waits{4: 8}},
-			traffic.Summary{PerSecond: 5, Ended: 10, Failed: 10, Dropped: 2, Errors: 5, Shed: 3, Waiting: 3, P50Millis: 13},
+			wire.TrafficSummary{PerSecond: 5, Ended: 10, Failed: 10, Dropped: 2, Errors: 5, Shed: 3, Waiting: 3, P50Millis: 13},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -59,7 +59,7 @@ func TestSummaryHasOnlyRecentRequests(t *testing.T) {
 		total.AnswerWaits[0]++
 		readings = readings.add(now, &total, 0)
 	}
-	want := traffic.Summary{PerSecond: 10, Ended: 100, P50Millis: 0.5, P90Millis: 0.9}
+	want := wire.TrafficSummary{PerSecond: 10, Ended: 100, P50Millis: 0.5, P90Millis: 0.9}
 	if got, _ := readings.summarize(now); got != want || len(readings) > 21 {
 		t.Errorf("got %+v from %d readings, want %+v", got, len(readings), want)
 	}
@@ -99,10 +99,10 @@ func TestTrafficIsServedWhileAPodIsWatched(t *testing.T) {
 	s, pod := &Sampler{traffic: newNodeTraffic()}, &socketsWithTap{}
 	w, _ := newTestWatcher(&pod.fakePodSockets)
 	w.traffic, w.openNamespace = s.traffic, func(context.Context, []netip.Addr) (podSockets, error) { return pod, nil }
-	fetch := func() map[string]traffic.Summary {
+	fetch := func() map[string]wire.TrafficSummary {
 		response := httptest.NewRecorder()
 		s.ServeTraffic(response, nil)
-		var report traffic.Report
+		var report wire.TrafficReport
 		if err := json.Unmarshal(response.Body.Bytes(), &report); err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +112,7 @@ func TestTrafficIsServedWhileAPodIsWatched(t *testing.T) {
 	w.runDueScans(t.Context(), now)
 	pod.tap.counts.Abandoned = 4
 	w.runDueScans(t.Context(), now.Add(time.Second))
-	if got, want := fetch()["shop/web-0"], (traffic.Summary{PerSecond: 4, Ended: 4, Failed: 4, Abandoned: 4, Waiting: 2}); got != want {
+	if got, want := fetch()["shop/web-0"], (wire.TrafficSummary{PerSecond: 4, Ended: 4, Failed: 4, Abandoned: 4, Waiting: 2}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	w.closeNamespace()

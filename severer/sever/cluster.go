@@ -28,7 +28,6 @@ import (
 	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/kube"
-	"github.com/rollcall-dev/rollcall/internal/nodeshard"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
 	"github.com/rollcall-dev/rollcall/severer/routes"
@@ -79,7 +78,7 @@ func newKubeCluster(cfg Config) (*kubeCluster, error) {
 	}
 	if cfg.Followed != nil {
 		k.cache, k.isCacheShared = cfg.Followed.FailoverCache(), true
-	} else if k.cache, err = api.Cache(map[client.Object]cache.ByObject{&v1alpha1.Failover{}: {Label: nodeshard.Selector(cfg.Node), Transform: strip}}); err != nil {
+	} else if k.cache, err = api.Cache(map[client.Object]cache.ByObject{&v1alpha1.Failover{}: {Label: pods.NodeShardSelector(cfg.Node), Transform: strip}}); err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
 	set, err := kubernetes.NewForConfig(api.Config)

@@ -6,7 +6,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/decision/policy"
-	"github.com/rollcall-dev/rollcall/severer/messages"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
@@ -87,7 +86,7 @@ func (r *resetter) peekAtMessages(s sockets.Socket, f *finding) bool {
 	if before.hasPeeked && before.peekedAt == read {
 		f.hasPeeked, f.hasMessages, f.peekedAt = true, before.hasMessages, read
 	} else if unread := r.podSockets.Peek(s); len(unread) > 0 {
-		f.hasPeeked, f.hasMessages, f.peekedAt = true, messages.Recognize(unread), read
+		f.hasPeeked, f.hasMessages, f.peekedAt = true, looksLikeMessages(unread), read
 	}
 	return f.hasMessages
 }

@@ -20,7 +20,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/wire"
-	"github.com/rollcall-dev/rollcall/severer/orders"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 	"github.com/rollcall-dev/rollcall/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/test/harness"
@@ -216,7 +215,7 @@ func (r *fakeReporter) ForgetSweep(node string)                     { r.Delete(n
 
 func (n *testNetwork) keepReports() *fakeReporter {
 	reporter := &fakeReporter{}
-	n.sweeper.cfg.Reporter, n.sweeper.orders = reporter, orders.NewBook(reporter)
+	n.sweeper.cfg.Reporter, n.sweeper.orders = reporter, NewOrderBook(reporter)
 	return reporter
 }
 

@@ -3,7 +3,7 @@
 //
 // The controller writes an order into the status of the node's Failover. On each renewal of the order, the
 // sweeper goes once through this node's conntrack table, that of Cilium, and the sockets of all its pods. One pass
-// serves all orders that are due, which package orders decides. It never closes connections to a pod that gives a sign of
+// serves all orders that are due, which an OrderBook decides. It never closes connections to a pod that gives a sign of
 // life, even if the order lists that pod.
 //
 // The sweeper runs in the process of the severer, which has the privileges.
@@ -24,7 +24,6 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/severer/handover"
-	"github.com/rollcall-dev/rollcall/severer/orders"
 )
 
 // prerequisiteCheckInterval is how often the sweeper checks that it has the permissions and kernel features to close
@@ -99,7 +98,7 @@ type Sweeper struct {
 	ownReport             wire.SweepReport
 
 	mu     sync.Mutex
-	orders *orders.Book
+	orders *OrderBook
 }
 
 // New validates cfg and returns a Sweeper. It starts nothing before Run.
@@ -108,7 +107,7 @@ func New(cfg Config) (*Sweeper, error) {
 		return nil, err
 	}
 	s := &Sweeper{
-		cfg: cfg, wake: make(chan struct{}, 1), dialer: newDialer(), orders: orders.NewBook(cfg.Reporter),
+		cfg: cfg, wake: make(chan struct{}, 1), dialer: newDialer(), orders: NewOrderBook(cfg.Reporter),
 		closedConnsTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_sweep_connections_total", Help: "Connections to pods of failed nodes that this severer has closed.",
 		}),
@@ -169,7 +168,7 @@ func (s *Sweeper) Run(ctx context.Context) error {
 	}
 }
 
-func (s *Sweeper) beginPass() orders.Pass {
+func (s *Sweeper) beginPass() Pass {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.orders.BeginPass()
@@ -213,7 +212,7 @@ func (s *Sweeper) runDuePass(ctx context.Context) {
 	s.endPass(pass)
 }
 
-func (s *Sweeper) endPass(pass orders.Pass) {
+func (s *Sweeper) endPass(pass Pass) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if batch := s.orders.EndPass(pass); pass.Batch != 0 {

@@ -24,6 +24,8 @@ func TestMain(m *testing.M) {
 		panic(runExecLoop())
 	case "frozen":
 		panic(freezeDuringPause(os.Args[1]))
+	case "watchdog":
+		runWatchdogSteps(os.Args[1])
 	default:
 		namespacetest.Main(m)
 	}

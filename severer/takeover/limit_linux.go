@@ -3,8 +3,6 @@ package takeover
 import (
 	"fmt"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/severer/watchdog"
 )
 
 // maxInterruption is how long this process may keep a server from working. It leaves half a second for dying, so that
@@ -14,7 +12,7 @@ const maxInterruption = 1500 * time.Millisecond
 // finishOrDie calls a function that keeps a server from working. The kernel kills this process unless the function
 // returns within maxInterruption.
 func finishOrDie(f func() error) error {
-	killer, err := watchdog.NewTimer()
+	killer, err := newKillTimer()
 	if err != nil {
 		return fmt.Errorf("limit the interruption of the server: %w", err)
 	}

@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/rollcall-dev/rollcall/internal/probelist"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -41,7 +41,7 @@ func TestControllerCanWriteOnlyItsOwnConfigMaps(t *testing.T) {
 		return isRefused(err)
 	})
 	for name, allowed := range map[string]string{
-		probelist.Name("n1"): "create annotate update delete", probelist.Name(strings.Repeat("n", 253)): "create annotate update delete",
+		pods.ProbeListName("n1"): "create annotate update delete", pods.ProbeListName(strings.Repeat("n", 253)): "create annotate update delete",
 		"rollcall-installation": "annotate", "rollcall-uninstall": "", "other": "",
 	} {
 		o, errs := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, map[string]error{}

@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rollcall-dev/rollcall/internal/certificate"
-	"github.com/rollcall-dev/rollcall/internal/pki"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/access"
 	"github.com/rollcall-dev/rollcall/server/auth"
@@ -82,12 +81,12 @@ func newTestCluster(t *testing.T, issuer *access.Issuer) *testCluster {
 	harness.Start(t, c.access)
 	eventually(t, "the permissions are known", func() bool { return c.access.Ready() == nil })
 
-	authority, err := pki.NewAuthority("test", pki.ECDSA, time.Now())
+	authority, err := certificate.NewAuthority("test", certificate.ECDSA, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.caCert = authority.Cert
-	pair, err := authority.EnsureLeaf(pki.KeyPair{}, pki.LeafSpec{CommonName: "rollcall", AltNames: serviceDNSNames}, time.Now())
+	pair, err := authority.EnsureLeaf(certificate.KeyPair{}, certificate.LeafSpec{CommonName: "rollcall", AltNames: serviceDNSNames}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

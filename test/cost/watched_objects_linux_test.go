@@ -12,7 +12,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/nodeshard"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
@@ -111,7 +110,7 @@ func (m objectMaker) nodeFailover() client.Object {
 func (m objectMaker) podFailover(name, node string) client.Object {
 	fo := &v1alpha1.Failover{ObjectMeta: metaOf(otherNamespace, name), Spec: v1alpha1.FailoverSpec{Presence: "cart", Server: name, Reason: v1alpha1.FailoverDead}}
 	if node != "" {
-		fo.Labels[nodeshard.Label] = nodeshard.Of(node)
+		fo.Labels[pods.NodeShardLabel] = pods.NodeShardOf(node)
 	}
 	must(m.b, m.api.Create(m.b.Context(), fo))
 	fo.Status.Conditions = conditionsOf(v1alpha1.ConditionProcessing, "Succeeded")

@@ -18,7 +18,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/kube"
-	"github.com/rollcall-dev/rollcall/internal/nodeshard"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/results"
 )
@@ -155,7 +155,7 @@ func (w watchBench) measureChange(g *watcherGroup, o client.Object) price {
 // measureOtherShard returns what a severer adds to the price of a write that its selector excludes. The API server has
 // no index for labels: it wakes each watch of the resource, which then evaluates its selector.
 func (w watchBench) measureOtherShard() prices {
-	fo, selector := w.podFailover("excluded", "dead"), nodeshard.Selector(nodeName(0))
+	fo, selector := w.podFailover("excluded", "dead"), pods.NodeShardSelector(nodeName(0))
 	if selector.Matches(labels.Set(fo.GetLabels())) {
 		w.b.Fatal("the two nodes are in the same shard")
 	}

@@ -3,7 +3,7 @@ package cost
 import (
 	"fmt"
 
-	"github.com/rollcall-dev/rollcall/internal/nodeshard"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/test/results"
 )
 
@@ -45,7 +45,7 @@ func describeFailedZone(changes []prices, first prices) string {
 		totalWrites += writes
 		addRow(name, writes, events, all)
 	}
-	const ownShard, podWrites = 1.0 / nodeshard.Count, deadWatchedPods * writesPerDeadPod
+	const ownShard, podWrites = 1.0 / pods.NodeShardCount, deadWatchedPods * writesPerDeadPod
 	podFailover := none.plus(changes[podFailoverChange], ownShard)
 	podFailover[0].cpu += (1 - ownShard) * max(0, changes[otherShardChange][0].cpu)
 	slice := none.plus(changes[followedSliceChange], followedShare).plus(changes[otherSliceChange], 1-followedShare)
@@ -68,5 +68,5 @@ func describeFailedZone(changes []prices, first prices) string {
 		"Each change was measured alone. An API server that falls behind sends several events at once, which should cost less for each.\n",
 		deadNodes, deadWatchedPods, survivingNodes, writesPerDeadNode, renewalsPerSecond, secondsOfOrders, writesPerDeadPod,
 		writesPerPresence, writesPerAgent, kubernetesWritesPerSlice, sliceWritesPerPresence, results.Table(rows),
-		nodeshard.Count, changes[podFailoverChange][0].cpu*podWrites*survivingNodes, restarts[0].cpu, restarts[1].cpu)
+		pods.NodeShardCount, changes[podFailoverChange][0].cpu*podWrites*survivingNodes, restarts[0].cpu, restarts[1].cpu)
 }

@@ -21,8 +21,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/agent/probe"
 	"github.com/rollcall-dev/rollcall/agent/prober"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
-	"github.com/rollcall-dev/rollcall/internal/pki"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -129,7 +129,7 @@ func startPostgreSQL(t *testing.T, hbaRule string, flags ...string) *databaseSer
 	if err := os.WriteFile(filepath.Join(data, "pg_hba.conf"), []byte(hbaRule+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	authority, err := pki.NewAuthority("test", pki.ECDSA, time.Now())
+	authority, err := certificate.NewAuthority("test", certificate.ECDSA, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -292,7 +292,7 @@ func (d *databaseServer) checkHangIsDetected(t *testing.T, protocol prober.Proto
 	p, err := prober.New(prober.Config{
 		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
 		Protocol: protocol, Interval: wire.ServiceProbeInterval(3),
-		OnObservation: func(o wire.Observation) { lastResult.Store(o.Result) }, PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		OnObservation: func(o wire.Observation) { lastResult.Store(o.Result) }, PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/internal/traffic"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // fakeCluster answers the plugin in place of an API server, a controller and the severers of three nodes. A real
@@ -45,7 +45,7 @@ type fakePod struct {
 	explain.Server
 	// ipv6 is its second address.
 	ipv6     netip.Addr
-	requests traffic.Summary
+	requests wire.TrafficSummary
 	callers  []netip.Addr
 }
 
@@ -87,7 +87,7 @@ func (c *fakeCluster) add(key string, replicas int, perSecond, p90Millis float64
 				Presence: key + ".derived", Node: fmt.Sprint("node", n%3+1), IP: fmt.Sprintf("10.0.%d.%d", n/250, n%250+1), Clients: 2,
 			},
 			ipv6: netip.MustParseAddr(fmt.Sprintf("fd00::%x", n+1)), callers: addresses,
-			requests: traffic.Summary{PerSecond: share, Ended: uint64(10 * share), P50Millis: p90Millis / 2, P90Millis: p90Millis},
+			requests: wire.TrafficSummary{PerSecond: share, Ended: uint64(10 * share), P50Millis: p90Millis / 2, P90Millis: p90Millis},
 		}
 		s.pods, c.pods = append(s.pods, p), append(c.pods, p)
 	}
@@ -154,7 +154,7 @@ func (c *fakeCluster) serve(t *testing.T) string {
 	handle("/api/v1/namespaces/{namespace}/pods", c.listPods)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}", getPod)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+explain.OverviewPath, c.overview)
-	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+traffic.RelayPath("{severer}"), c.trafficOfNode)
+	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+wire.TrafficRelayPath("{severer}"), c.trafficOfNode)
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "config")
@@ -218,7 +218,7 @@ func (c *fakeCluster) overview(*http.Request) any {
 }
 
 func (c *fakeCluster) trafficOfNode(r *http.Request) any {
-	report := traffic.Report{Servers: map[string]traffic.Summary{}, Callers: map[string][]netip.Addr{}}
+	report := wire.TrafficReport{Servers: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
 	for _, p := range c.pods {
 		if r.PathValue("severer") == p.Node {
 			report.Servers[p.Name], report.Callers[p.Name] = p.requests, p.callers

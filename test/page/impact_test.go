@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/plugin/page"
+	"github.com/rollcall-dev/rollcall/plugin/ui"
 )
 
 func endedFailover(name, reason, message string, impact v1alpha1.FailoverImpact) v1alpha1.Failover {
@@ -45,7 +45,7 @@ func TestAPersonSeesThatAMoveWasUndone(t *testing.T) {
 	} {
 		api.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(response) })
 	}
-	web := page.New(api)
+	web := ui.NewPage(api)
 	s := httptest.NewServer(web)
 	defer s.Close()
 	expect := func(all ...string) string {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/rollcall-dev/rollcall/internal/traffic"
-	"github.com/rollcall-dev/rollcall/plugin/page"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+	"github.com/rollcall-dev/rollcall/plugin/ui"
 )
 
 func TestAPersonSeesWhatClientsSee(t *testing.T) {
@@ -30,13 +30,13 @@ func TestAPersonSeesWhatClientsSee(t *testing.T) {
 			http.Error(w, "The cluster is down.", http.StatusBadGateway)
 		default:
 			_ = json.NewEncoder(w).Encode(map[string]any{"notes": []string{"The others have no severer."}, "pods": []map[string]any{
-				{"name": servers[0], "requests": traffic.Summary{PerSecond: 4.4, Ended: 44, Failed: 36, Abandoned: 36}},
-				{"name": servers[1], "requests": traffic.Summary{PerSecond: 1200, Ended: 12000, Failed: 1, Shed: 1, P50Millis: 24, P90Millis: 1536}},
-				{"name": servers[2], "requests": traffic.Summary{}},
+				{"name": servers[0], "requests": wire.TrafficSummary{PerSecond: 4.4, Ended: 44, Failed: 36, Abandoned: 36}},
+				{"name": servers[1], "requests": wire.TrafficSummary{PerSecond: 1200, Ended: 12000, Failed: 1, Shed: 1, P50Millis: 24, P90Millis: 1536}},
+				{"name": servers[2], "requests": wire.TrafficSummary{}},
 			}})
 		}
 	})
-	web := page.New(api)
+	web := ui.NewPage(api)
 	s := httptest.NewServer(web)
 	defer s.Close()
 	readTable := func() string {

@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
-	"github.com/rollcall-dev/rollcall/plugin/page"
+	"github.com/rollcall-dev/rollcall/plugin/ui"
 )
 
 // largeClusterState returns the state of a large cluster, in which one node in a hundred isn't alive. The
@@ -77,7 +77,7 @@ const filterAndScrollScript = `new Promise(done => {
 // BenchmarkLargeCluster measures the page with 1,000 servers and 5,000 nodes.
 func BenchmarkLargeCluster(b *testing.B) {
 	p, calls := newBrowserSession(b), 0
-	web := page.New(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	web := ui.NewPage(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/now" {
 			http.NotFound(w, r)
 			return

@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/rollcall-dev/rollcall/internal/pki"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -38,8 +38,8 @@ func TestCABundleFollowsTheAuthority(t *testing.T) {
 		writes bool
 	}{
 		{"the first run", func() {}, true},
-		{"the renewal of the certificate", func() { m.Now = m.Now.Add(pki.LeafValidity) }, false},
-		{"the renewal of the authority", func() { m.Now = m.Now.Add(pki.CAValidity * 3 / 4) }, true},
+		{"the renewal of the certificate", func() { m.Now = m.Now.Add(certificate.LeafValidity) }, false},
+		{"the renewal of the authority", func() { m.Now = m.Now.Add(certificate.CAValidity * 3 / 4) }, true},
 		{"a new authority", func() { m.Secrets.Delete(t.Context(), m.NamePrefix+caSecretSuffix, metav1.DeleteOptions{}) }, true},
 	} {
 		step.before()

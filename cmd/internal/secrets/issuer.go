@@ -1,5 +1,5 @@
 // Package secrets keeps an installation's certificates and gossip keys in Kubernetes Secrets, and renews them.
-// Package pki does the cryptography.
+// Package certificate does the cryptography.
 package secrets
 
 import (
@@ -17,7 +17,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/util/retry"
 
-	"github.com/rollcall-dev/rollcall/internal/pki"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 )
 
 // These suffixes are appended to a common prefix to form the names of Rollcall's Secrets. The Secrets that
@@ -62,19 +62,19 @@ func (m *Issuer) EnsureAll(ctx context.Context, serverNames, etcdNames []string,
 	if err := m.ensureGossipKeys(ctx); err != nil || gossipOnly {
 		return err
 	}
-	server := pki.LeafSpec{CommonName: "rollcall-server", AltNames: serverNames}
-	leaves := map[string]pki.LeafSpec{serverSecretSuffix: server, agentSecretSuffix: {CommonName: "rollcall-agent"}}
+	server := certificate.LeafSpec{CommonName: "rollcall-server", AltNames: serverNames}
+	leaves := map[string]certificate.LeafSpec{serverSecretSuffix: server, agentSecretSuffix: {CommonName: "rollcall-agent"}}
 	if len(m.WebhookHostnames) > 0 {
-		leaves[webhookSecretSuffix] = pki.LeafSpec{CommonName: "rollcall-webhook", AltNames: m.WebhookHostnames}
+		leaves[webhookSecretSuffix] = certificate.LeafSpec{CommonName: "rollcall-webhook", AltNames: m.WebhookHostnames}
 	}
-	err := m.ensureCAAndCerts(ctx, caSecretSuffix, pki.ECDSA, leaves)
+	err := m.ensureCAAndCerts(ctx, caSecretSuffix, certificate.ECDSA, leaves)
 	if err == nil && m.IssueRSACert {
-		err = m.ensureCAAndCerts(ctx, rsaCASecretSuffix, pki.RSA, map[string]pki.LeafSpec{serverRSASecretSuffix: server})
+		err = m.ensureCAAndCerts(ctx, rsaCASecretSuffix, certificate.RSA, map[string]certificate.LeafSpec{serverRSASecretSuffix: server})
 	}
 	if err != nil || len(etcdNames) == 0 {
 		return err
 	}
-	return m.ensureCAAndCerts(ctx, etcdCASecretSuffix, pki.ECDSA, map[string]pki.LeafSpec{
+	return m.ensureCAAndCerts(ctx, etcdCASecretSuffix, certificate.ECDSA, map[string]certificate.LeafSpec{
 		etcdSecretSuffix:       {CommonName: "rollcall-etcd", AltNames: etcdNames},
 		etcdClientSecretSuffix: {CommonName: "rollcall"},
 	})
@@ -97,12 +97,12 @@ func (m *Issuer) DeleteAll(ctx context.Context) error {
 }
 
 // ensureCAAndCerts creates or renews a CA and the certificates that it signs.
-func (m *Issuer) ensureCAAndCerts(ctx context.Context, suffix string, algorithm pki.KeyAlgorithm, leaves map[string]pki.LeafSpec) error {
-	var authority *pki.Authority
+func (m *Issuer) ensureCAAndCerts(ctx context.Context, suffix string, algorithm certificate.KeyAlgorithm, leaves map[string]certificate.LeafSpec) error {
+	var authority *certificate.Authority
 	err := m.createOrUpdateSecret(ctx, suffix, corev1.SecretTypeTLS, func(secret *corev1.Secret) (err error) {
 		if len(secret.Data) == 0 {
-			authority, err = pki.NewAuthority(m.NamePrefix+suffix, algorithm, m.Now)
-		} else if authority, err = pki.ParseAuthority(keyPairFromSecret(secret)); err == nil {
+			authority, err = certificate.NewAuthority(m.NamePrefix+suffix, algorithm, m.Now)
+		} else if authority, err = certificate.ParseAuthority(keyPairFromSecret(secret)); err == nil {
 			authority, err = authority.RenewIfNeeded(m.Now)
 		} else {
 			// Don't replace an invalid CA automatically, because the running components would stop trusting
@@ -134,11 +134,11 @@ func (m *Issuer) ensureCAAndCerts(ctx context.Context, suffix string, algorithm 
 	return nil
 }
 
-func keyPairFromSecret(secret *corev1.Secret) pki.KeyPair {
-	return pki.KeyPair{Cert: secret.Data[corev1.TLSCertKey], Key: secret.Data[corev1.TLSPrivateKeyKey]}
+func keyPairFromSecret(secret *corev1.Secret) certificate.KeyPair {
+	return certificate.KeyPair{Cert: secret.Data[corev1.TLSCertKey], Key: secret.Data[corev1.TLSPrivateKeyKey]}
 }
 
-func keyPairToSecretData(p pki.KeyPair) map[string][]byte {
+func keyPairToSecretData(p certificate.KeyPair) map[string][]byte {
 	return map[string][]byte{corev1.TLSCertKey: p.Cert, corev1.TLSPrivateKeyKey: p.Key}
 }
 

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
 
-	"github.com/rollcall-dev/rollcall/internal/pki"
+	"github.com/rollcall-dev/rollcall/internal/certificate"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
@@ -87,7 +87,7 @@ func TestCertificatesAreMadeOnce(t *testing.T) {
 func TestCertificatesAreRenewedAndTheGossipKeyIsKept(t *testing.T) {
 	m := newTestIssuer(t, "renewed")
 	first := m.ensureAndList(t)
-	m.Now = m.Now.Add(pki.LeafValidity - 24*time.Hour)
+	m.Now = m.Now.Add(certificate.LeafValidity - 24*time.Hour)
 	second := m.ensureAndList(t)
 	for suffix, keep := range map[string]bool{
 		caSecretSuffix: true, rsaCASecretSuffix: true, etcdCASecretSuffix: true, gossipSecretSuffix: true,

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/decision/core"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -28,7 +27,7 @@ const (
 type simAgent struct {
 	simProcess
 	name            string
-	pauseDetector   *pausedetector.Detector
+	pauseDetector   *report.StallDetector
 	reportCollector *report.Collector
 	probers         []*serverProber
 	nodeWatchers    []*nodeWatcher
@@ -75,7 +74,7 @@ func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 func (a *simAgent) startAgent() {
 	a.markStarted()
 	a.bootCount++
-	a.pauseDetector = &pausedetector.Detector{}
+	a.pauseDetector = &report.StallDetector{}
 	a.reportCollector = report.NewCollector()
 	a.gossipHealthScore, a.lastGossipAt, a.lastUnhealthyAt, a.healthCheckQueued = 0, a.cluster.now, -time.Hour, false
 	a.reportSeq, a.reportQueued, a.latestReport, a.lastAckedReportSeq = 0, false, nil, 0
@@ -182,7 +181,7 @@ func (a *simAgent) updateOwnHealth() {
 		a.lastUnhealthyAt = cl.now
 	}
 	networkPenalty := 0
-	if cl.now-a.lastUnhealthyAt < pausedetector.UnreliableAfterPause {
+	if cl.now-a.lastUnhealthyAt < report.UnreliableAfterStall {
 		networkPenalty = 1
 	}
 	a.reportCollector.SetObserverHealthScore(max(networkPenalty, a.pauseDetector.RecentPausePenalty(a.clock())))

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/server/drain"
+	"github.com/rollcall-dev/rollcall/server/load"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
@@ -38,7 +38,7 @@ func (s *simServer) redirectNextClients() {
 		s.isRedirectScheduled = false
 		return
 	}
-	s.cluster.scheduleAt(s.cluster.now+drain.MoveEvery, s, eventServerDrain, int64(s.instanceID))
+	s.cluster.scheduleAt(s.cluster.now+load.MoveEvery, s, eventServerDrain, int64(s.instanceID))
 	if s.hung {
 		return
 	}
@@ -53,11 +53,11 @@ func (s *simServer) redirectNextClients() {
 }
 
 // movableClients returns the clients that can be redirected. If includeAgents is true, that includes agents.
-func (s *simServer) movableClients(includeAgents bool) []drain.Client {
-	var l []drain.Client
+func (s *simServer) movableClients(includeAgents bool) []load.DrainedClient {
+	var l []load.DrainedClient
 	for _, c := range s.sessions {
 		if k := (clientConn{c, s.instanceID}); (includeAgents || !c.isAgent) && !k.Leaving() {
-			l = append(l, drain.Client{Connection: k, Class: &clientSessionClass, ID: c.sessionKey().Client})
+			l = append(l, load.DrainedClient{Connection: k, Class: &clientSessionClass, ID: c.sessionKey().Client})
 		}
 	}
 	return l

@@ -37,7 +37,7 @@ const (
 	eventDialResult // first of several event kinds: the suspicion.DialResult is added to this value
 )
 
-// handle imitates one iteration of the loop in package peers. arg is when the ping or the dial began.
+// handle imitates one iteration of the loop of the agent's peerWatcher. arg is when the ping or the dial began.
 func (s *nodeWatcher) handle(kind int, arg int64) {
 	if kind == eventWatcherWake && arg != s.timerGeneration || !s.agent.canRunElseDefer(s, kind, arg) {
 		return

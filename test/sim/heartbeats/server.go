@@ -5,9 +5,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/agent/probe"
 	"github.com/rollcall-dev/rollcall/internal/record"
-	"github.com/rollcall-dev/rollcall/server/drain"
-	"github.com/rollcall-dev/rollcall/server/ratelimit"
-	"github.com/rollcall-dev/rollcall/server/vitals"
+	"github.com/rollcall-dev/rollcall/server/load"
 )
 
 // simServer is a heartbeat server. One event loop answers all packets.
@@ -30,14 +28,14 @@ type simServer struct {
 	sessions                  []*simClient
 	sessionCount              int // number of sessions, as far as the server knows
 	endedSessions             int // number of clients that the server has declared offline
-	connectLimiter            *ratelimit.Connects
+	connectLimiter            *load.Connects
 	takeoversByPreviousServer map[string]record.TakeoverCounts
 	resumedAt                 time.Duration // when the server last resumed after a suspension. No session expires for one lease duration after that.
 	lateUntil                 time.Duration // when the server last made a client wait for latenessThreshold
 
 	// The next fields are used to write the server's record to etcd.
-	answerTimes            vitals.ResponseTimes
-	queueDelayBucket       vitals.LatencyBucket // rounds the queue delay for the record
+	answerTimes            load.ResponseTimes
+	queueDelayBucket       load.LatencyBucket // rounds the queue delay for the record
 	lastRecord             record.Server
 	lastRecordWriteAt      time.Duration
 	recordWriteSeq         int  // sequence number of the last write of the record
@@ -45,7 +43,7 @@ type simServer struct {
 	isRecordWriteScheduled bool // an event to write the record is queued
 
 	// drain tracks the moving of clients to other servers, which the controller has requested.
-	drain               *drain.Drain
+	drain               *load.Drain
 	isRedirectScheduled bool // an event to redirect the next clients is queued
 }
 
@@ -72,10 +70,10 @@ func (s *simServer) startServer() {
 	s.instanceID = s.cluster.newServerInstance(s.id)
 	s.hung, s.callsBlockedByHang, s.answerDelay, s.busyUntil, s.packetQueue, s.isPacketProcessingScheduled = false, nil, 0, 0, nil, false
 	s.sessionCount, s.endedSessions, s.sessions, s.handshakes = 0, 0, nil, handshakeQueue{}
-	s.connectLimiter = ratelimit.NewConnects(maxConnectsPerSecond, maxConnectsPerSecond)
+	s.connectLimiter = load.NewConnects(maxConnectsPerSecond, maxConnectsPerSecond)
 	s.takeoversByPreviousServer = map[string]record.TakeoverCounts{}
-	s.answerTimes, s.queueDelayBucket = vitals.ResponseTimes{}, vitals.LatencyBucket{}
-	s.drain, s.isRedirectScheduled = drain.New(), false
+	s.answerTimes, s.queueDelayBucket = load.ResponseTimes{}, load.LatencyBucket{}
+	s.drain, s.isRedirectScheduled = load.NewDrain(), false
 	s.lastRecord, s.isRecordWriteScheduled, s.resumedAt = record.Server{}, false, s.cluster.now
 	s.handle(eventServerRenewLease, int64(s.instanceID))
 }

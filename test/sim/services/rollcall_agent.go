@@ -14,7 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
-	"github.com/rollcall-dev/rollcall/internal/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -38,7 +38,7 @@ func newAgent(in *installation, node int) (*agent, error) {
 	a := &agent{reporter: newReporter(in, nodeName(node)), node: node, probers: map[*pod]*podProber{}, base: prober.Config{
 		Protocol: &prober.HTTPProbe{}, Interval: wire.ServiceProbeInterval(int(overload.Observers)),
 		Limits:        probe.Limits{AnswerTime: overload.AnswerTime.Duration, Window: overload.Window.Duration},
-		PauseDetector: &pausedetector.Detector{}, Logger: in.logger("agent", node), Metrics: metrics,
+		PauseDetector: &report.StallDetector{}, Logger: in.logger("agent", node), Metrics: metrics,
 	}}
 	if interval := spec.Probe.Interval; interval != nil {
 		a.base.Rare = prober.RareSchedule{Interval: interval.Duration, BatchOffset: in.source.DurationN(time.Second)}
