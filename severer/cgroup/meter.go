@@ -24,7 +24,7 @@ var PressureKinds = []PressureKind{CPUThrottled, CPUContention, MemoryPressure}
 const (
 	// A pod comes under pressure when the fraction of time in which it can't run reaches
 	// pressureStartThreshold. The pressure ends when the fraction falls below pressureEndThreshold. So a
-	// one-second pause in a two-second window doesn't count as pressure.
+	// one-second stall in a two-second window doesn't count as pressure.
 	pressureStartThreshold, pressureEndThreshold = 0.75, 0.5
 	// minThrottledPeriodShare is the share of periods in which a cgroup must use up its quota, for its waits for a
 	// processor to count against its CPU limit.

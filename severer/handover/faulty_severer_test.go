@@ -91,7 +91,7 @@ func stopAtSystemCalls() {
 // A place is where the severer is when its fault begins.
 type place string
 
-const inPause, inTakeover, anywhere place = "pause", "takeover", "anywhere"
+const inSuspension, inTakeover, anywhere place = "suspension", "takeover", "anywhere"
 
 // faultyRun has a pod with an HTTP and a gRPC server under load, and one severer after another.
 type faultyRun struct {
@@ -125,7 +125,7 @@ func runFaults(t testing.TB, moments int) *faultyRun {
 	stopClients := r.startClients()
 	defer stopClients()
 	for i := range moments {
-		r.injectFault([]place{inPause, inTakeover, anywhere}[i%3], i%2 == 0)
+		r.injectFault([]place{inSuspension, inTakeover, anywhere}[i%3], i%2 == 0)
 	}
 	stopClients()
 
@@ -195,7 +195,7 @@ func (r *faultyRun) injectFault(at place, kills bool) {
 	if kills {
 		r.must(severer.Process.Kill())
 	}
-	r.await("the end of the pause and of the shield", func() bool { isShielded, _ := r.inspectPort(); return !isShielded && !r.isPaused() })
+	r.await("the end of the suspension and of the shield", func() bool { isShielded, _ := r.inspectPort(); return !isShielded && !r.isSuspended() })
 	r.longestStandstill = max(r.longestStandstill, time.Since(began))
 	r.must(r.connect(podAddress).Close())
 	// A severer that is left stopped must let its clients go on, or die. Only a client whose socket is cut off also needs
@@ -255,8 +255,8 @@ func (r *faultyRun) awaitClients() {
 func (r *faultyRun) place() place {
 	if isShielded, isCutOff := r.inspectPort(); isShielded || isCutOff {
 		return inTakeover
-	} else if r.isPaused() {
-		return inPause
+	} else if r.isSuspended() {
+		return inSuspension
 	}
 	return anywhere
 }
@@ -272,7 +272,7 @@ func (r *faultyRun) inspectPort() (isShielded, isCutOff bool) {
 	return isShielded, isCutOff
 }
 
-func (r *faultyRun) isPaused() bool {
+func (r *faultyRun) isSuspended() bool {
 	return slices.ContainsFunc(r.servers, func(server child) bool {
 		threads, _ := filepath.Glob(fmt.Sprint("/proc/", server.Process.Pid, "/task/*/stat"))
 		return slices.ContainsFunc(threads, func(file string) bool {
@@ -284,7 +284,7 @@ func (r *faultyRun) isPaused() bool {
 
 func TestAPodOutlivesASevererThatStopsOrDies(t *testing.T) { runFaults(t, 6) }
 
-// BenchmarkFaultySeverer takes about five minutes. Two thirds of its faults begin inside a pause or a takeover.
+// BenchmarkFaultySeverer takes about five minutes. Two thirds of its faults begin inside a suspension or a takeover.
 func BenchmarkFaultySeverer(b *testing.B) {
 	for b.Loop() {
 		r := runFaults(b, 200)

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// maxGoAwaysPerPause keeps a pause to a few milliseconds.
-	maxGoAwaysPerPause = 128
+	// maxGoAwaysPerSuspension keeps a suspension to a few milliseconds.
+	maxGoAwaysPerSuspension = 128
 	// concealTime is how long Conceal hides a GOAWAY that the severer has written. It outlasts the deadlines after
 	// which the connections of a hung pod are reset.
 	concealTime = 15 * time.Minute
@@ -37,8 +37,8 @@ type goAway struct {
 	listedAt time.Time
 }
 
-// prepareGoAway reports whether a connection is worth a pause of the server. The severer can insert a GOAWAY only
-// between two of the server's frames, so the pause must be likely to find the server at the end of one. A server is
+// prepareGoAway reports whether a connection is worth a suspension of the server. The severer can insert a GOAWAY only
+// between two of the server's frames, so the suspension must be likely to find the server at the end of one. A server is
 // usually in the middle of a frame while its client doesn't keep up with a download.
 //
 // If a GOAWAY would end the open calls, the connection must have been silent for a while. Just after an answer, a busy
@@ -58,17 +58,17 @@ func mayGetGoAway(h outcomes.HTTP2) bool {
 	return h.IsProven && h.Boundary > 0 && !h.IsDraining && (h.DoCallsSurviveGoAway || h.IsIdle)
 }
 
-// sendGoAways tells clients to send their next calls elsewhere. It writes into the server's own sockets, so it pauses
+// sendGoAways tells clients to send their next calls elsewhere. It writes into the server's own sockets, so it suspends
 // the server to keep it from writing at the same moment. It returns the cookies of the connections that have got the
 // frame. The caller holds roundMu.
 func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 	if len(all) == 0 {
 		return nil, nil
-	} else if err := p.pauser.recentFailure(); err != nil {
+	} else if err := p.suspender.recentFailure(); err != nil {
 		return nil, err
 	}
-	for batch := range slices.Chunk(all, maxGoAwaysPerPause) {
-		cookies, err := p.sendInOnePause(batch)
+	for batch := range slices.Chunk(all, maxGoAwaysPerSuspension) {
+		cookies, err := p.sendInOneSuspension(batch)
 		sent = append(sent, cookies...)
 		if err != nil && !errors.Is(err, takeover.ErrChanged) {
 			return sent, err
@@ -77,7 +77,7 @@ func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 	return sent, nil
 }
 
-func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
+func (p *pod) sendInOneSuspension(batch []goAway) (sent []uint64, err error) {
 	var processes []int
 	bySocket := map[takeover.Socket]goAway{}
 	for _, g := range batch {
@@ -90,7 +90,7 @@ func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
 		return nil, nil
 	}
 	var insertErr error
-	err = p.pauser.whilePaused(processes, func() {
+	err = p.suspender.whileSuspended(processes, func() {
 		for held, g := range bySocket {
 			if err := p.insertGoAway(held, g); err == nil {
 				sent = append(sent, g.Cookie)
@@ -102,7 +102,7 @@ func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
 	return sent, errors.Join(err, insertErr)
 }
 
-// insertGoAway writes a GOAWAY that refuses nothing. The caller has paused the server, so the server can't begin
+// insertGoAway writes a GOAWAY that refuses nothing. The caller has suspended the server, so the server can't begin
 // another frame between the check of the boundary and the write.
 func (p *pod) insertGoAway(held takeover.Socket, g goAway) error {
 	h, _ := p.node.counter.HTTP2(g.Local, g.Remote)

@@ -426,7 +426,7 @@ func (d *grpcDisturber) drainAndRefuse(ctx context.Context, s grpcScript) {
 			drained, err = s.node.Drain(ctx, s.order, []sockets.Socket{c})
 			d.drained += len(drained)
 		}
-		if err != nil && ctx.Err() == nil && !errors.Is(err, takeover.ErrNotPaused) {
+		if err != nil && ctx.Err() == nil && !errors.Is(err, takeover.ErrNotSuspended) {
 			s.Error(err)
 		}
 	}

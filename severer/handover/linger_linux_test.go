@@ -21,21 +21,21 @@ import (
 // runShim imitates containerd. It starts a pause process, and kills it after a line of input. It answers each further
 // line with whether it can see that process's end.
 func runShim() error {
-	pause := exec.Command("/proc/self/exe")
-	pause.Env = append(os.Environ(), roleEnv+"=pause")
-	pause.Stdout, pause.SysProcAttr = os.Stdout, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := pause.Start(); err != nil {
+	sandbox := exec.Command("/proc/self/exe")
+	sandbox.Env = append(os.Environ(), roleEnv+"=pause")
+	sandbox.Stdout, sandbox.SysProcAttr = os.Stdout, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := sandbox.Start(); err != nil {
 		return err
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		pause.Process.Kill()
-		ended, _ := unix.Wait4(pause.Process.Pid, nil, unix.WNOHANG, nil)
+		sandbox.Process.Kill()
+		ended, _ := unix.Wait4(sandbox.Process.Pid, nil, unix.WNOHANG, nil)
 		fmt.Println(ended != 0)
 	}
 	return io.EOF
 }
 
-func runPause() error {
+func runSandbox() error {
 	if err := os.WriteFile("/proc/self/comm", []byte("pause"), 0); err != nil {
 		return err
 	}

@@ -53,7 +53,8 @@ func readAnswer(c net.Conn, path string, body []byte) (string, error) {
 	return r.Header.Get("Server"), err
 }
 
-// The rounds never pause, and don't wait for a request to be late. So they also race with a server that runs.
+// The rounds have no delay between them, and don't wait for a request to be late. So they also race with a server that
+// runs.
 func TestEachRequestRunsOnceWhileServersStopAndWake(t *testing.T) {
 	t.Run("all clients may move", func(t *testing.T) { runWhileServersStopAndWake(t, false) })
 	t.Run("the IPv6 clients are pinned", func(t *testing.T) { runWhileServersStopAndWake(t, true) })

@@ -52,7 +52,7 @@ func TestMain(m *testing.M) {
 	case "shim":
 		panic(runShim())
 	case "pause":
-		panic(runPause())
+		panic(runSandbox())
 	case "drainer":
 		panic(runDrainer(os.Args[1]))
 	}

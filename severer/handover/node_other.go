@@ -28,7 +28,7 @@ func (*Node) Watch(map[types.UID]Target)                  {}
 func (*Node) Problem(types.UID) error                     { return ErrNotGranted }
 func (*Node) Conceal(*sockets.Socket) bool                { return true }
 func (*Node) HasSuspects(types.UID) bool                  { return false }
-func (*Node) PausedAt(types.UID) time.Time                { return time.Time{} }
+func (*Node) SuspendedAt(types.UID) time.Time             { return time.Time{} }
 func (*Node) DequeuedAt(types.UID) time.Time              { return time.Time{} }
 func (*Node) Prospect(types.UID, sockets.Socket) Prospect { return None }
 func (*Node) Round(context.Context, Order) (int, error)   { return 0, ErrNotGranted }

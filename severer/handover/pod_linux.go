@@ -53,7 +53,7 @@ type pod struct {
 	holders *takeover.Holders
 	// lifetimes has the lifetimes of each container, by its first process.
 	lifetimes map[int]lifetimes
-	pauser    pauser
+	suspender suspender
 	holding   holding
 	splicing  splicing
 	filtering filtering
@@ -79,7 +79,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 		return nil, err
 	}
 	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}, lifetimes: map[int]lifetimes{}}
-	p.pauser.procDir = n.procDir
+	p.suspender.procDir = n.procDir
 	p.addresses, p.router = t.Addresses, lasthop.NewRouter(ns)
 	if p.diag, err = sockets.Open(ns); err != nil {
 		return nil, errors.Join(err, ns.Close())

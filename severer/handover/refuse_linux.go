@@ -68,13 +68,13 @@ func willRepeat(h outcomes.HTTP2, calls outcomes.UnreadCalls, unreadBytes uint32
 // hasGoAwayGracePassed reports whether the client has had time to act on the first GOAWAY, which Drain sends and which
 // refuses no call. Until the client has acted on it, the client can still begin a call that is too large to repeat.
 //
-// The severer can't send the first GOAWAY while it can't pause the server, or if the frame could end the open calls.
+// The severer can't send the first GOAWAY while it can't suspend the server, or if the frame could end the open calls.
 // There is then nothing to wait for, so the result is true.
 func (p *pod) hasGoAwayGracePassed(s sockets.Socket, h outcomes.HTTP2) bool {
 	if write, isOwn := p.node.ownWrites.Load(s.Cookie); isOwn {
 		return time.Since(write.(ownWrite).at) >= GoAwayGrace
 	}
-	return h.IsDraining || !h.DoCallsSurviveGoAway || p.pauser.recentFailure() != nil
+	return h.IsDraining || !h.DoCallsSurviveGoAway || p.suspender.recentFailure() != nil
 }
 
 func (p *pod) takeAndRefuse(s sockets.Socket, at takeover.Point, lastStream uint32) error {

@@ -81,7 +81,7 @@ func assessHandover(flows *httpflow.Table, s sockets.Socket) (request, Prospect)
 	case b.Next.Kind == 0 && (b.Read > 0 && c.Unread == 0 || min(time.Since(b.Since), time.Since(b.ReceivedAt)) < firstRequestWait):
 		return r, Idle
 	case r.hasMissedPackets():
-	case b.Next.OpensWebSocket: // it would depend on the severer for good, even if the server has only paused
+	case b.Next.OpensWebSocket: // it would depend on the severer for good, even if the server has only stalled
 	case b.Next.Kind == httpflow.ForService:
 		return r, Waiting
 	}

@@ -215,17 +215,17 @@ func TestEachRequestRunsOnceWhileBusyClientsAreDrained(t *testing.T) {
 
 // BenchmarkDrain drains 20 clients from a pod that answers in about 300 ms. A client gives up after 20 answers.
 func BenchmarkDrain(b *testing.B) {
-	for _, pause := range []time.Duration{0, time.Millisecond, 5 * time.Millisecond, 50 * time.Millisecond} {
-		b.Run(fmt.Sprintf("pause=%v", pause), func(b *testing.B) {
+	for _, delay := range []time.Duration{0, time.Millisecond, 5 * time.Millisecond, 50 * time.Millisecond} {
+		b.Run(fmt.Sprintf("delay=%v", delay), func(b *testing.B) {
 			for b.Loop() {
-				newBusyScript(b).measureDrain(b, pause)
+				newBusyScript(b).measureDrain(b, delay)
 			}
 			b.ReportMetric(0, "ns/op")
 		})
 	}
 }
 
-func (s *script) measureDrain(b *testing.B, pause time.Duration) {
+func (s *script) measureDrain(b *testing.B, delay time.Duration) {
 	const clientCount, maxAnswers = 20, 20
 	ctx, cancel := context.WithCancel(b.Context())
 	var slowAnswers atomic.Int64
@@ -251,7 +251,7 @@ func (s *script) measureDrain(b *testing.B, pause time.Duration) {
 					moved.Add(1)
 					return
 				}
-				timing.Sleep(ctx, pause)
+				timing.Sleep(ctx, delay)
 			}
 		})
 	}

@@ -70,9 +70,9 @@ func (p *pod) take(s sockets.Socket, old serverConnection, at takeover.Point, sl
 	slot.concealSockets(socketCookie(spare[0]), socketCookie(spare[1]))
 	p.node.owned.Store(s.Cookie, true)
 	take := func() { client, unread, err = takeover.Take(old.Socket, spare[0], spare[1], at) }
-	// If the pause fails, take the connection without one. The server is unlikely to wake at this very moment, and the
+	// If the suspension fails, take the connection without one. The server is unlikely to wake at this very moment, and the
 	// client would otherwise wait until its connection is reset.
-	if len(old.readers) == 0 || p.pauser.whilePaused(old.readers, take) != nil {
+	if len(old.readers) == 0 || p.suspender.whileSuspended(old.readers, take) != nil {
 		take()
 	}
 	if errors.Is(err, takeover.ErrMultipath) {

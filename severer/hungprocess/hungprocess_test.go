@@ -343,7 +343,7 @@ func TestAnOldRequestOfAStoppedProcessGetsItsWholeTime(t *testing.T) {
 	p.checkFor(t, 2*policy.DefaultRunningLimit, nil)
 	p.processes[testedWorker].IsStopped = true
 	if r := p.checkFor(t, policy.DefaultRunningLimit-time.Second, nil); len(closableOf(r)) != 0 {
-		t.Errorf("a pause of under a minute closes %d connections", len(closableOf(r)))
+		t.Errorf("a stall of under a minute closes %d connections", len(closableOf(r)))
 	}
 	if r := p.checkFor(t, time.Second, nil); len(closableOf(r)) != 1 {
 		t.Errorf("after a minute, %d connections close, want 1", len(closableOf(r)))

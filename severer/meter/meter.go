@@ -50,7 +50,7 @@ import (
 )
 
 const (
-	// MaxScanGap is the longest time between two scans of a watch. A longer gap means that the severer was paused.
+	// MaxScanGap is the longest time between two scans of a watch. A longer gap means that the severer has stalled.
 	MaxScanGap = 3 * time.Second
 	// PromptTime is longer than a server without a backlog needs to accept a connection, or to read.
 	PromptTime = 200 * time.Millisecond
@@ -71,8 +71,8 @@ type Port struct {
 	// DequeuedAt is when the severer last took connections from the accept queue, to hand them over. The queue then
 	// becomes shorter without any work of the server.
 	DequeuedAt time.Time
-	// PausedAt is when the severer last paused the server's processes. IsStopped is unreliable for a moment after that.
-	PausedAt time.Time
+	// SuspendedAt is when the severer last suspended the server's processes. IsStopped is unreliable for a moment after that.
+	SuspendedAt time.Time
 	// AnsweredAt is the time of the last answer that package outcomes has counted, or zero. It also covers the
 	// connections that opened and closed between two scans, which the Meter never sees.
 	AnsweredAt time.Time
@@ -156,7 +156,7 @@ func (m *Meter) Begin(now, earlierServedAt time.Time) {
 	case m.watchState == resting:
 		m.startWatch(earlierServedAt)
 	case now.Sub(m.lastScanAt) > MaxScanGap:
-		// The severer was paused, and the server may have been paused with it. So the gap doesn't count as watched.
+		// The severer has stalled, and the server may have stalled with it. So the gap doesn't count as watched.
 		m.watchState, m.startedAt = withoutHistory, now
 	}
 	m.conns, m.previous = m.previous, m.conns
@@ -247,8 +247,8 @@ func (m *Meter) noteTaken(waitedSince time.Time) {
 
 // End ends a scan, after Add has seen all its connections.
 func (m *Meter) End(port Port) {
-	if m.now.Sub(port.PausedAt) < PromptTime {
-		// The severer's own pause hides whether a signal has stopped the server, so keep the previous value.
+	if m.now.Sub(port.SuspendedAt) < PromptTime {
+		// A suspension by the severer hides whether a signal has stopped the server, so keep the previous value.
 		port.IsStopped = m.port.IsStopped
 	}
 	if m.port.IsStopped && !port.IsStopped {

@@ -152,12 +152,12 @@ func TestARequestIsBegunUntilItsAnswer(t *testing.T) {
 	}
 }
 
-func TestAPauseByTheSevererDoesNotWakeAStoppedServer(t *testing.T) {
+func TestASuspensionByTheSevererDoesNotWakeAStoppedServer(t *testing.T) {
 	s := newTestServer(1)
 	s.conns[0].send()
 	s.IsStopped = true
 	s.run(3*time.Second, nil)
-	s.IsStopped, s.PausedAt = false, s.now.Add(scanInterval)
+	s.IsStopped, s.SuspendedAt = false, s.now.Add(scanInterval)
 	if s.run(scanInterval, nil); !s.waits.IsNotReading || s.waits.HasFreedWorker {
 		t.Errorf("got %+v", s.waits)
 	}

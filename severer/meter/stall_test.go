@@ -135,12 +135,12 @@ func TestASlowEventLoopKeepsItsQueue(t *testing.T) {
 	wantFates(t, "while it works through its connections", []*testConn{queued}, served)
 }
 
-func TestAMeterThatWasPausedWatchesAgainBeforeItCloses(t *testing.T) {
+func TestAMeterThatHasStalledWatchesAgainBeforeItCloses(t *testing.T) {
 	s := newTestServer(1)
 	s.conns[0].send()
 	s.now = s.now.Add(time.Minute)
 	s.run(time.Second, nil)
-	wantFates(t, "after the pause", s.conns, tooEarly)
+	wantFates(t, "after the stall", s.conns, tooEarly)
 	s.run(time.Second, nil)
 	wantFates(t, "a second later", s.conns, closed)
 }
@@ -161,7 +161,7 @@ func TestAnOldRequestOnAQuietServerGetsItsWholeTime(t *testing.T) {
 	s.IsStopped = true
 	s.receiveOrder()
 	s.run(policy.DefaultRunningLimit-time.Second, nil)
-	wantFates(t, "in a pause of under a minute", s.conns, begun)
+	wantFates(t, "in a stall of under a minute", s.conns, begun)
 	s.run(time.Second, nil)
 	wantFates(t, "after a minute", s.conns, closed)
 }
@@ -174,7 +174,7 @@ func TestARequestGetsItsWholeTimeIfThePodStallsLongAfterItsOrder(t *testing.T) {
 	s.noStallBefore = s.now
 	s.IsStopped = true
 	s.run(policy.DefaultRunningLimit-time.Second, nil)
-	wantFates(t, "in a pause of under a minute", s.conns, begun)
+	wantFates(t, "in a stall of under a minute", s.conns, begun)
 	s.run(time.Second, nil)
 	wantFates(t, "after a minute", s.conns, closed)
 }

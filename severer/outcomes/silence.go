@@ -149,7 +149,7 @@ func (s *Silence) countUnanswered(now time.Time, w Waits) (first time.Time, unan
 func (s *Silence) End(at time.Time) {
 	if s.state != Answering {
 		// The silence may have ended long before at: the kernel keeps only the time of the last answer, and the severer
-		// may have been paused since its last reading. So count at most readingInterval beyond that reading.
+		// may have stalled since its last reading. So count at most readingInterval beyond that reading.
 		length := timing.Earliest(at, s.last.at.Add(readingInterval)).Sub(s.beganAt)
 		if length <= maxUsualSilence && length >= s.Usual(at) {
 			s.usual.length, s.usual.endedAt = length, at

@@ -80,7 +80,7 @@ func TestASilenceThatEndsByItselfBecomesUsual(t *testing.T) {
 	}
 }
 
-func TestAPauseOfTheSevererIsNoUsualSilence(t *testing.T) {
+func TestAStallOfTheSevererIsNoUsualSilence(t *testing.T) {
 	p := newSilentPod()
 	p.ask(1, 0)
 	p.run(time.Second)

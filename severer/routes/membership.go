@@ -23,7 +23,7 @@ const (
 	MaxProxyDelay = flapWindow
 	// flapWindow is how long a pod must stay ready after a return, until its readiness counts as steady again.
 	flapWindow = 30 * time.Second
-	// startMargin is longer than the pause between two scans while nothing is urgent.
+	// startMargin is longer than the delay between two scans while nothing is urgent.
 	startMargin = 2 * time.Second
 )
 

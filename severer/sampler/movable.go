@@ -17,7 +17,7 @@ type handoverReader interface {
 	CallerOf(types.UID, sockets.Socket) handover.Caller
 	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time
-	PausedAt(types.UID) time.Time
+	SuspendedAt(types.UID) time.Time
 }
 
 func newMovableGauge() *prometheus.GaugeVec {

@@ -8,7 +8,7 @@ import (
 )
 
 // minPressureWindow is the shortest window over which the sampler measures resource pressure. It is normal
-// for a process to pause for a second.
+// for a process to stall for a second.
 const minPressureWindow = time.Second
 
 // cgroupReader reads the cgroups of one pod.

@@ -87,7 +87,7 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 	c.readErr = nil
 	w.runDueScans(t.Context(), now.Add(quickScanInterval))
 	if *opened != 1 {
-		t.Error("the cgroup is opened again at once, want a pause")
+		t.Error("the cgroup is opened again at once, want a delay")
 	}
 	w.runDueScans(t.Context(), now.Add(namespaceReopenDelay))
 	if o := last(); *opened != 2 || o.Pressure.Kind != "throttled" {
@@ -115,7 +115,7 @@ func TestOnlyClearChangesOfCPULoadAreReported(t *testing.T) {
 	}
 }
 
-// The window of a Presence may be long, or shorter than a normal pause.
+// The window of a Presence may be long, or shorter than a normal stall.
 func TestThrottlingIsMeasuredOverPresenceWindow(t *testing.T) {
 	for window, want := range map[time.Duration]time.Duration{500 * time.Millisecond: 2 * time.Second, 3 * time.Second: 4 * time.Second} {
 		c := &fakeCgroupReader{}

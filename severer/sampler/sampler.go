@@ -139,7 +139,7 @@ type Sampler struct {
 	cgroupFS             fs.FS          // nil if the cgroups can't be read
 	nodeProcesses        processReader  // nil if they can't be read
 	source               *timing.Source // nil, except in the simulator
-	pauseDetector        report.StallDetector
+	stallDetector        report.StallDetector
 	traceBudget          *traceBudget
 	fullScansTotal       prometheus.Counter
 	serversByProbeResult *prometheus.GaugeVec
@@ -173,12 +173,12 @@ func New(cfg Config) (*Sampler, error) {
 	for _, kind := range cgroup.PressureKinds {
 		s.serversByPressure.WithLabelValues(string(kind))
 	}
-	pausesTotal := prometheus.NewCounterFunc(prometheus.CounterOpts{
+	stallsTotal := prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
-	}, func() float64 { return float64(s.pauseDetector.PauseCount()) })
+	}, func() float64 { return float64(s.stallDetector.PauseCount()) })
 	s.requestMetrics, s.traffic, s.movable = newRequestMetrics(cfg.Logger), newNodeTraffic(), newMovableGauge()
-	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal, s.requestMetrics, s.movable} {
+	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, stallsTotal, s.requestMetrics, s.movable} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
 		}
@@ -193,7 +193,7 @@ func New(cfg Config) (*Sampler, error) {
 		Node: wire.KernelObserverName(cfg.Node), Zone: func() string { return cfg.Zone }, BootTime: time.Now().UnixNano(),
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
 		Collector: s.collector, Endpoints: func() []report.ServerEndpoint { return nil },
-		PauseDetector: &s.pauseDetector, Logger: cfg.Logger, Registerer: cfg.Registerer,
+		PauseDetector: &s.stallDetector, Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("sampler: %w", err)
@@ -363,7 +363,7 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
-		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause, history: s.history,
+		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForOwnStall, history: s.history,
 		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
 	}
 	if k, ok := s.cfg.Cluster.(*KubeCluster); ok {
@@ -385,14 +385,14 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	return w
 }
 
-// checkForProcessPause checks for a pause of this process, and updates the health score in the reports. The
-// controller ignores the reports for report.UnreliableAfterStall after a pause. Each watcher calls
-// checkForProcessPause before it scans, and often enough to notice the end of that period.
-func (s *Sampler) checkForProcessPause(due, now time.Time) {
+// checkForOwnStall checks for a stall of this process, and updates the health score in the reports. The
+// controller ignores the reports for report.UnreliableAfterStall after a stall. Each watcher calls
+// checkForOwnStall before it scans, and often enough to notice the end of that period.
+func (s *Sampler) checkForOwnStall(due, now time.Time) {
 	s.mu.Lock() // hold the lock, so that an older health score can't overwrite a newer one
 	defer s.mu.Unlock()
-	s.pauseDetector.CheckForPause(due, now)
-	s.collector.SetObserverHealthScore(s.pauseDetector.RecentPausePenalty(now))
+	s.stallDetector.CheckForPause(due, now)
+	s.collector.SetObserverHealthScore(s.stallDetector.RecentPausePenalty(now))
 }
 
 func (s *Sampler) publishObservation(server string, o wire.Observation) {

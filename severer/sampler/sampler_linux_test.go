@@ -60,21 +60,21 @@ func (f *fakeCluster) setTargets(targets ...Target) {
 	timing.Wake(f.changed)
 }
 
-// pausableServer reads from its connections unless it is paused.
-type pausableServer struct {
-	mu       sync.Mutex
-	changed  *sync.Cond
-	isPaused bool
+// stallingApp reads from its connections unless it is stalled.
+type stallingApp struct {
+	mu        sync.Mutex
+	changed   *sync.Cond
+	isStalled bool
 }
 
-func (r *pausableServer) setPaused(held bool) {
+func (r *stallingApp) setStalled(isStalled bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.isPaused = held
+	r.isStalled = isStalled
 	r.changed.Broadcast()
 }
 
-func (r *pausableServer) serve(l net.Listener) {
+func (r *stallingApp) serve(l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -95,7 +95,7 @@ func (r *pausableServer) serve(l net.Listener) {
 					return
 				}
 				r.mu.Lock()
-				for r.isPaused {
+				for r.isStalled {
 					r.changed.Wait()
 				}
 				r.mu.Unlock()
@@ -114,10 +114,10 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32", "10.9.0.99/32")
 	dir := t.TempDir()
 	namespacetest.BindMount(t, pod, dir, "cni-pod")
-	r := &pausableServer{}
+	r := &stallingApp{}
 	r.changed = sync.NewCond(&r.mu)
 	go r.serve(namespacetest.Listen(t, pod, "tcp", "[::]:8080"))
-	defer r.setPaused(false)
+	defer r.setStalled(false)
 	var clients []*net.TCPConn
 	for range 3 {
 		clients = append(clients, namespacetest.Dial(t, pod, "10.9.0.2", "10.9.0.1:8080"))
@@ -185,9 +185,9 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 		<-requestTicker.C
 		sendRequests()
 	}
-	r.setPaused(true)
+	r.setStalled(true)
 	waitUntil("bytes are unread", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeInputUnread && o.Detail != "" })
-	r.setPaused(false)
+	r.setStalled(false)
 	waitUntil("the server reads again", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeOK })
 	elsewhere := target
 	elsewhere.Addresses = []netip.Addr{netip.MustParseAddr("10.9.0.77")}

@@ -35,7 +35,7 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		{"in time, after the late one no longer counts", report.UnreliableAfterStall - time.Second, 0, 0},
 	} {
 		now = now.Add(wakeup.after)
-		s.checkForProcessPause(now.Add(-wakeup.late), now)
+		s.checkForOwnStall(now.Add(-wakeup.late), now)
 		s.collector.TakeReport(&reported)
 		if reported.UnhealthyScore != wakeup.want {
 			t.Errorf("woken %s: got health %d, want %d", wakeup.what, reported.UnhealthyScore, wakeup.want)

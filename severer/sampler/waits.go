@@ -43,7 +43,7 @@ func (w *serverWatcher) endMeasurement(now time.Time) meter.Waits {
 		port.IsStopped = w.stopCheck.IsStopped(processes, w.listeners.Inodes, now)
 		reading.HasProcessPerConn = processes.Count() >= w.clients.onMainPort+sandboxAndListener
 	}
-	port.PausedAt = w.handover.PausedAt(t.UID)
+	port.SuspendedAt = w.handover.SuspendedAt(t.UID)
 	w.meter.End(port)
 	return w.meter.Waits(reading)
 }

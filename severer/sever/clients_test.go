@@ -148,7 +148,7 @@ func TestOnlyTheConnectionsOfAHungProcessAreClosed(t *testing.T) {
 					synctest.Wait()
 				}
 				if runFor(6); s.closedCount() != 0 {
-					t.Fatalf("the severer has closed %d connections after a pause of 7 s", s.closedCount())
+					t.Fatalf("the severer has closed %d connections after a stall of 7 s", s.closedCount())
 				}
 				if runFor(3); len(s.clients) != 1 || s.clients[0].Inode != 3 || s.severed.Connections != 2 {
 					t.Errorf("%+v are open, and the severer reports %+v, want only the good worker's connection", s.clients, s.severed)

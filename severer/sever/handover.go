@@ -41,7 +41,7 @@ type requestTaker interface {
 	Drain(context.Context, handover.Order, []sockets.Socket) ([]uint64, error)
 	Refuse(ctx context.Context, o handover.Order, s sockets.Socket, mayFail bool) (bool, error)
 	DequeuedAt(types.UID) time.Time
-	PausedAt(types.UID) time.Time
+	SuspendedAt(types.UID) time.Time
 }
 
 // handoverState is the part of a job that passes unread requests to other pods.

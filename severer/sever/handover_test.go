@@ -30,8 +30,8 @@ type fakeTaker struct {
 	monitor  netip.AddrPort
 }
 
-func (fakeTaker) DequeuedAt(types.UID) time.Time { return time.Time{} }
-func (fakeTaker) PausedAt(types.UID) time.Time   { return time.Time{} }
+func (fakeTaker) DequeuedAt(types.UID) time.Time  { return time.Time{} }
+func (fakeTaker) SuspendedAt(types.UID) time.Time { return time.Time{} }
 
 func (f fakeTaker) CallerOf(_ types.UID, s sockets.Socket) handover.Caller {
 	return handover.Caller{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie, IsMonitor: s.Remote == f.monitor}

@@ -233,7 +233,7 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 		return 0
 	}
 	var err error
-	pause := minCloseBatchInterval
+	delay := minCloseBatchInterval
 	switch {
 	case fo.Trims():
 		err = j.closeSurplusConns(ctx, fo, order, now)
@@ -242,12 +242,12 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 	case order.Handover.InService:
 		j.handOverInService(ctx, order, now)
 	default:
-		pause, err = j.closeConnsOfFailedPod(ctx, order, now)
+		delay, err = j.closeConnsOfFailedPod(ctx, order, now)
 	}
 	if err != nil {
 		return j.handleError(ctx, err, now)
 	}
-	return pause + j.severer.source.DurationN(maxCloseBatchJitter)
+	return delay + j.severer.source.DurationN(maxCloseBatchJitter)
 }
 
 // closeConnsOfFailedPod closes one batch of connections of a pod that is out of service, and returns the
@@ -257,23 +257,23 @@ func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.Se
 	if err := j.listClients(ctx, order, now); err != nil {
 		return 0, err
 	}
-	pause := minCloseBatchInterval
+	delay := minCloseBatchInterval
 	if order.After != nil {
-		pause = max(pause, sleepToListTimeRatio*j.severer.source.Since(now))
+		delay = max(delay, sleepToListTimeRatio*j.severer.source.Since(now))
 	}
 	if j.sampledClientConns.offeredCount+len(j.reconnectedConns) > 0 || j.keptConns.total() == 0 {
-		return pause, j.closeConnectionBatch(ctx, order, now)
+		return delay, j.closeConnectionBatch(ctx, order, now)
 	}
 	closed := j.closeStuckConnsOfFailedPod(ctx, order, now)
 	j.recordConnectionCounts(closed, max(0, j.keptConns.total()-closed), now)
 	switch mayHandOver := j.handover.works && j.keptConns.byFate[policy.Served] == 0; {
 	case isHandingOver:
-		return pause, nil
+		return delay, nil
 	case order.ClientsPerSecond == 0 && !mayHandOver && !j.drain.hasWork:
 		// The order is only to watch, which can last for hours, so list less often. A new order wakes the job at once.
-		return max(pause, maxConnListAge), nil
+		return max(delay, maxConnListAge), nil
 	}
-	return max(pause, progressCheckInterval), nil
+	return max(delay, progressCheckInterval), nil
 }
 
 // refreshTarget checks the pod and opens its network namespace, unless the last check is recent. It reports

@@ -45,11 +45,11 @@ func TestFrequentCallsGetFullPace(t *testing.T) {
 	}
 }
 
-func TestPaceDoesNotCatchUpAfterPause(t *testing.T) {
+func TestPaceDoesNotCatchUpAfterIdleTime(t *testing.T) {
 	var p tokenBucket
 	p.consume(p.refill(testStartTime, 100, 10))
 	if n := p.refill(testStartTime.Add(time.Hour), 100, 10); n > 50 {
-		t.Errorf("after an hour's pause, %d connections may be closed at once, want at most 50", n)
+		t.Errorf("after an idle hour, %d connections may be closed at once, want at most 50", n)
 	}
 }
 

@@ -78,7 +78,7 @@ func (j *severJob) measureStall(ctx context.Context, order *v1alpha1.SeverOrder,
 // endScan ends the scan on the Meter of one port, and stores its result.
 func (j *severJob) endScan(pod types.UID, number uint16, port meter.Port, now time.Time) {
 	s, history, mayHaveWorked := &j.stall, j.severer.cfg.History, false
-	port.AnsweredAt, port.HasProxy, port.PausedAt = history.AnsweredAt(pod, number, now), j.connLister.HasSidecar(), j.severer.taker.PausedAt(pod)
+	port.AnsweredAt, port.HasProxy, port.SuspendedAt = history.AnsweredAt(pod, number, now), j.connLister.HasSidecar(), j.severer.taker.SuspendedAt(pod)
 	if workedAt, isCurrent, isAwaited := history.BackendWait(pod, number); isAwaited {
 		port.AnsweredAt, port.AwaitsBackend, s.proxiedPorts[number], mayHaveWorked = workedAt, true, true, !isCurrent
 	}

@@ -74,7 +74,7 @@ type Handover interface {
 	Problem(types.UID) error
 	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time
-	PausedAt(types.UID) time.Time
+	SuspendedAt(types.UID) time.Time
 }
 
 // Stepper is a program that runs only when it is called.

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	case "exec":
 		panic(runExecLoop())
 	case "frozen":
-		panic(freezeDuringPause(os.Args[1]))
+		panic(freezeDuringSuspension(os.Args[1]))
 	case "watchdog":
 		runWatchdogSteps(os.Args[1])
 	default:

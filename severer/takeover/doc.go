@@ -1,6 +1,6 @@
 // Package takeover takes a TCP connection from another process, the server, without the client noticing. The server may
 // wake at any moment. Each unread byte then goes either to the server or to the caller of Take, never to both. The
-// package can also pause the server, add bytes to what the server sends, and reset a connection through its socket.
+// package can also suspend the server, add bytes to what the server sends, and reset a connection through its socket.
 // A Splice leaves the connection with the server, and only leads its bytes through the caller.
 //
 // The caller may stop or die at any moment, too. The server then works again within 2 s, and loses at most the

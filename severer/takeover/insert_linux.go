@@ -9,7 +9,7 @@ import (
 )
 
 // Insert adds a few bytes to what another process sends on its socket. It returns ErrChanged unless that process has
-// written exactly the given number of bytes. Call it only within WhilePaused, for all processes that hold the socket.
+// written exactly the given number of bytes. Call it only within WhileSuspended, for all processes that hold the socket.
 func Insert(s Socket, written uint64, data []byte) error {
 	return s.withPlainCopy(func(fd int) error { return insert(fd, written, data) })
 }

@@ -54,7 +54,7 @@ type Point struct {
 // Take returns.
 //
 // At first, Take only cuts the old socket off from the network. If the server turns out to have read the bytes first,
-// Take undoes that step, and the server keeps the connection. Call Take within WhilePaused to keep the server from
+// Take undoes that step, and the server keeps the connection. Call Take within WhileSuspended to keep the server from
 // reading at the same moment.
 func Take(old Socket, replacement, shield int, at Point) (conn *net.TCPConn, unread []byte, err error) {
 	if err := errors.Join(bindDroppingPackets(replacement, at.Local), bindDroppingPackets(shield, at.Local)); err != nil {

@@ -58,9 +58,9 @@ func (n *nodeHandover) forPod(uid types.UID) *podHandover {
 	return n.pods[uid]
 }
 
-func (n *nodeHandover) Problem(types.UID) error            { return nil }
-func (n *nodeHandover) DequeuedAt(uid types.UID) time.Time { return n.forPod(uid).dequeuedAt }
-func (n *nodeHandover) PausedAt(uid types.UID) time.Time   { return n.forPod(uid).pausedAt }
+func (n *nodeHandover) Problem(types.UID) error             { return nil }
+func (n *nodeHandover) DequeuedAt(uid types.UID) time.Time  { return n.forPod(uid).dequeuedAt }
+func (n *nodeHandover) SuspendedAt(uid types.UID) time.Time { return n.forPod(uid).pausedAt }
 
 func (n *nodeHandover) HasSuspects(uid types.UID) bool {
 	repeat := &request{kind: longRequest, sentAt: n.sim.now}

@@ -17,24 +17,24 @@ import (
 )
 
 const (
-	// maxPauseWait is how long threads may take to stop. A thread that its CPU limit throttles can't stop until it runs
+	// maxSuspendWait is how long threads may take to stop. A thread that its CPU limit throttles can't stop until it runs
 	// again, so the wait outlasts two periods of that limit.
-	maxPauseWait            = 250 * time.Millisecond
-	pausePoll, reapInterval = 20 * time.Microsecond, 10 * time.Millisecond
+	maxSuspendWait            = 250 * time.Millisecond
+	suspendPoll, reapInterval = 20 * time.Microsecond, 10 * time.Millisecond
 )
 
-// ErrNotPaused means that a thread didn't stop in time, as in an uninterruptible wait or a frozen cgroup.
-var ErrNotPaused = errors.New("a thread of the server can't be paused")
+// ErrNotSuspended means that a thread didn't stop in time, as in an uninterruptible wait or a frozen cgroup.
+var ErrNotSuspended = errors.New("a thread of the server can't be paused")
 
-// WhilePaused calls f while no thread of the given processes runs. procDir is the node's /proc.
+// WhileSuspended calls f while no thread of the given processes runs. procDir is the node's /proc.
 //
 // It uses ptrace, as a debugger does. So the processes get no signal, and a process that was already stopped stays
-// stopped afterwards. A blocking system call of a paused thread can return EINTR, as it does after SIGCONT: see
+// stopped afterwards. A blocking system call of a suspended thread can return EINTR, as it does after SIGCONT: see
 // signal(7).
 //
-// Only the tracer, or its death, ends such a pause. So the kernel kills the calling process after maxInterruption.
-func WhilePaused(procDir string, processes []int, f func()) error {
-	p := &pause{procDir: procDir, processes: processes, deadline: time.Now().Add(maxPauseWait), hasStopped: map[int]bool{}, hasRefused: map[int]bool{}}
+// Only the tracer, or its death, ends such a suspension. So the kernel kills the calling process after maxInterruption.
+func WhileSuspended(procDir string, processes []int, f func()) error {
+	p := &suspension{procDir: procDir, processes: processes, deadline: time.Now().Add(maxSuspendWait), hasStopped: map[int]bool{}, hasRefused: map[int]bool{}}
 	done := make(chan error, 1)
 	go func() { done <- finishOrDie(func() error { return p.runOnTracer(f) }) }()
 	reaper := time.NewTicker(reapInterval)
@@ -49,7 +49,7 @@ func WhilePaused(procDir string, processes []int, f func()) error {
 	}
 }
 
-type pause struct {
+type suspension struct {
 	procDir   string
 	processes []int
 	deadline  time.Time
@@ -64,10 +64,10 @@ type pause struct {
 	seized []int
 }
 
-// runOnTracer pauses the processes, and calls f.
-func (p *pause) runOnTracer(f func()) error {
+// runOnTracer suspends the processes, and calls f.
+func (p *suspension) runOnTracer(f func()) error {
 	return runAsTracer(func() error {
-		// An idle severer has a large timer slack, which would lengthen each sleep of awaitThread, and so the pause.
+		// An idle severer has a large timer slack, which would lengthen each sleep of awaitThread, and so the suspension.
 		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
 		defer p.resumeThreads()
 		if err := p.stopThreads(); err != nil {
@@ -95,7 +95,7 @@ func runAsTracer(trace func() error) error {
 
 // stopThreads stops all threads. Until a thread has stopped, it can start another one, or replace all others with
 // execve. So stopThreads repeats until a new list has only threads that had stopped before.
-func (p *pause) stopThreads() error {
+func (p *suspension) stopThreads() error {
 	for {
 		running, err := p.listRunning()
 		if len(running) == 0 {
@@ -114,7 +114,7 @@ func (p *pause) stopThreads() error {
 	}
 }
 
-func (p *pause) listRunning() (running []int, err error) {
+func (p *suspension) listRunning() (running []int, err error) {
 	for _, process := range p.processes {
 		threads := numbersIn(fmt.Sprint(p.procDir, "/", process, "/task"))
 		if len(threads) == 0 {
@@ -131,14 +131,14 @@ func (p *pause) listRunning() (running []int, err error) {
 }
 
 // interrupt asks a thread to stop.
-func (p *pause) interrupt(thread int) error {
+func (p *suspension) interrupt(thread int) error {
 	if time.Now().After(p.deadline) {
-		return ErrNotPaused
+		return ErrNotSuspended
 	}
 	p.mu.Lock()
 	p.seized = append(p.seized, thread)
 	p.mu.Unlock()
-	// Seizing fails for a thread that this pause has already seized under another ID. Interrupting it still works.
+	// Seizing fails for a thread that this suspension has already seized under another ID. Interrupting it still works.
 	seizeErr := unix.PtraceSeize(thread)
 	if err := unix.PtraceInterrupt(thread); err != nil && !p.hasEnded(thread) {
 		if p.hasRefused[thread] {
@@ -150,10 +150,10 @@ func (p *pause) interrupt(thread int) error {
 }
 
 // awaitThread waits until a thread has stopped or ended. It polls, because wait4 has no timeout.
-func (p *pause) awaitThread(thread int) error {
+func (p *suspension) awaitThread(thread int) error {
 	for !p.isStill(thread) {
 		if time.Now().After(p.deadline) {
-			return ErrNotPaused
+			return ErrNotSuspended
 		}
 		if unix.PtraceInterrupt(thread) != nil {
 			return nil //nolint:nilerr // the thread with this ID isn't seized, so stopThreads tries again
@@ -165,15 +165,15 @@ func (p *pause) awaitThread(thread int) error {
 }
 
 func sleepBriefly() {
-	_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(pausePoll))), nil) // a signal only shortens it
+	_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(suspendPoll))), nil) // a signal only shortens it
 }
 
-func (p *pause) isStill(thread int) bool {
+func (p *suspension) isStill(thread int) bool {
 	_, isStopped := pendingSignal(thread)
 	return isStopped || p.hasEnded(thread)
 }
 
-func (p *pause) hasEnded(thread int) bool {
+func (p *suspension) hasEnded(thread int) bool {
 	stat, err := os.ReadFile(fmt.Sprint(p.procDir, "/", thread, "/stat"))
 	state := string(stat[strings.LastIndexByte(string(stat), ')')+1:])
 	return errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) || strings.HasPrefix(state, " Z") || strings.HasPrefix(state, " X")
@@ -182,7 +182,7 @@ func (p *pause) hasEnded(thread int) bool {
 // reapThreads collects the seized threads that have ended. execve ends the other threads of its process, and waits
 // until their tracer has collected them. It holds a lock meanwhile that PTRACE_SEIZE needs. So the tracer may be
 // blocked, and another thread of this process must collect them. A process's first thread is left to its parent.
-func (p *pause) reapThreads() {
+func (p *suspension) reapThreads() {
 	p.mu.Lock()
 	seized := p.seized
 	p.mu.Unlock()
@@ -194,7 +194,7 @@ func (p *pause) reapThreads() {
 }
 
 // resumeThreads lets the threads run again. If a thread was about to get a signal when it stopped, it gets that signal.
-func (p *pause) resumeThreads() {
+func (p *suspension) resumeThreads() {
 	for _, thread := range p.seized {
 		if signal, isStopped := pendingSignal(thread); isStopped {
 			_, _, _ = unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_DETACH, uintptr(thread), 0, uintptr(signal), 0, 0) // it fails if the thread was killed

@@ -69,51 +69,51 @@ func stateOf(process int) string {
 	return strings.Fields(string(stat))[2]
 }
 
-func TestAPausedProcessGoesOnAndLosesNoSignal(t *testing.T) {
+func TestASuspendedProcessGoesOnAndLosesNoSignal(t *testing.T) {
 	cmd, expect := startEcho(t)
 	for i := range 200 {
 		if err := cmd.Process.Signal(syscall.SIGUSR1); err != nil {
 			t.Fatal(err)
 		}
 		state := ""
-		if err := WhilePaused("/proc", []int{cmd.Process.Pid}, func() { state = stateOf(cmd.Process.Pid) }); err != nil || state != "t" {
-			t.Fatalf("pause %d: the process had the state %q (%v)", i, state, err)
+		if err := WhileSuspended("/proc", []int{cmd.Process.Pid}, func() { state = stateOf(cmd.Process.Pid) }); err != nil || state != "t" {
+			t.Fatalf("suspension %d: the process had the state %q (%v)", i, state, err)
 		}
 		expect("", "signal\n")
 	}
 	expect("hello\n", "hello\n")
 }
 
-func TestAStoppedProcessStaysStoppedAfterAPause(t *testing.T) {
+func TestAStoppedProcessStaysStoppedAfterASuspension(t *testing.T) {
 	cmd, expect := startEcho(t)
 	id := cmd.Process.Pid
-	if err := errors.Join(cmd.Process.Signal(syscall.SIGSTOP), unix.Waitid(unix.P_PID, id, &unix.Siginfo{}, unix.WSTOPPED, nil), WhilePaused("/proc", []int{id}, func() {})); err != nil {
+	if err := errors.Join(cmd.Process.Signal(syscall.SIGSTOP), unix.Waitid(unix.P_PID, id, &unix.Siginfo{}, unix.WSTOPPED, nil), WhileSuspended("/proc", []int{id}, func() {})); err != nil {
 		t.Fatal(err)
 	}
 	for stateOf(id) != "T" { // it runs for a moment, to stop again
 		if state := stateOf(id); state == "S" {
-			t.Fatal("the pause has woken the process")
+			t.Fatal("the suspension has woken the process")
 		}
 	}
-	if err := WhilePaused("/proc", []int{id}, func() { cmd.Process.Signal(syscall.SIGCONT) }); err != nil {
+	if err := WhileSuspended("/proc", []int{id}, func() { cmd.Process.Signal(syscall.SIGCONT) }); err != nil {
 		t.Fatal(err)
 	}
 	expect("hello\n", "hello\n")
 }
 
-// freezeDuringPause stops this process while it has paused another one.
-func freezeDuringPause(process string) error {
+// freezeDuringSuspension stops this process while it has suspended another one.
+func freezeDuringSuspension(process string) error {
 	id, _ := strconv.Atoi(process)
-	return WhilePaused("/proc", []int{id}, func() {
+	return WhileSuspended("/proc", []int{id}, func() {
 		unix.Tgkill(unix.Getpid(), unix.Gettid(), unix.SIGSTOP)
 	})
 }
 
-func TestAPauseEndsAlthoughTheSevererIsFrozen(t *testing.T) {
+func TestASuspensionEndsAlthoughTheSevererIsFrozen(t *testing.T) {
 	server, expect := startEcho(t)
 	severer := command(t, "frozen", strconv.Itoa(server.Process.Pid))
 	must(t, severer.Start())
-	giveUp := time.AfterFunc(time.Minute, func() { t.Error("the server is still paused"); severer.Process.Kill() })
+	giveUp := time.AfterFunc(time.Minute, func() { t.Error("the server is still suspended"); severer.Process.Kill() })
 	defer giveUp.Stop()
 	err := severer.Wait()
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
@@ -144,16 +144,16 @@ func TestAServerAndTheSevererBothGoOnIfTheServerCallsExecve(t *testing.T) {
 	id, seen := cmd.Process.Pid, map[string]bool{}
 	// Each copy of the server has other random bytes in its auxiliary vector, at another address.
 	for len(seen) < 30 {
-		err := WhilePaused("/proc", []int{id}, func() {
+		err := WhileSuspended("/proc", []int{id}, func() {
 			for _, thread := range numbersIn(fmt.Sprint("/proc/", id, "/task")) {
 				if state := stateOf(thread); state != "t" {
-					t.Errorf("thread %d of process %d has the state %q during the pause", thread, id, state)
+					t.Errorf("thread %d of process %d has the state %q during the suspension", thread, id, state)
 				}
 			}
 			vector, _ := os.ReadFile(fmt.Sprint("/proc/", id, "/auxv"))
 			seen[string(vector)] = true
 		})
-		if err != nil && !errors.Is(err, ErrChanged) && !errors.Is(err, ErrNotPaused) {
+		if err != nil && !errors.Is(err, ErrChanged) && !errors.Is(err, ErrNotSuspended) {
 			t.Fatal(err)
 		}
 		timing.Sleep(t.Context(), 200*time.Microsecond)
