@@ -6,8 +6,8 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 )
 
-// minProxyTimeout is the shortest wait after which an answer without a visible status may be a proxy's timeout. A server
-// that can do without a cache gives up on it sooner. It is a limit of the buckets of outcomes.Counts.
+// If TLS hides the status, an answer after minProxyTimeout may be the proxy's own timeout. The value must equal a
+// bucket limit of outcomes.Counts.
 const minProxyTimeout = 8192 * time.Millisecond
 
 // answers counts how the requests of a pod have ended.

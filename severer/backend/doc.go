@@ -1,5 +1,6 @@
 // Package backend finds a hang behind a proxy in the same pod, such as nginx in front of PHP-FPM. The proxy reads each
-// request, often answers the probes itself, and sends a 504 in the end. So the pod's own port shows a server that works.
+// request, often answers the probes itself, and sends a 504 in the end. So the pod's own port shows an application that
+// works.
 //
 // A backend is any program that listens in the pod, on TCP or on a Unix socket. Most backends have nothing to do with
 // clients: a log shipper may leave data unread for hours. So a connection to a backend counts only if it is paired with
@@ -8,7 +9,7 @@
 // A Watch has two findings:
 //
 //   - Clients wait for a backend, which may have read their requests. The pod's errors are then no work.
-//   - The backend doesn't take their requests either. Package meter decides that, by the rules for any server.
+//   - The backend doesn't take their requests either. Package meter decides that, by the rules for any application.
 //
 // These are the known limits:
 //

@@ -36,11 +36,11 @@ func TestRealCgroupFilesAreParsed(t *testing.T) {
 	}
 }
 
-// realPod has real cgroups. The severer reads those of the pod and of the server.
+// realPod has real cgroups. The severer reads those of the pod and of the application's container.
 type realPod struct {
 	cgrouptest.Pod
-	t               *testing.T
-	server, sidecar cgrouptest.Cgroup
+	t            *testing.T
+	app, sidecar cgrouptest.Cgroup
 }
 
 func newRealPod(t *testing.T) realPod {
@@ -75,7 +75,7 @@ func (p realPod) must(err error) {
 	}
 }
 
-func TestKernelShowsWhatKeepsAServerFromRunning(t *testing.T) {
+func TestKernelShowsWhatKeepsAnApplicationFromRunning(t *testing.T) {
 	const window = 2 * time.Second
 	for _, c := range []struct {
 		name    string
@@ -83,17 +83,17 @@ func TestKernelShowsWhatKeepsAServerFromRunning(t *testing.T) {
 		want    PressureKind
 	}{
 		{"the container is at its limit", func(p realPod) {
-			p.spinIn(p.server)
-			p.server.LimitCPU(50)
+			p.spinIn(p.app)
+			p.app.LimitCPU(50)
 		}, CPUThrottled},
 		{"the pod is at its limit", func(p realPod) {
-			p.spinIn(p.server)
+			p.spinIn(p.app)
 			p.LimitCPU(50)
 		}, CPUThrottled},
 		{"both have the same limit", func(p realPod) {
-			p.spinIn(p.server)
+			p.spinIn(p.app)
 			p.LimitCPU(50)
-			p.server.LimitCPU(50)
+			p.app.LimitCPU(50)
 		}, CPUThrottled},
 		{"only a sidecar is at its limit", func(p realPod) {
 			p.spinIn(p.sidecar)
@@ -103,8 +103,8 @@ func TestKernelShowsWhatKeepsAServerFromRunning(t *testing.T) {
 			if pressure, _ := fs.ReadFile(p.FS, "cpu.pressure"); !bytes.Contains(pressure, pressureFullLinePrefix) {
 				p.t.Skip("the test needs cgroups of version 2 with PSI, and Linux 5.13: run make test-kernel")
 			}
-			p.server.Set("cpu.weight", "1")
-			p.spinIn(p.server)
+			p.app.Set("cpu.weight", "1")
+			p.spinIn(p.app)
 			p.spinIn(p.sidecar)
 		}, CPUContention},
 	} {
@@ -114,7 +114,7 @@ func TestKernelShowsWhatKeepsAServerFromRunning(t *testing.T) {
 			r, err := Open(p.FS, cgrouptest.PodUID, []string{webContainerID})
 			p.must(err)
 			defer r.Close()
-			// A busy machine can hide the cause for a while, and can take the processor from a server.
+			// A busy machine can hide the cause for a while, and can take the processor from an application.
 			rightSince := time.Now()
 			harness.Eventually(t, "the result stays right for more than a window", func() bool {
 				now := time.Now()
@@ -135,20 +135,20 @@ func TestKernelShowsWhatKeepsAServerFromRunning(t *testing.T) {
 func TestKernelShowsTheLimitsAndUsageOfAContainer(t *testing.T) {
 	const memoryLimit = 64 << 20
 	p := newRealPod(t)
-	p.spinIn(p.server)
-	p.server.LimitCPU(50)
-	p.server.LimitMemory(memoryLimit)
+	p.spinIn(p.app)
+	p.app.LimitCPU(50)
+	p.app.LimitMemory(memoryLimit)
 	in, err := Inspect(p.FS, cgrouptest.PodUID, []string{webContainerID})
 	p.must(err)
-	var pod, server Usage
+	var pod, app Usage
 	harness.Eventually(t, "the container has run, and was throttled", func() bool {
 		all, err := in.Read()
 		p.must(err)
-		pod, server = all[0], all[1]
-		return pod.CPUTimeUsed > 0 && server.CPUTimeUsed > 0 && server.CPUThrottled > 0
+		pod, app = all[0], all[1]
+		return pod.CPUTimeUsed > 0 && app.CPUTimeUsed > 0 && app.CPUThrottled > 0
 	})
-	if server.CPUQuota*20 != server.CPUPeriod || server.CPUPeriod == 0 || server.MemoryLimit != memoryLimit {
-		t.Errorf("the container has %+v, want 50 millicores and 64 MiB", server)
+	if app.CPUQuota*20 != app.CPUPeriod || app.CPUPeriod == 0 || app.MemoryLimit != memoryLimit {
+		t.Errorf("the container has %+v, want 50 millicores and 64 MiB", app)
 	}
 	if pod.CPUQuota != 0 || pod.MemoryLimit != 0 || pod.CPUThrottled != 0 {
 		t.Errorf("the pod has %+v, want no limits and no throttling", pod)

@@ -99,7 +99,7 @@ func TestPodThrottledByCPULimitIsReported(t *testing.T) {
 				now = now.Add(time.Second)
 				c.CPUTimeUsed, c.CPUThrottled = c.CPUTimeUsed+20*time.Millisecond, c.CPUThrottled+980*time.Millisecond
 				n.setCounters(l.pod+"/"+fmt.Sprintf(l.container, webContainerID), c)
-				n.setCounters(l.pod+"/"+fmt.Sprintf(l.container, sidecarContainerID), Counters{CPUThrottled: time.Duration(i) * time.Hour}) // a sidecar without the server's port
+				n.setCounters(l.pod+"/"+fmt.Sprintf(l.container, sidecarContainerID), Counters{CPUThrottled: time.Duration(i) * time.Hour}) // a sidecar without the application's port
 				n.writeToDisk(t, dir)
 			}
 			if got := s.String(); got != "throttled 98 % of the last 2s, by its CPU limit" || s.Kind != CPUThrottled {

@@ -80,9 +80,9 @@ func search[K key](path string, isWanted func(client, backend netip.AddrPort) bo
 	routes := map[connectionID]Route{}
 	err = forEachEntry[K](table, func(e entry) {
 		if e.isForService {
-			found.Services[e.server.Addr()] = true
-		} else if e.closedSides == 0 && isWanted(e.client, e.server) {
-			routes[e.connectionID] = Route{Client: e.client, Backend: e.server}
+			found.Services[e.destination.Addr()] = true
+		} else if e.closedSides == 0 && isWanted(e.client, e.destination) {
+			routes[e.connectionID] = Route{Client: e.client, Backend: e.destination}
 		}
 	})
 	if err != nil || len(routes) == 0 {
@@ -92,9 +92,9 @@ func search[K key](path string, isWanted func(client, backend netip.AddrPort) bo
 		switch r, isKnown := routes[e.connectionID]; {
 		case !isKnown:
 		case e.isForService:
-			r.Service = e.server
+			r.Service = e.destination
 			routes[e.connectionID] = r
-		case e.server != r.Backend && e.closedSides < 2:
+		case e.destination != r.Backend && e.closedSides < 2:
 			// The client has used the same port for a connection to another backend. Either entry may be the outdated
 			// one, so drop the route.
 			delete(routes, e.connectionID)

@@ -76,11 +76,11 @@ func (t tuple) endpoint(i int) netip.AddrPort {
 	return netip.AddrPortFrom(t.addresses[i], binary.BigEndian.Uint16(t.Ports[1-i][:]))
 }
 
-// entry is one of the two entries of a connection. Its server is the Service if isForService, and otherwise the
+// entry is one of the two entries of a connection. Its destination is the Service if isForService, and otherwise the
 // backend. closedSides is how many of the two sides have ended the connection.
 type entry struct {
 	connectionID
-	server       netip.AddrPort
+	destination  netip.AddrPort
 	isForService bool
 	closedSides  int
 }
@@ -89,9 +89,9 @@ func parseEntry(t tuple, v *value) (_ entry, isThroughService bool) {
 	if t.Protocol != protocolTCP || v.ServiceID == 0 {
 		return entry{}, false
 	}
-	e := entry{connectionID: connectionID{t.endpoint(0), v.ServiceID}, server: t.endpoint(1), closedSides: bits.OnesCount16(v.Flags & closingFlags)}
+	e := entry{connectionID: connectionID{t.endpoint(0), v.ServiceID}, destination: t.endpoint(1), closedSides: bits.OnesCount16(v.Flags & closingFlags)}
 	if t.Kind == kindService {
-		e.client, e.server, e.isForService = e.server, e.client, true
+		e.client, e.destination, e.isForService = e.destination, e.client, true
 	}
 	return e, t.Kind == kindService || t.Kind == kindOutgoing
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// CallerOf returns the Caller of a server's socket. For a connection that the severer has returned to its pod, that is the
-// client's own connection, which has another remote port than the socket.
+// CallerOf returns the Caller of an application's socket. For a connection that the severer has returned to its pod,
+// that is the client's own connection, which has another remote port than the socket.
 func (n *Node) CallerOf(uid types.UID, s sockets.Socket) Caller {
 	c := callerAt(s)
 	p, _ := n.findPod(uid) // Problem returns the error

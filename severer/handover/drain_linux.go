@@ -56,17 +56,18 @@ func (p *pod) protocolOf(s sockets.Socket) Protocol {
 }
 
 // Drain moves the clients of up to o.Limit connections to other pods, without failing any of their requests. An HTTP/2
-// client gets a GOAWAY. An HTTP/1.x connection is spliced, and ends with the server's next answer. On o.SilentPorts, an
-// idle one is taken from the server instead, and held until its next request can be handed over. On o.ProxiedPorts, an
-// idle one is held if there is a receiver, and the others are spliced.
+// client gets a GOAWAY. An HTTP/1.x connection is spliced, and ends with the application's next answer. On
+// o.SilentPorts, an idle one is taken from the application instead, and held until its next request can be handed over.
+// On o.ProxiedPorts, an idle one is held if there is a receiver, and the others are spliced.
 //
 // Drain tries the connections in order, and returns the cookies of those that it has drained. A later call may succeed
 // with the others. Connections that are too busy for a splice get a socket filter, and fill the rest of o.Limit.
 //
-// Only a held connection leaves the server at once. If another one fails to leave, a later call may return it again.
+// Only a held connection leaves the application at once. If another one fails to leave, a later call may return it
+// again.
 //
 // Call Drain every few seconds for as long as the clients should move, even if conns is empty. Without a call for
-// MaxOrderAge, the severer closes the held connections, and leaves the others to the server: see o.ClosesIdle.
+// MaxOrderAge, the severer closes the held connections, and leaves the others to the application: see o.ClosesIdle.
 func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drained []uint64, err error) {
 	p, err := n.beginRound(o)
 	if err != nil {
@@ -117,7 +118,7 @@ func (p *pod) continueDrain(o Order, s sockets.Socket) bool {
 	return x != nil || filtered != nil
 }
 
-// shouldHold reports whether the next request of a connection should go to the receiver, and not to its own server.
+// shouldHold reports whether the next request of a connection should go to the receiver, and not to its own pod.
 func (p *pod) shouldHold(o Order, s sockets.Socket) bool {
 	port, prospect := s.Local.Port(), None
 	if !o.ProxiedPorts[port] {
@@ -169,21 +170,21 @@ func (n *Node) beginRound(o Order) (*pod, error) {
 	return p, nil
 }
 
-// ownWrite is a frame that the severer has written into a server's socket.
+// ownWrite is a frame that the severer has written into an application's socket.
 type ownWrite struct {
-	// after is how many bytes the server had written before the frame.
+	// after is how many bytes the application had written before the frame.
 	after uint64
 	size  uint32
-	// lastSendAt is when the server itself had last sent data.
+	// lastSendAt is when the application itself had last sent data.
 	lastSendAt time.Time
 	// at is when the severer wrote the frame.
 	at time.Time
 }
 
-// Conceal removes the severer's own writes from the counters of a socket, so that they don't look like the server's
-// work. It gives a returned connection the time that its client has waited. It returns false if the socket belongs to the
-// severer, and the caller should then skip it.
-func (n *Node) Conceal(s *sockets.Socket) (isServers bool) {
+// Conceal removes the severer's own writes from the counters of a socket, so that they don't look like the
+// application's work. It gives a returned connection the time that its client has waited. It returns false if the
+// socket belongs to the severer, and the caller should then skip it.
+func (n *Node) Conceal(s *sockets.Socket) (belongsToApp bool) {
 	if n == nil {
 		return true
 	}
@@ -206,7 +207,7 @@ func (w ownWrite) subtractFrom(s *sockets.Socket) {
 	queued := min(s.WriteQueue, w.size)
 	s.WriteQueue, info.BytesAcked = s.WriteQueue-queued, info.BytesAcked-uint64(w.size-queued)
 	info.DataSegmentsSent--
-	// If the server has written nothing since the frame, the kernel's time of the last send is that of the frame.
+	// If the application has written nothing since the frame, the kernel's time of the last send is that of the frame.
 	if written == w.after+uint64(w.size) {
 		info.TimeSinceLastSend = time.Since(w.lastSendAt)
 	}

@@ -44,7 +44,8 @@ func (s *script) drainOne() {
 	})
 }
 
-// holdOne drains a server that doesn't answer. It also accepts the connection with which the severer tries the receiver.
+// holdOne drains an application that doesn't answer. It also accepts the connection with which the severer tries the
+// receiver.
 func (s *script) holdOne() {
 	s.order.SilentPorts = silentPorts
 	s.drainOne()
@@ -55,9 +56,9 @@ var silentPorts = map[uint16]bool{80: true}
 
 func TestAnotherPodAnswersTheNextRequestOfAHeldConnection(t *testing.T) {
 	s := newScript(t)
-	client, server := s.keptAlive(podAddressIPv6)
+	client, app := s.keptAlive(podAddressIPv6)
 	s.holdOne()
-	server.expectEnd(io.EOF)
+	app.expectEnd(io.EOF)
 	client.send(post)
 	receiver := s.accept(s.receivers)
 	receiver.expect(post)
@@ -67,13 +68,13 @@ func TestAnotherPodAnswersTheNextRequestOfAHeldConnection(t *testing.T) {
 }
 
 // nginx closes a socket without removing it from epoll. An event after that would point to freed memory.
-func TestAServerGetsNoEventForASocketThatItHasClosed(t *testing.T) {
+func TestAnApplicationGetsNoEventForASocketThatItHasClosed(t *testing.T) {
 	s := newScript(t)
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	s.must(err)
 	defer unix.Close(epoll)
-	raw, err := server.Conn.(*net.TCPConn).SyscallConn()
+	raw, err := app.Conn.(*net.TCPConn).SyscallConn()
 	s.must(err)
 	s.must(raw.Control(func(fd uintptr) {
 		s.must(unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, int(fd), &unix.EpollEvent{Events: unix.EPOLLRDHUP | unix.EPOLLET}))
@@ -85,7 +86,7 @@ func TestAServerGetsNoEventForASocketThatItHasClosed(t *testing.T) {
 		return count
 	}
 	var woken sync.WaitGroup
-	woken.Go(func() { awaitEvents(int(patience.Milliseconds())); server.Close() })
+	woken.Go(func() { awaitEvents(int(patience.Milliseconds())); app.Close() })
 	s.holdOne()
 	woken.Wait()
 	client.send(post)
@@ -98,7 +99,7 @@ func TestAServerGetsNoEventForASocketThatItHasClosed(t *testing.T) {
 func TestANewSevererClosesTheSocketsThatItsPredecessorHasCutOff(t *testing.T) {
 	s := newScript(t)
 	waiting, cutOff := s.keptAlive(podAddress)
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	raw, err := cutOff.Conn.(*net.TCPConn).SyscallConn()
 	s.must(err)
 	s.must(raw.Control(func(fd uintptr) {
@@ -109,7 +110,7 @@ func TestANewSevererClosesTheSocketsThatItsPredecessorHasCutOff(t *testing.T) {
 	}
 	waiting.expectEnd(syscall.ECONNRESET)
 	cutOff.expectEnd(syscall.ECONNRESET)
-	client.tell(server, post)
+	client.tell(app, post)
 }
 
 func TestAHeldConnectionMayStillAskForAWebSocket(t *testing.T) {
@@ -145,8 +146,8 @@ func TestAHeldConnectionWithoutARequestEndsWithoutAReset(t *testing.T) {
 
 func TestADrainLeavesAloneWhatItCouldFail(t *testing.T) {
 	s := newScript(t)
-	running, server := s.keptAlive(podAddress)
-	running.tell(server, post)
+	running, app := s.keptAlive(podAddress)
+	running.tell(app, post)
 	scraper, scraped := s.connect(podAddress), s.accept(s.hung)
 	scraper.tell(scraped, "GET /metrics HTTP/1.1\r\nHost: 10.0.0.1\r\nUser-Agent: Prometheus/3.5.0\r\n\r\n")
 	scraped.tell(scraper, answer)
@@ -160,18 +161,18 @@ func TestADrainLeavesAloneWhatItCouldFail(t *testing.T) {
 		protocols = append(protocols, s.node.Protocol(podUID, c))
 	}
 	if slices.Sort(protocols); !slices.Equal(protocols, []Protocol{Other, HTTP1}) {
-		t.Errorf("The server keeps connections with the protocols %v", protocols)
+		t.Errorf("The application keeps connections with the protocols %v", protocols)
 	}
-	server.tell(running, answer)
+	app.tell(running, answer)
 }
 
-func TestWithoutAReceiverTheServerKeepsItsIdleConnections(t *testing.T) {
+func TestWithoutAReceiverTheApplicationKeepsItsIdleConnections(t *testing.T) {
 	s := newScript(t)
 	s.order.SilentPorts = silentPorts
 	s.receivers.Close()
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	s.await("the error", func() bool { _, err := s.drain(); return errors.Is(err, syscall.ECONNREFUSED) })
-	client.tell(server, post)
+	client.tell(app, post)
 }
 
 func TestASilentConnectionDoesNotBlockTheAcceptQueue(t *testing.T) {

@@ -93,12 +93,12 @@ type place string
 
 const inSuspension, inTakeover, anywhere place = "suspension", "takeover", "anywhere"
 
-// faultyRun has a pod with an HTTP and a gRPC server under load, and one severer after another.
+// faultyRun has a pod with an HTTP and a gRPC application under load, and one severer after another.
 type faultyRun struct {
 	*network
 	random  *rand.Rand
 	diag    *sockets.DiagConn
-	servers []child
+	apps    []child
 	severer child
 	// progress counts the ended requests of each client.
 	progress                 [8]atomic.Int64
@@ -117,8 +117,8 @@ func runFaults(t testing.TB, moments int) *faultyRun {
 	r.diag, err = sockets.Open(r.pod)
 	r.must(err)
 	defer r.diag.Close()
-	for role, address := range map[string]string{"server": fmt.Sprint(":", httpPort), "grpc": fmt.Sprint(":", grpcPort)} {
-		r.servers = append(r.servers, r.start(r.pod, role, "hung", log, address))
+	for role, address := range map[string]string{"http": fmt.Sprint(":", httpPort), "grpc": fmt.Sprint(":", grpcPort)} {
+		r.apps = append(r.apps, r.start(r.pod, role, "hung", log, address))
 		r.start(r.outside, role, "receiver", log, address)
 	}
 	r.severer = r.start(nil, "drainer", r.namespacesDir)
@@ -175,13 +175,13 @@ func withPort(address string, port uint16) string {
 	return netip.AddrPortFrom(netip.MustParseAddrPort(address).Addr(), port).String()
 }
 
-func (r *faultyRun) count(server string, err error) {
+func (r *faultyRun) count(app string, err error) {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded), status.Code(err) == codes.DeadlineExceeded:
 		r.Errorf("A client has waited in vain: %v", err)
 	case err != nil:
 		r.failed.Add(1)
-	case server == "receiver":
+	case app == "receiver":
 		r.handedOver.Add(1)
 	}
 }
@@ -214,7 +214,7 @@ func (r *faultyRun) stopSeverer(at place) {
 	sleepUpTo := func(d time.Duration) { timing.Sleep(r.Context(), time.Duration(r.random.Int64N(int64(d)))) }
 	sleepUpTo(200 * time.Millisecond)
 	if at != anywhere {
-		defer r.stutterServers()()
+		defer r.stutterApps()()
 	}
 	stop := func() error { sleepUpTo(2 * time.Millisecond); return r.severer.stop() }
 	if at == inTakeover {
@@ -233,14 +233,14 @@ func (r *faultyRun) stopSeverer(at place) {
 	}
 }
 
-// stutterServers leaves requests unread, so that the severer has some to take. A server that runs reads nearly every
+// stutterApps leaves requests unread, so that the severer has some to take. An application that runs reads nearly every
 // request before the severer can.
-func (r *faultyRun) stutterServers() (stop func()) {
+func (r *faultyRun) stutterApps() (stop func()) {
 	ctx, cancel := context.WithCancel(r.Context())
 	var stutters sync.WaitGroup
-	for _, server := range r.servers {
+	for _, app := range r.apps {
 		seed := r.random.Uint64()
-		stutters.Go(func() { server.stutter(ctx, seed) })
+		stutters.Go(func() { app.stutter(ctx, seed) })
 	}
 	return func() { cancel(); stutters.Wait() }
 }
@@ -261,7 +261,8 @@ func (r *faultyRun) place() place {
 	return anywhere
 }
 
-// inspectPort finds the traces of a takeover. The shield listens on the pod's address, and the server on all addresses.
+// inspectPort finds the traces of a takeover. The shield listens on the pod's address, and the application on all
+// addresses.
 func (r *faultyRun) inspectPort() (isShielded, isCutOff bool) {
 	q := sockets.Query{LocalPort: httpPort, States: []sockets.State{sockets.Listen, sockets.Established}}
 	r.must(r.diag.List(r.Context(), q, func(s sockets.Socket) error {
@@ -273,8 +274,8 @@ func (r *faultyRun) inspectPort() (isShielded, isCutOff bool) {
 }
 
 func (r *faultyRun) isSuspended() bool {
-	return slices.ContainsFunc(r.servers, func(server child) bool {
-		threads, _ := filepath.Glob(fmt.Sprint("/proc/", server.Process.Pid, "/task/*/stat"))
+	return slices.ContainsFunc(r.apps, func(app child) bool {
+		threads, _ := filepath.Glob(fmt.Sprint("/proc/", app.Process.Pid, "/task/*/stat"))
 		return slices.ContainsFunc(threads, func(file string) bool {
 			stat, _ := os.ReadFile(file)
 			return strings.Contains(string(stat), ") t ")
@@ -289,7 +290,7 @@ func BenchmarkFaultySeverer(b *testing.B) {
 	for b.Loop() {
 		r := runFaults(b, 200)
 		if r.longestStandstill > 2*time.Second {
-			b.Errorf("A server has stood still for %v", r.longestStandstill)
+			b.Errorf("An application has stood still for %v", r.longestStandstill)
 		}
 		b.ReportMetric(r.longestStandstill.Seconds(), "s-longest-standstill")
 		b.ReportMetric(float64(r.next.Load()), "requests")

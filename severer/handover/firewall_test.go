@@ -37,10 +37,10 @@ func TestASplicePassesAFirewallThatTracksConnections(t *testing.T) {
 	for _, address := range []string{podAddress, podAddressIPv6} {
 		for _, size := range []int{2, 5_000_000} {
 			length, body := fmt.Sprintf("Content-Length: %d\r\n", size), "\r\n"+strings.Repeat("x", size)
-			client, server := s.keptAlive(address)
+			client, app := s.keptAlive(address)
 			s.drainOne()
-			client.tell(server, post)
-			go func() { io.WriteString(server, "HTTP/1.1 200 OK\r\n"+length+body); server.Close() }()
+			client.tell(app, post)
+			go func() { io.WriteString(app, "HTTP/1.1 200 OK\r\n"+length+body); app.Close() }()
 			client.expect("HTTP/1.1 200 OK\r\n" + length + "Connection: close\r\n" + body)
 			client.expectEnd(io.EOF)
 			client.Close()
@@ -48,19 +48,19 @@ func TestASplicePassesAFirewallThatTracksConnections(t *testing.T) {
 	}
 }
 
-func TestAServerKeepsItsConnectionsIfItsFirewallBlocksTheLoopback(t *testing.T) {
+func TestAnApplicationKeepsItsConnectionsIfItsFirewallBlocksTheLoopback(t *testing.T) {
 	s := newScriptWithFirewall(t, "iif lo drop")
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	s.await("the error", func() bool { _, err := s.drain(); return errors.Is(err, takeover.ErrNoLoopback) })
-	s.expectDirect(client, server)
+	s.expectDirect(client, app)
 }
 
 func TestAHopPassesAFirewallAndAStrictReversePathFilter(t *testing.T) {
 	s := newScriptWithFirewall(t, "ct state invalid drop")
 	s.must(sockets.RunInNamespace(s.pod, func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/all/rp_filter", []byte("1"), 0) }))
 	for _, client := range clientAddresses {
-		sender, server := s.hop(client)
-		sender.tell(server, post)
-		server.tell(sender, answer)
+		sender, app := s.hop(client)
+		sender.tell(app, post)
+		app.tell(sender, answer)
 	}
 }

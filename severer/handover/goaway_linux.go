@@ -37,9 +37,9 @@ type goAway struct {
 	listedAt time.Time
 }
 
-// prepareGoAway reports whether a connection is worth a suspension of the server. The severer can insert a GOAWAY only
-// between two of the server's frames, so the suspension must be likely to find the server at the end of one. A server is
-// usually in the middle of a frame while its client doesn't keep up with a download.
+// prepareGoAway reports whether a connection is worth a suspension of the application. The severer can insert a GOAWAY
+// only between two of the application's frames, so the suspension must be likely to find the application at the end of
+// one. An application is usually in the middle of a frame while its client doesn't keep up with a download.
 //
 // If a GOAWAY would end the open calls, the connection must have been silent for a while. Just after an answer, a busy
 // client's next request is probably on its way.
@@ -58,9 +58,9 @@ func mayGetGoAway(h outcomes.HTTP2) bool {
 	return h.IsProven && h.Boundary > 0 && !h.IsDraining && (h.DoCallsSurviveGoAway || h.IsIdle)
 }
 
-// sendGoAways tells clients to send their next calls elsewhere. It writes into the server's own sockets, so it suspends
-// the server to keep it from writing at the same moment. It returns the cookies of the connections that have got the
-// frame. The caller holds roundMu.
+// sendGoAways tells clients to send their next calls elsewhere. It writes into the application's own sockets, so it
+// suspends the application to keep it from writing at the same moment. It returns the cookies of the connections that
+// have got the frame. The caller holds roundMu.
 func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 	if len(all) == 0 {
 		return nil, nil
@@ -82,7 +82,7 @@ func (p *pod) sendInOneSuspension(batch []goAway) (sent []uint64, err error) {
 	bySocket := map[takeover.Socket]goAway{}
 	for _, g := range batch {
 		sharing := p.holders.Sharing(g.Inode)
-		if held, err := p.holders.Find(g.Inode); err == nil { // otherwise the server has closed the socket
+		if held, err := p.holders.Find(g.Inode); err == nil { // otherwise the application has closed the socket
 			bySocket[held], processes = g, append(processes, sharing...)
 		}
 	}
@@ -102,7 +102,7 @@ func (p *pod) sendInOneSuspension(batch []goAway) (sent []uint64, err error) {
 	return sent, errors.Join(err, insertErr)
 }
 
-// insertGoAway writes a GOAWAY that refuses nothing. The caller has suspended the server, so the server can't begin
+// insertGoAway writes a GOAWAY that refuses nothing. The caller has suspended the application, so that can't begin
 // another frame between the check of the boundary and the write.
 func (p *pod) insertGoAway(held takeover.Socket, g goAway) error {
 	h, _ := p.node.counter.HTTP2(g.Local, g.Remote)

@@ -32,7 +32,7 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/takeover"
 )
 
-var calls = flag.Int("calls", 2000, "the number of calls in TestEachCallRunsOnceWhileServersStopWakeAndAreDrained")
+var calls = flag.Int("calls", 2000, "the number of calls in TestEachCallRunsOnceWhileApplicationsStopWakeAndAreDrained")
 
 // textCodec sends strings as they are.
 type textCodec struct{}
@@ -41,9 +41,9 @@ func (textCodec) Name() string                    { return "proto" }
 func (textCodec) Marshal(v any) ([]byte, error)   { return []byte(v.(string)), nil }
 func (textCodec) Unmarshal(b []byte, v any) error { *v.(*string) = string(b); return nil }
 
-// runGRPCServer logs the method of each call, and returns each message behind its own name. The receiver soon sends
+// runGRPCApp logs the method of each call, and returns each message behind its own name. The receiver soon sends
 // its clients away, so that they come back to the pod.
-func runGRPCServer(name, logFile string) error {
+func runGRPCApp(name, logFile string) error {
 	log, logErr := os.OpenFile(logFile, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	l, err := listen()
 	if err := errors.Join(logErr, err); err != nil {
@@ -106,16 +106,16 @@ func (n *network) newChannel(addresses ...string) *grpc.ClientConn {
 	return channel
 }
 
-// checkEcho returns the name of the server.
-func checkEcho(got, sent string) (server string, err error) {
-	server, echo, _ := strings.Cut(got, " ")
+// checkEcho returns the name of the application.
+func checkEcho(got, sent string) (app string, err error) {
+	app, echo, _ := strings.Cut(got, " ")
 	if echo != sent {
 		return "", fmt.Errorf("a message of %d bytes has changed", len(sent))
 	}
-	return server, nil
+	return app, nil
 }
 
-func call(ctx context.Context, channel *grpc.ClientConn, name, message string) (server string, err error) {
+func call(ctx context.Context, channel *grpc.ClientConn, name, message string) (app string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var got string
@@ -129,7 +129,7 @@ func openStream(ctx context.Context, channel *grpc.ClientConn, name string) (grp
 	return channel.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, "/test/"+name)
 }
 
-func echoOn(s grpc.ClientStream, message string) (server string, err error) {
+func echoOn(s grpc.ClientStream, message string) (app string, err error) {
 	var got string
 	if err := s.SendMsg(message); err != nil && !errors.Is(err, io.EOF) { // RecvMsg returns the cause of io.EOF
 		return "", err
@@ -139,23 +139,23 @@ func echoOn(s grpc.ClientStream, message string) (server string, err error) {
 	return checkEcho(got, message)
 }
 
-// grpcScript is a pod and a receiver with real servers.
+// grpcScript is a pod and a receiver with real applications.
 type grpcScript struct {
 	*script
-	server child
-	log    string
+	app child
+	log string
 }
 
 func newGRPCScript(t *testing.T) grpcScript { return newGRPCScriptWith(t, "hung") }
 
-func newGRPCScriptWith(t *testing.T, server string) grpcScript {
+func newGRPCScriptWith(t *testing.T, app string) grpcScript {
 	n, log := newNetwork(t), t.TempDir()+"/log"
 	s := &script{network: n, node: n.startCountingNode(), order: newOrder()}
 	n.start(n.outside, "grpc", "receiver", log)
-	return grpcScript{s, n.start(n.pod, "grpc", server, log), log}
+	return grpcScript{s, n.start(n.pod, "grpc", app, log), log}
 }
 
-func (s grpcScript) expectServer(want string) func(string, error) {
+func (s grpcScript) expectAnswerFrom(want string) func(string, error) {
 	return func(got string, err error) {
 		if s.Helper(); got != want || err != nil {
 			s.Fatalf("The answer came from %q (%v), want %q", got, err, want)
@@ -194,7 +194,7 @@ func (s grpcScript) refuse(mayFail bool) (count int) {
 	return count
 }
 
-// callInBackground returns when the stopped server has the call in its socket.
+// callInBackground returns when the stopped application has the call in its socket.
 func (s grpcScript) callInBackground(channel *grpc.ClientConn, name, message string) (wait func() (string, error)) {
 	wait = sync.OnceValues(func() (string, error) { return call(s.Context(), channel, name, message) })
 	go wait()
@@ -209,13 +209,13 @@ func TestAfterAGoAwayStreamsGoOnAndNewCallsGoElsewhere(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newGRPCScript(t)
 			channel := s.newChannel(address, receiverAddress)
-			s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
+			s.expectAnswerFrom("hung")(call(t.Context(), channel, "first", "hi"))
 			stream, err := openStream(t.Context(), channel, "stream")
 			s.must(err)
-			s.expectServer("hung")(echoOn(stream, "before"))
+			s.expectAnswerFrom("hung")(echoOn(stream, "before"))
 			s.awaitGoAway()
-			s.expectServer("hung")(echoOn(stream, "after")) // the answer follows the frame, so the client has that now
-			s.expectServer("receiver")(call(t.Context(), channel, "call", "hi"))
+			s.expectAnswerFrom("hung")(echoOn(stream, "after")) // the answer follows the frame, so the client has that now
+			s.expectAnswerFrom("receiver")(call(t.Context(), channel, "call", "hi"))
 			if count, err := s.drain(); count != 0 || err != nil || s.node.Protocol(podUID, s.node.clients(t)[0]) != DrainingHTTP2 {
 				t.Errorf("The next round has drained %d connections, with the error %v", count, err)
 			}
@@ -223,14 +223,14 @@ func TestAfterAGoAwayStreamsGoOnAndNewCallsGoElsewhere(t *testing.T) {
 	}
 }
 
-func TestAGoAwayIsNoWorkOfAStoppedServer(t *testing.T) {
+func TestAGoAwayIsNoWorkOfAStoppedApplication(t *testing.T) {
 	s := newGRPCScript(t)
 	channel := s.newChannel(podAddress)
-	s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
+	s.expectAnswerFrom("hung")(call(t.Context(), channel, "first", "hi"))
 	stream, err := openStream(t.Context(), channel, "stream")
 	s.must(err)
-	s.expectServer("hung")(echoOn(stream, "hi"))
-	s.must(s.server.stop())
+	s.expectAnswerFrom("hung")(echoOn(stream, "hi"))
+	s.must(s.app.stop())
 	before := podconns.Counters(s.node.clients(t)[0])
 	s.awaitGoAway()
 	if after := podconns.Counters(s.node.clients(t)[0]); after.Written != before.Written || after.SinceSend < before.SinceSend {
@@ -238,32 +238,32 @@ func TestAGoAwayIsNoWorkOfAStoppedServer(t *testing.T) {
 	}
 }
 
-func TestAServerNeverGetsTheCallsThatWereRefused(t *testing.T) {
+func TestAnApplicationNeverGetsTheCallsThatWereRefused(t *testing.T) {
 	s := newGRPCScript(t)
 	channel := s.newChannel(podAddressIPv6, receiverAddress)
-	s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
-	s.must(s.server.stop())
+	s.expectAnswerFrom("hung")(call(t.Context(), channel, "first", "hi"))
+	s.must(s.app.stop())
 	wait := s.callInBackground(channel, "second", strings.Repeat("x", 1000))
 	if s.refuse(false) > 0 {
 		t.Fatal("The call was refused while its client could still begin a large one")
 	}
 	s.awaitGoAway()
 	s.await("a refusal", func() bool { return s.refuse(false) == 1 })
-	s.expectServer("receiver")(wait())
+	s.expectAnswerFrom("receiver")(wait())
 
-	s.must(s.server.Process.Signal(syscall.SIGCONT))
-	s.expectServer("hung")(call(t.Context(), s.newChannel(podAddress), "third", "hi"))
+	s.must(s.app.Process.Signal(syscall.SIGCONT))
+	s.expectAnswerFrom("hung")(call(t.Context(), s.newChannel(podAddress), "third", "hi"))
 	if text, err := os.ReadFile(s.log); string(text) != "/test/first\n/test/second\n/test/third\n" {
 		t.Errorf("These calls have run (%v):\n%s", err, text)
 	}
 }
 
 // Such a connection gets its first GOAWAY only when it is idle, and an unread call keeps it busy for good.
-func TestUnreadCallsAreRefusedAlthoughTheirServerWouldNotBearAGoAway(t *testing.T) {
+func TestUnreadCallsAreRefusedAlthoughTheirApplicationWouldNotBearAGoAway(t *testing.T) {
 	s := newGRPCScriptWith(t, "tomcat")
 	channel := s.newChannel(podAddress, receiverAddress)
-	s.expectServer("tomcat")(call(t.Context(), channel, "first", "hi"))
-	s.must(s.server.stop())
+	s.expectAnswerFrom("tomcat")(call(t.Context(), channel, "first", "hi"))
+	s.must(s.app.stop())
 	wait := s.callInBackground(channel, "second", strings.Repeat("x", 1000))
 	s.await("a refusal", func() bool {
 		if count, err := s.drain(); count > 0 || err != nil {
@@ -271,57 +271,57 @@ func TestUnreadCallsAreRefusedAlthoughTheirServerWouldNotBearAGoAway(t *testing.
 		}
 		return s.refuse(false) == 1
 	})
-	s.expectServer("receiver")(wait())
+	s.expectAnswerFrom("receiver")(wait())
 }
 
 func TestARefusalThatEndsABegunCallWaitsForTheDeadline(t *testing.T) {
 	s := newGRPCScript(t)
 	channel := s.newChannel(podAddress, receiverAddress)
-	s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
+	s.expectAnswerFrom("hung")(call(t.Context(), channel, "first", "hi"))
 	stream, err := openStream(t.Context(), channel, "stream")
 	s.must(err)
-	s.expectServer("hung")(echoOn(stream, "hi"))
-	s.must(s.server.stop())
+	s.expectAnswerFrom("hung")(echoOn(stream, "hi"))
+	s.must(s.app.stop())
 	wait := s.callInBackground(channel, "call", strings.Repeat("x", 1000))
 	s.warn()
 	if s.refuse(false) > 0 {
 		t.Fatal("The stream has lost its connection before the deadline")
 	}
 	s.await("a refusal", func() bool { return s.refuse(true) == 1 })
-	s.expectServer("receiver")(wait())
+	s.expectAnswerFrom("receiver")(wait())
 	if _, err := echoOn(stream, "hi"); status.Code(err) != codes.Unavailable {
 		t.Errorf("The stream got %v, want the end of its connection", err)
 	}
 }
 
-func TestACallThatItsClientWouldNotRepeatStaysWithItsServer(t *testing.T) {
+func TestACallThatItsClientWouldNotRepeatStaysWithItsApplication(t *testing.T) {
 	s := newGRPCScript(t)
 	channel := s.newChannel(podAddress, receiverAddress)
-	s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
+	s.expectAnswerFrom("hung")(call(t.Context(), channel, "first", "hi"))
 	proxy := s.connect(podAddress)
 	framer := http2.NewFramer(proxy, proxy)
 	proxy.send(http2.ClientPreface)
 	s.must(framer.WriteSettings(http2.Setting{ID: http2.SettingEnablePush}))
 	_, err := framer.ReadFrame()
-	s.must(errors.Join(err, s.server.stop(), framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte{0x82}, EndHeaders: true, EndStream: true})))
+	s.must(errors.Join(err, s.app.stop(), framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte{0x82}, EndHeaders: true, EndStream: true})))
 	wait := s.callInBackground(channel, "large", strings.Repeat("x", 1<<20))
 	s.warn()
 	if count := s.refuse(false); count > 0 {
 		t.Errorf("%d connections were refused", count)
 	}
-	s.must(s.server.Process.Signal(syscall.SIGCONT))
-	s.expectServer("hung")(wait())
+	s.must(s.app.Process.Signal(syscall.SIGCONT))
+	s.expectAnswerFrom("hung")(wait())
 }
 
-// The rounds don't wait for a call to be late. So they also race with a server that runs.
-func TestEachCallRunsOnceWhileServersStopWakeAndAreDrained(t *testing.T) {
+// The rounds don't wait for a call to be late. So they also race with an application that runs.
+func TestEachCallRunsOnceWhileApplicationsStopWakeAndAreDrained(t *testing.T) {
 	const channels, minStreams = 8, 100
 	s := newGRPCScript(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	var background, clients sync.WaitGroup
 	var next, ended, streams atomic.Int64
 	var disturber grpcDisturber
-	background.Go(func() { disturber.stopAndWake(ctx, s.server, &ended) })
+	background.Go(func() { disturber.stopAndWake(ctx, s.app, &ended) })
 	background.Go(func() { disturber.drainAndRefuse(ctx, s) })
 
 	check := func(name string, err error) {
@@ -394,7 +394,7 @@ type grpcDisturber struct {
 
 // stopAndWake lets every fourth stop end at about the time of the refusals. Up to 100 calls end between two
 // stops, so that a slow machine gets as much work done as a fast one.
-func (d *grpcDisturber) stopAndWake(ctx context.Context, server child, endedCalls *atomic.Int64) {
+func (d *grpcDisturber) stopAndWake(ctx context.Context, app child, endedCalls *atomic.Int64) {
 	random := rand.New(rand.NewPCG(1, 1))
 	upTo := func(limit time.Duration) time.Duration { return time.Duration(random.Int64N(int64(limit))) }
 	for ; ctx.Err() == nil; d.stops++ {
@@ -402,9 +402,9 @@ func (d *grpcDisturber) stopAndWake(ctx context.Context, server child, endedCall
 		if d.stops%4 == 3 {
 			stop = GoAwayGrace + upTo(100*time.Millisecond)
 		}
-		server.Process.Signal(syscall.SIGSTOP)
+		app.Process.Signal(syscall.SIGSTOP)
 		timing.Sleep(ctx, stop)
-		server.Process.Signal(syscall.SIGCONT)
+		app.Process.Signal(syscall.SIGCONT)
 		for until := endedCalls.Load() + random.Int64N(100); endedCalls.Load() < until && ctx.Err() == nil; {
 			timing.Sleep(ctx, time.Millisecond)
 		}

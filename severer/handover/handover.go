@@ -6,18 +6,18 @@
 //  1. This package captures the pod's packets. From them, package httpflow proves that a connection's unread bytes
 //     begin a request, and aren't the rest of an earlier one. The comments call this knowledge the proof.
 //  2. This package connects to a receiver, with Order.Dial. Only then does package takeover take the connection from the
-//     server. On the receiver's node, Node.Receive makes the last hop, so the receiver sees the client's address.
+//     application. On the receiver's node, Node.Receive makes the last hop, so the receiver sees the client's address.
 //  3. This package relays one request and its answer, and closes the connection.
 //
 // Three kinds of requests are never handed over: those that Order.MayMove refuses, those of monitors, and repeats of a
-// request that may have blocked the pod (httpflow.Suspects). They stay with their server. If the severer has had to take
+// request that may have blocked the pod (httpflow.Suspects). They stay with their pod. If the severer has had to take
 // their connection, it returns them to their own pod, with the same last hop: see returned.
 //
 // The package also drains connections, so that their clients send their next requests elsewhere: see Node.Drain. An
-// HTTP/2 client gets a GOAWAY frame. Here the proof comes from package outcomes, which knows where the server's frames
-// end. Node.Refuse sends a GOAWAY that also refuses the calls that the server hasn't read. An HTTP/1.x client gets
-// Connection: close with an answer of its own server: see splice. Only if that server doesn't answer, the client's next
-// request is handed over: see holding.
+// HTTP/2 client gets a GOAWAY frame. Here the proof comes from package outcomes, which knows where the application's
+// frames end. Node.Refuse sends a GOAWAY that also refuses the calls that the application hasn't read. An HTTP/1.x
+// client gets Connection: close with an answer of its own pod: see splice. Only if that pod doesn't answer, the
+// client's next request is handed over: see holding.
 //
 // No error of this package quotes an HTTP message. The package doesn't decide which pod hangs.
 package handover
@@ -50,7 +50,7 @@ const (
 // ErrNotGranted is the Problem of a nil Node.
 var ErrNotGranted = errors.New("the severer lacks the privileges. Set the Helm value agent.sever.handover=true")
 
-// ErrNoHandover means that a connection was drained without a handover. Its own server has answered, or its client has
+// ErrNoHandover means that a connection was drained without a handover. Its own pod has answered, or its client has
 // sent no further request.
 var ErrNoHandover = errors.New("no request was handed over")
 
@@ -74,7 +74,7 @@ type Caller struct {
 type Order struct {
 	UID types.UID
 	Pod podconns.Pod
-	// PodEndsAt is the end of a terminating pod's grace period, or zero. Relays may outlast the server until then.
+	// PodEndsAt is the end of a terminating pod's grace period, or zero. Relays may outlast the application until then.
 	PodEndsAt time.Time
 	// Receivers has the receiver's endpoint for each port of this pod that has a receiver.
 	Receivers map[uint16]netip.AddrPort
@@ -89,13 +89,13 @@ type Order struct {
 	IsReceiverLast bool
 	// Limit is how many handovers or drains the round may begin.
 	Limit int
-	// SilentPorts has the ports on which the server answers no client. Drain needs Receivers only for these.
+	// SilentPorts has the ports on which the application answers no client. Drain needs Receivers only for these.
 	SilentPorts map[uint16]bool
-	// ProxiedPorts has the ports on which a proxy waits for a hung server, and answers with an error in the end. They take
-	// precedence over SilentPorts.
+	// ProxiedPorts has the ports on which a proxy waits for a hung application, and answers with an error in the end. They
+	// take precedence over SilentPorts.
 	ProxiedPorts map[uint16]bool
 	// ClosesIdle says what happens to a spliced connection that has had no request when the calls of Drain end. If it is
-	// false, the connection stays with its server.
+	// false, the connection stays with its pod.
 	ClosesIdle bool
 	// MinWait is how long a request must have been unread before it is handed over or refused.
 	MinWait time.Duration
@@ -106,8 +106,8 @@ type Order struct {
 	SparesWrites bool
 	// MaxHold is how long a drained HTTP/1.x connection may stay open without a request.
 	MaxHold time.Duration
-	// OnTaken is called for each connection that the severer splices, or takes from the server. OnEnd is called when the
-	// request on that connection has ended. Any goroutine may call them, and they must not use the Node.
+	// OnTaken is called for each connection that the severer splices, or takes from the application. OnEnd is called when
+	// the request on that connection has ended. Any goroutine may call them, and they must not use the Node.
 	OnTaken func()
 	OnEnd   func(error)
 }
@@ -117,7 +117,7 @@ type Prospect uint8
 
 // The prospects of a connection.
 const (
-	// None means that no handover is possible. The connection has no proof, or the server has begun to read a request,
+	// None means that no handover is possible. The connection has no proof, or the application has begun to read a request,
 	// or the request is a monitor's, or it repeats a suspect. A Prospect doesn't consider Order.MayMove.
 	None Prospect = iota
 	// Idle means that no request waits yet. The next one can be handed over.
@@ -133,7 +133,7 @@ type OpenRequests struct {
 	AreKnown bool
 	// MayWrite is false if there is no request, or each is a GET or a HEAD.
 	MayWrite bool
-	// IsRead is true if the server has begun to read one of them.
+	// IsRead is true if the application has begun to read one of them.
 	IsRead bool
 }
 
@@ -153,7 +153,7 @@ const (
 	HTTP2
 	// DrainingHTTP2 has got its GOAWAY.
 	DrainingHTTP2
-	// UnprovenHTTP2 can't get a GOAWAY, because the severer doesn't know where the server's frames end. The connection
+	// UnprovenHTTP2 can't get a GOAWAY, because the severer doesn't know where the application's frames end. The connection
 	// is older than the severer, or the severer has missed a frame.
 	UnprovenHTTP2
 )

@@ -27,7 +27,7 @@ const (
 	goOn         = "HTTP/1.1 100 Continue\r\n\r\n"
 )
 
-// script lets a test play the client, the hung server and the receiver.
+// script lets a test play the client, the hung application and the receiver.
 type script struct {
 	*network
 	node            *Node
@@ -50,11 +50,11 @@ func newScriptWith(t testing.TB, n *network, counter *outcomes.Counter) *script 
 }
 
 // keptAlive returns a connection that has had one exchange.
-func (s *script) keptAlive(address string) (client, server peer) {
-	client, server = s.connect(address), s.accept(s.hung)
-	client.tell(server, post)
-	server.tell(client, answer)
-	return client, server
+func (s *script) keptAlive(address string) (client, app peer) {
+	client, app = s.connect(address), s.accept(s.hung)
+	client.tell(app, post)
+	app.tell(client, answer)
+	return client, app
 }
 
 // handOver runs rounds until the receiver has got the beginning of a request, and returns its connection.
@@ -99,22 +99,22 @@ func (s *script) expectNoHandover(unread int) {
 func TestAnotherPodAnswersAnUnreadRequest(t *testing.T) {
 	s := newScript(t)
 	for _, address := range []string{podAddress, podAddressIPv6} {
-		client, server := s.keptAlive(address)
+		client, app := s.keptAlive(address)
 		s.expectNoHandover(0)
 		client.send(post)
 		receiver := s.handOver(post)
-		server.expectEnd(io.EOF)
-		server.Write([]byte("HTTP/1.1 408 Request Timeout\r\n\r\n"))
-		server.Close()
+		app.expectEnd(io.EOF)
+		app.Write([]byte("HTTP/1.1 408 Request Timeout\r\n\r\n"))
+		app.Close()
 		receiver.send(answer)
 		client.expect(closedAnswer)
 		client.expectEnd(io.EOF)
 	}
 	s.hung.Close()
-	namespacetest.Listen(t, s.pod, "tcp", ":80") // a restarted server gets its port
+	namespacetest.Listen(t, s.pod, "tcp", ":80") // a restarted application gets its port
 }
 
-func TestABodyThatLooksLikeARequestStaysWithItsServer(t *testing.T) {
+func TestABodyThatLooksLikeARequestStaysWithItsApplication(t *testing.T) {
 	length := fmt.Sprintf("Content-Length: %d\r\n\r\n", len(post))
 	s := newScript(t)
 	for name, before := range map[string]struct{ read, written string }{
@@ -125,12 +125,12 @@ func TestABodyThatLooksLikeARequestStaysWithItsServer(t *testing.T) {
 		"a WebSocket":     {postHead + "Upgrade: websocket\r\n\r\n", "HTTP/1.1 101 Switching Protocols\r\n\r\n"},
 	} {
 		t.Log(name)
-		client, server := s.keptAlive(podAddress)
-		client.tell(server, before.read)
-		server.tell(client, before.written)
+		client, app := s.keptAlive(podAddress)
+		client.tell(app, before.read)
+		app.tell(client, before.written)
 		client.send(post)
 		s.expectNoHandover(1)
-		server.expect(post)
+		app.expect(post)
 	}
 }
 
@@ -193,19 +193,19 @@ func TestTheAcceptQueueKeepsWhatIsForThePod(t *testing.T) {
 	woken.send(answer)
 	agent.expect(closedAnswer)
 	if s.node.DequeuedAt(podUID).IsZero() {
-		t.Error("The shorter queue would count as the server's work")
+		t.Error("The shorter queue would count as the application's work")
 	}
 }
 
-func TestWithoutAReceiverTheServerKeepsItsRequests(t *testing.T) {
+func TestWithoutAReceiverTheApplicationKeepsItsRequests(t *testing.T) {
 	s := newScript(t)
 	s.receivers.Close()
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	client.send(post)
 	s.connect(podAddress).send(post)
 	s.await("the error", func() bool { _, err := s.node.Round(s.Context(), s.order); return errors.Is(err, syscall.ECONNREFUSED) })
-	server.expect(post)
-	server.tell(client, answer)
+	app.expect(post)
+	app.tell(client, answer)
 	s.accept(s.hung).expect(post)
 }
 
@@ -223,21 +223,21 @@ func TestTheClientOfAFailingReceiverGetsAReset(t *testing.T) {
 	client.expectEnd(syscall.ECONNRESET)
 }
 
-func TestTheEndOfTheSevererOrTheServerResetsTheClient(t *testing.T) {
+func TestTheEndOfTheSevererOrTheApplicationResetsTheClient(t *testing.T) {
 	for victim := range 2 {
 		n := newNetwork(t)
-		severer, server := n.start(nil, "severer", n.namespacesDir), n.start(n.pod, "server", "hung", os.DevNull)
+		severer, app := n.start(nil, "severer", n.namespacesDir), n.start(n.pod, "http", "hung", os.DevNull)
 		receivers := namespacetest.Listen(t, n.outside, "tcp", receiverAddress)
 		accepted := n.connect(podAddress)
 		_, err := ask(accepted, "/", nil)
-		n.must(errors.Join(err, server.stop()))
+		n.must(errors.Join(err, app.stop()))
 		clients := []peer{accepted, n.connect(podAddress)}
 		fmt.Fprintln(severer.input)
 		for _, c := range clients {
 			c.send(post)
 			n.accept(receivers).expect(post)
 		}
-		n.must([]child{severer, server}[victim].Process.Kill())
+		n.must([]child{severer, app}[victim].Process.Kill())
 		for _, c := range clients {
 			c.expectEnd(syscall.ECONNRESET)
 		}

@@ -20,8 +20,8 @@ const (
 	// An idle connection is held for up to MaxOrderAge after the last call of Drain that had receivers. The
 	// connection's goroutine checks that limit every HoldCheckInterval.
 	MaxOrderAge, HoldCheckInterval = 3 * time.Second, 500 * time.Millisecond
-	// MinHold is how long a connection is held even if its server exits. A server that shuts down gracefully exits as
-	// soon as the severer has taken its last connection, and that client's next request may be on its way.
+	// MinHold is how long a connection is held even if its application exits. An application that shuts down gracefully
+	// exits as soon as the severer has taken its last connection, and that client's next request may be on its way.
 	MinHold = 3 * time.Second
 	// DialResultTTL is how long checkReachable reuses the result of an attempt to connect.
 	DialResultTTL = 10 * time.Second
@@ -32,7 +32,7 @@ var errNotNow = errors.New("the connection can't be moved now")
 
 // holding has the order for the idle HTTP/1.x connections that the severer has taken from a pod.
 //
-// Only unread requests can be handed over, but a server in a deadlock may still read each request at once. The
+// Only unread requests can be handed over, but an application in a deadlock may still read each request at once. The
 // severer therefore takes the connection while it is idle, and hands its next request over.
 type holding struct {
 	mu sync.Mutex
@@ -98,7 +98,7 @@ func (p *pod) checkReachable(o Order, c Caller) error {
 	return errNotNow
 }
 
-// holdIdle takes an HTTP/1.x connection from the server if it is between two requests. The caller holds roundMu.
+// holdIdle takes an HTTP/1.x connection from the application if it is between two requests. The caller holds roundMu.
 func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	var r request
 	var prospect Prospect
@@ -119,8 +119,8 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	return p.hold(o, r)
 }
 
-// hold takes a connection from the server. It starts a goroutine that waits for the next request, hands it over, and
-// then releases the caller's slot of heldSlots. The caller holds roundMu.
+// hold takes a connection from the application. It starts a goroutine that waits for the next request, hands it over,
+// and then releases the caller's slot of heldSlots. The caller holds roundMu.
 func (p *pod) hold(o Order, r request) error {
 	s, at := r.Socket, r.point(0)
 	slot := p.takeSlot(s.Cookie, 0)
@@ -149,14 +149,14 @@ func (p *pod) hold(o Order, r request) error {
 	return nil
 }
 
-// routeHeld finds a server for the request that has begun on a held connection. held is the order under which the severer
+// routeHeld finds a pod for the request that has begun on a held connection. held is the order under which the severer
 // took the connection.
 func (t *taken) routeHeld(held Order) {
 	if !t.readRequest(t.maxSilence) {
 		held.OnEnd(errUnfinished)
 		return
 	}
-	// A server that has exited takes nothing back, so the receiver is worth a try even without an order.
+	// An application that has exited takes nothing back, so the receiver is worth a try even without an order.
 	o, isWanted := t.pod.holding.current()
 	if (isWanted || t.container.Err() != nil) && t.mayMove(o) && t.dialReceiver(o) {
 		t.relay(t.lifetimes, t.request)
@@ -172,8 +172,8 @@ func (p *pod) awaitRequest(lifetime lifetimes, x *exchange, maxHold time.Duratio
 	x.unread = make([]byte, 1)
 	for heldAt := time.Now(); ; {
 		n, err := readWithin(x.client, x.unread, HoldCheckInterval)
-		hasServerEnded := lifetime.relays.Err() != nil || lifetime.container.Err() != nil && time.Since(heldAt) > MinHold
-		if _, isWanted := p.holding.current(); !errors.Is(err, os.ErrDeadlineExceeded) || !isWanted || hasServerEnded || time.Since(heldAt) > maxHold {
+		hasAppEnded := lifetime.relays.Err() != nil || lifetime.container.Err() != nil && time.Since(heldAt) > MinHold
+		if _, isWanted := p.holding.current(); !errors.Is(err, os.ErrDeadlineExceeded) || !isWanted || hasAppEnded || time.Since(heldAt) > maxHold {
 			return n > 0
 		}
 	}

@@ -42,7 +42,7 @@ func (n *Node) Receive(ctx context.Context, uid types.UID, client netip.Addr, po
 	} else if p == nil {
 		return nil, errNotFollowed
 	}
-	// Many servers trust the loopback addresses.
+	// Many applications trust the loopback addresses.
 	client = client.Unmap()
 	if !client.IsGlobalUnicast() && (!client.Is4() || !client.IsLinkLocalUnicast()) {
 		return nil, errNotAClient
@@ -76,13 +76,13 @@ func (h *Hop) Serve(from *net.TCPConn) {
 	}
 	h.show(httpflow.Segment{IsOutgoing: true, Flags: httpflow.FlagSYN | httpflow.FlagACK, Ack: 1})
 	defer h.show(httpflow.Segment{Flags: httpflow.FlagRST})
-	clientSeq, serverSeq := uint32(1), uint32(1)
-	lasthop.Join(h.lifetime, from, h.conn, func(data []byte, isFromServer bool) {
+	clientSeq, appSeq := uint32(1), uint32(1)
+	lasthop.Join(h.lifetime, from, h.conn, func(data []byte, isFromApp bool) {
 		seq := &clientSeq
-		if isFromServer {
-			seq = &serverSeq
+		if isFromApp {
+			seq = &appSeq
 		}
-		h.show(httpflow.Segment{IsOutgoing: isFromServer, Seq: *seq, Data: data})
+		h.show(httpflow.Segment{IsOutgoing: isFromApp, Seq: *seq, Data: data})
 		*seq += uint32(len(data))
 	})
 }
@@ -107,9 +107,9 @@ func (h *Hop) release() {
 }
 
 // newPath returns a path whose sockets the slot conceals.
-func (p *pod) newPath(client netip.Addr, server netip.AddrPort, slot *slot) *lasthop.Path {
-	return p.router.NewPath(client.WithZone(""), server, func() (int, error) {
-		fd, err := p.newTCPSocket(server)
+func (p *pod) newPath(client netip.Addr, app netip.AddrPort, slot *slot) *lasthop.Path {
+	return p.router.NewPath(client.WithZone(""), app, func() (int, error) {
+		fd, err := p.newTCPSocket(app)
 		if err == nil {
 			slot.concealSockets(socketCookie(fd))
 		}

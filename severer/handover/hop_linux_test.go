@@ -48,7 +48,7 @@ func (n *network) awaitNoRules() {
 }
 
 // hop returns both ends of a served Hop. s.receivers stands for the channel between the severers.
-func (s *script) hop(client netip.Addr) (sender, server peer) {
+func (s *script) hop(client netip.Addr) (sender, app peer) {
 	s.Helper()
 	h, err := s.node.Receive(s.Context(), podUID, client, 80)
 	s.must(err)
@@ -93,19 +93,19 @@ func TestTheReceiverSeesTheClientsAddressAndKeepsItsRealConnections(t *testing.T
 	s := newScript(t)
 	defer s.watchLeaks()()
 	for address, client := range clientAddresses {
-		earlier, earlierServer := s.keptAlive(address)
-		sender, server := s.hop(client)
-		if from := addressOf(server.RemoteAddr()); from.Addr() != client || from.Port() > lasthop.MaxPort {
+		earlier, earlierApp := s.keptAlive(address)
+		sender, app := s.hop(client)
+		if from := addressOf(app.RemoteAddr()); from.Addr() != client || from.Port() > lasthop.MaxPort {
 			t.Errorf("The receiver sees %v, want a low port of %v", from, client)
 		}
 		s.keptAlive(address)
-		earlier.tell(earlierServer, post)
-		earlierServer.tell(earlier, answer)
-		sender.tell(server, strings.Repeat(post, 50_000))
+		earlier.tell(earlierApp, post)
+		earlierApp.tell(earlier, answer)
+		sender.tell(app, strings.Repeat(post, 50_000))
 		sender.halfClose()
-		server.expectEnd(io.EOF)
+		app.expectEnd(io.EOF)
 		long := strings.Repeat(answer, 50_000)
-		go func() { io.WriteString(server, long); server.Close() }()
+		go func() { io.WriteString(app, long); app.Close() }()
 		sender.expect(long)
 		sender.expectEnd(io.EOF)
 		s.awaitNoRules()
@@ -116,31 +116,31 @@ func TestAHopPassesResetsAndLateData(t *testing.T) {
 	s := newScript(t)
 	defer s.watchLeaks()()
 	for _, client := range clientAddresses {
-		sender, server := s.hop(client)
-		server.send(answer)
-		server.reset()
+		sender, app := s.hop(client)
+		app.send(answer)
+		app.reset()
 		sender.expect(answer)
 		sender.expectEnd(syscall.ECONNRESET)
 
-		sender, server = s.hop(client)
+		sender, app = s.hop(client)
 		sender.reset()
-		server.expectEnd(syscall.ECONNRESET)
+		app.expectEnd(syscall.ECONNRESET)
 
-		sender, server = s.hop(client)
-		server.halfClose()
+		sender, app = s.hop(client)
+		app.halfClose()
 		sender.expectEnd(io.EOF)
 		sender.send(post)
 		sender.Close()
-		server.expect(post)
-		server.expectEnd(io.EOF)
+		app.expect(post)
+		app.expectEnd(io.EOF)
 
 		// No read of the hop meets this reset.
-		sender, server = s.hop(client)
+		sender, app = s.hop(client)
 		sender.halfClose()
-		server.expectEnd(io.EOF)
+		app.expectEnd(io.EOF)
 		sender.reset()
 		s.awaitNoRules()
-		server.Write([]byte(answer))
+		app.Write([]byte(answer))
 	}
 }
 
@@ -149,9 +149,9 @@ func TestOneClientHasMoreRequestsThanPorts(t *testing.T) {
 	defer s.watchLeaks()()
 	namespacetest.Listen(t, s.pod, "tcp", ":22")
 	for i := range lasthop.MaxPort + 100 {
-		sender, server := s.hop(clientAddresses[podAddress])
+		sender, app := s.hop(clientAddresses[podAddress])
 		// The end that closes first has the TIME_WAIT.
-		ends := []peer{sender, server}
+		ends := []peer{sender, app}
 		ends[i%2].Close()
 		ends[1-i%2].expectEnd(io.EOF)
 		ends[1-i%2].Close()
@@ -171,7 +171,7 @@ func TestAHopThatIsNotMadeOrNotServedLeavesNothing(t *testing.T) {
 	h, err := s.node.Receive(t.Context(), podUID, client, 80)
 	s.must(err)
 	if s.node.Conceal(&sockets.Socket{Cookie: cookieOf(h.conn)}) {
-		t.Error("The hop's socket counts as the server's")
+		t.Error("The hop's socket counts as the application's")
 	}
 	h.Close()
 	s.awaitNoRules()
@@ -181,15 +181,15 @@ func TestAHopThatIsNotMadeOrNotServedLeavesNothing(t *testing.T) {
 
 func TestARequestThatBlocksTheReceiverIsASuspectThereAndGoesNoFurther(t *testing.T) {
 	s := newScript(t)
-	sender, server := s.hop(clientAddresses[podAddress])
+	sender, app := s.hop(clientAddresses[podAddress])
 	sender.send(blocker)
 	s.expectNoHandover(1)
-	server.expect(blocker)
+	app.expect(blocker)
 	s.await("the suspect", func() bool { return s.node.HasSuspects(podUID) })
 	if callers := s.node.UserCallers(podUID); len(callers) > 0 {
 		t.Errorf("The hop counts as a caller of the receiver: %v", callers)
 	}
-	server.tell(sender, answer)
+	app.tell(sender, answer)
 	s.await("the end of the suspicion", func() bool { return !s.node.HasSuspects(podUID) })
 }
 
@@ -207,9 +207,9 @@ func TestAHopEndsWithItsPod(t *testing.T) {
 
 func TestTheNextSevererRemovesTheRulesOfOneThatWasKilled(t *testing.T) {
 	n := newNetwork(t)
-	severer, server := n.start(nil, "severer", n.namespacesDir), n.start(n.pod, "server", "hung", os.DevNull)
+	severer, app := n.start(nil, "severer", n.namespacesDir), n.start(n.pod, "http", "hung", os.DevNull)
 	receivers := namespacetest.Listen(t, n.outside, "tcp", receiverAddress)
-	n.must(server.stop())
+	n.must(app.stop())
 	for address := range clientAddresses {
 		n.connect(address).send(probe)
 	}

@@ -40,13 +40,13 @@ func (s jdkScript) expect(want string) {
 
 func TestTheJDKsClientLeavesAnOldPodThatIgnoresItsOffer(t *testing.T) {
 	s := newJDKScript(t)
-	old := s.start(s.pod, "server", "old", os.DevNull)
+	old := s.start(s.pod, "http", "old", os.DevNull)
 	s.ask("HTTP_2", "HTTP_1_1 [old] []")
 	s.drainOne()
 	s.ask("HTTP_2", "HTTP_1_1 [old] [close]")
 	s.must(old.Process.Kill())
 	old.Wait()
-	s.start(s.pod, "server", "new", os.DevNull)
+	s.start(s.pod, "http", "new", os.DevNull)
 	s.ask("HTTP_2", "HTTP_1_1 [new] []")
 }
 
@@ -67,7 +67,7 @@ func TestTheJDKsClientKeepsAnUpgradeThatADrainedPodAccepts(t *testing.T) {
 func TestTheJDKsClientIsHandedOverInAHang(t *testing.T) {
 	s := newJDKScript(t)
 	fmt.Fprint(s.startTomcat(s.outside).input, "12")
-	hung := s.start(s.pod, "server", "hung", os.DevNull)
+	hung := s.start(s.pod, "http", "hung", os.DevNull)
 	s.ask("HTTP_2", "HTTP_1_1 [hung] []")
 	s.must(hung.stop())
 	for before := range int32(2) {

@@ -14,8 +14,8 @@ import (
 // gives the severer time to learn of the pod's deletion. The kubelet waits two minutes for a sandbox to stop.
 const minLinger, maxLinger = 2 * time.Second, 90 * time.Second
 
-// lingering keeps a pod's network while the severer has connections in it. A server that shuts down waits only for its
-// own requests, so relayed ones would otherwise die with the pod.
+// lingering keeps a pod's network while the severer has connections in it. An application that shuts down waits only
+// for its own requests, so relayed ones would otherwise die with the pod.
 type lingering struct {
 	findSandbox func() takeover.Sandbox
 
@@ -60,8 +60,8 @@ func (l *lingering) state() (podEndsAt time.Time, failure error) {
 	return l.podEndsAt, l.failure
 }
 
-// checkOutlastsPod returns an error if the pod terminates, and a relay would end with its container. The server should
-// then keep its connections, because it may wait for their requests.
+// checkOutlastsPod returns an error if the pod terminates, and a relay would end with its container. The application
+// should then keep its connections, because it may wait for their requests.
 func (l *lingering) checkOutlastsPod() error {
 	podEndsAt, err := l.state()
 	if l.findSandbox() == (takeover.Sandbox{}) {

@@ -45,15 +45,15 @@ func runSandbox() error {
 	}
 }
 
-// terminatingPod has a server in a process of its own, and two connections that the severer holds. One of them relays a
-// request.
+// terminatingPod has an application in a process of its own, and two connections that the severer holds. One of them
+// relays a request.
 type terminatingPod struct {
 	*script
 	shim                 child
 	idle, busy, receiver peer
 }
 
-// newTerminatingPod returns after the server has exited.
+// newTerminatingPod returns after the application has exited.
 func newTerminatingPod(t *testing.T, grace time.Duration) terminatingPod {
 	n := newNetwork(t)
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-namespace", "k8s.io")
@@ -61,7 +61,7 @@ func newTerminatingPod(t *testing.T, grace time.Duration) terminatingPod {
 	p := terminatingPod{shim: n.run(n.pod, cmd)}
 	p.script = &script{network: n, node: n.startNode("/proc", nil), order: newOrder(), receivers: namespacetest.Listen(t, n.outside, "tcp", receiverAddress)}
 	p.order.PodEndsAt = time.Now().Add(grace)
-	server := n.start(n.pod, "server", "old", os.DevNull)
+	app := n.start(n.pod, "http", "old", os.DevNull)
 	p.idle, p.busy = n.connect(podAddress), n.connect(podAddress)
 	for _, c := range []net.Conn{p.idle, p.busy} {
 		_, err := ask(c, "/", nil)
@@ -75,7 +75,7 @@ func newTerminatingPod(t *testing.T, grace time.Duration) terminatingPod {
 	p.busy.send(post)
 	p.receiver = n.accept(p.receivers)
 	p.receiver.expect(post)
-	n.must(server.Process.Kill())
+	n.must(app.Process.Kill())
 	p.hasSandboxEnded()
 	return p
 }
@@ -98,10 +98,10 @@ func TestARelayedRequestOutlastsItsTerminatingPod(t *testing.T) {
 	p.await("the end of the sandbox", p.hasSandboxEnded)
 }
 
-func TestAHeldConnectionGetsAnAnswerAfterItsServerHasExited(t *testing.T) {
+func TestAHeldConnectionGetsAnAnswerAfterItsApplicationHasExited(t *testing.T) {
 	p := newTerminatingPod(t, time.Hour)
 	if _, err := readWithin(p.idle.Conn.(*net.TCPConn), make([]byte, 1), 2*HoldCheckInterval); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatal("the connection has ended with its server:", err)
+		t.Fatal("the connection has ended with its application:", err)
 	}
 	p.idle.SetDeadline(time.Now().Add(patience))
 	p.idle.send(post)
@@ -121,10 +121,10 @@ func TestARelayEndsWithThePodsGracePeriod(t *testing.T) {
 func TestAHungTerminatingPodWithoutASandboxKeepsItsConnections(t *testing.T) {
 	s := newScript(t)
 	s.order.PodEndsAt, s.order.SilentPorts = time.Now().Add(time.Hour), silentPorts
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	s.await("the refusal", func() bool {
 		_, err := s.drain()
 		return errors.Is(err, takeover.ErrNoSandbox)
 	})
-	client.tell(server, post)
+	client.tell(app, post)
 }

@@ -26,9 +26,9 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets/namespacetest"
 )
 
-var posts = flag.Int("posts", 3000, "the number of requests in TestEachRequestRunsOnceWhileServersStopAndWake")
+var posts = flag.Int("posts", 3000, "the number of requests in TestEachRequestRunsOnceWhileApplicationsStopAndWake")
 
-// ask sends a POST, and returns the name of the server that has answered it.
+// ask sends a POST, and returns the name of the application that has answered it.
 func ask(c net.Conn, path string, body []byte) (string, error) {
 	if _, err := fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: web\r\nContent-Length: %d\r\n\r\n%s", path, len(body), body); err != nil {
 		return "", err
@@ -53,14 +53,14 @@ func readAnswer(c net.Conn, path string, body []byte) (string, error) {
 	return r.Header.Get("Server"), err
 }
 
-// The rounds have no delay between them, and don't wait for a request to be late. So they also race with a server that
-// runs.
-func TestEachRequestRunsOnceWhileServersStopAndWake(t *testing.T) {
-	t.Run("all clients may move", func(t *testing.T) { runWhileServersStopAndWake(t, false) })
-	t.Run("the IPv6 clients are pinned", func(t *testing.T) { runWhileServersStopAndWake(t, true) })
+// The rounds have no delay between them, and don't wait for a request to be late. So they also race with an application
+// that runs.
+func TestEachRequestRunsOnceWhileApplicationsStopAndWake(t *testing.T) {
+	t.Run("all clients may move", func(t *testing.T) { runWhileAppsStopAndWake(t, false) })
+	t.Run("the IPv6 clients are pinned", func(t *testing.T) { runWhileAppsStopAndWake(t, true) })
 }
 
-func runWhileServersStopAndWake(t *testing.T, pinsIPv6 bool) {
+func runWhileAppsStopAndWake(t *testing.T, pinsIPv6 bool) {
 	n, log := newNetwork(t), t.TempDir()+"/log"
 	var node *Node
 	if namespacetest.IsRealRoot() { // the other tests have the filter that needs no eBPF
@@ -71,8 +71,8 @@ func runWhileServersStopAndWake(t *testing.T, pinsIPv6 bool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var background, clients sync.WaitGroup
 	var next, handedOver, returned, stops atomic.Int64
-	for i, server := range []child{n.start(n.pod, "server", "hung", log), n.start(n.outside, "server", "receiver", log)} {
-		background.Go(func() { stops.Add(server.stutter(ctx, uint64(i))) })
+	for i, app := range []child{n.start(n.pod, "http", "hung", log), n.start(n.outside, "http", "receiver", log)} {
+		background.Go(func() { stops.Add(app.stutter(ctx, uint64(i))) })
 	}
 	background.Go(func() {
 		order := newOrder()
@@ -94,13 +94,13 @@ func runWhileServersStopAndWake(t *testing.T, pinsIPv6 bool) {
 				c := numberingClient{address: []string{podAddress, podAddressIPv6}[id%2], random: rand.NewChaCha8([32]byte{byte(id)})}
 				defer c.hangUp()
 				for number := next.Add(1); int(number) <= *posts; number = next.Add(1) {
-					if server, err := c.post(number); err != nil {
+					if app, err := c.post(number); err != nil {
 						t.Errorf("Request %d: %v", number, err)
-					} else if server == "receiver" && pinsIPv6 && c.address == podAddressIPv6 {
+					} else if app == "receiver" && pinsIPv6 && c.address == podAddressIPv6 {
 						t.Errorf("The pinned request %d was handed over", number)
-					} else if server == "drained" {
+					} else if app == "drained" {
 						returned.Add(1)
-					} else if server == "receiver" {
+					} else if app == "receiver" {
 						handedOver.Add(1)
 					}
 				}
@@ -137,7 +137,7 @@ type numberingClient struct {
 	conn    net.Conn
 }
 
-func (c *numberingClient) post(number int64) (server string, err error) {
+func (c *numberingClient) post(number int64) (app string, err error) {
 	if c.conn == nil {
 		if c.conn, err = net.Dial("tcp", c.address); err != nil {
 			return "", err
@@ -145,10 +145,10 @@ func (c *numberingClient) post(number int64) (server string, err error) {
 	}
 	body := make([]byte, 16<<(c.random.Uint64()%12))
 	c.random.Read(body)
-	if server, err = ask(c.conn, fmt.Sprint("/", number), body); server != "hung" {
+	if app, err = ask(c.conn, fmt.Sprint("/", number), body); app != "hung" {
 		c.hangUp()
 	}
-	return server, err
+	return app, err
 }
 
 func (c *numberingClient) hangUp() {
@@ -173,8 +173,8 @@ func BenchmarkHandover(b *testing.B) {
 func measureHandover(b *testing.B, count int) {
 	const exchanges = 30000
 	n := newNetwork(b)
-	severer, server := n.start(nil, "severer", n.namespacesDir), n.start(n.pod, "server", "hung", os.DevNull)
-	n.start(n.outside, "server", "receiver", os.DevNull)
+	severer, app := n.start(nil, "severer", n.namespacesDir), n.start(n.pod, "http", "hung", os.DevNull)
+	n.start(n.outside, "http", "receiver", os.DevNull)
 	usage := func() (cpuSeconds, peakMiB float64) {
 		process, err := procfs.NewProc(severer.Process.Pid)
 		stat, statErr := process.Stat()
@@ -192,7 +192,7 @@ func measureHandover(b *testing.B, count int) {
 		n.must(err)
 	}
 	followCPU, followMiB := usage()
-	n.must(server.stop())
+	n.must(app.stop())
 	var answers sync.WaitGroup
 	for _, c := range clients {
 		c.send(post)

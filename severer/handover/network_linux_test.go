@@ -32,7 +32,7 @@ import (
 const (
 	podUID                                      = "hung"
 	podAddress, podAddressIPv6, receiverAddress = "10.0.0.1:80", "[fd00::1]:80", "10.0.0.2:80"
-	// roleEnv makes the test program a server or a severer. patience only ends tests that have failed.
+	// roleEnv makes the test program an application or a severer. patience only ends tests that have failed.
 	roleEnv  = "ROLLCALL_TEST_ROLE"
 	patience = time.Minute
 )
@@ -41,10 +41,10 @@ var podAddresses = []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParse
 
 func TestMain(m *testing.M) {
 	switch os.Getenv(roleEnv) {
-	case "server":
-		panic(runServer(os.Args[1], os.Args[2]))
+	case "http":
+		panic(runHTTPApp(os.Args[1], os.Args[2]))
 	case "grpc":
-		panic(runGRPCServer(os.Args[1], os.Args[2]))
+		panic(runGRPCApp(os.Args[1], os.Args[2]))
 	case "severer":
 		panic(runSeverer(os.Args[1], handOverAll))
 	case "splicer":
@@ -59,8 +59,8 @@ func TestMain(m *testing.M) {
 	namespacetest.Main(m)
 }
 
-// runServer logs the path of each request before it reads the body. It answers with its name and a digest.
-func runServer(name, logFile string) error {
+// runHTTPApp logs the path of each request before it reads the body. It answers with its name and a digest.
+func runHTTPApp(name, logFile string) error {
 	log, logErr := os.OpenFile(logFile, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	l, err := listen()
 	if err := errors.Join(logErr, err); err != nil {

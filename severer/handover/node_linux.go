@@ -48,7 +48,7 @@ type Node struct {
 	returnedCount  atomic.Int32
 	targetsChanged chan struct{}
 	// Conceal reads both maps. Their keys are socket cookies, the kernel's unique IDs of sockets. owned is the set of
-	// sockets that the severer uses in pods. ownWrites has an ownWrite for each of the servers' sockets into which the
+	// sockets that the severer uses in pods. ownWrites has an ownWrite for each of the applications' sockets into which the
 	// severer has written a GOAWAY.
 	owned, ownWrites sync.Map
 	// dequeuedAt has the result of DequeuedAt for maxListAge, by the pod's UID.
@@ -189,7 +189,7 @@ func (n *Node) owns(cookie uint64) bool {
 }
 
 // DequeuedAt returns when the severer last took connections from a pod's accept queue. A queue that has become shorter
-// at that time doesn't show that the server works.
+// at that time doesn't show that the application works.
 func (n *Node) DequeuedAt(uid types.UID) time.Time {
 	if n == nil {
 		return time.Time{}

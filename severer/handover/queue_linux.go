@@ -8,14 +8,14 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/takeover"
 )
 
-// queue has the connections that a server hasn't accepted on one port.
+// queue has the connections that an application hasn't accepted on one port.
 //
 // The kernel gives these connections out in order. To reach a request, the severer must therefore accept every connection
 // ahead of it. It returns those that it may not hand over to the end of the queue: see returned.
 //
 // A returned connection depends on the severer until it ends, which with HTTP is after one answer. So the severer leaves
-// the whole queue alone while it has a client with another protocol. That lasts until the server accepts this client, or
-// the client's connection is reset.
+// the whole queue alone while it has a client with another protocol. That lasts until the application accepts this
+// client, or the client's connection is reset.
 type queue struct {
 	port      uint16
 	listeners []sockets.Socket
@@ -81,7 +81,7 @@ func (p *pod) startDequeuer(o Order, queues []*queue) int {
 		return 0
 	}
 	q := queues[0]
-	lengths := map[serverSocket]int{}
+	lengths := map[appSocket]int{}
 	for _, l := range q.listeners {
 		if listener, err := p.findSocket(l.Inode); err != nil {
 			p.noteResult(err)
@@ -95,7 +95,7 @@ func (p *pod) startDequeuer(o Order, queues []*queue) int {
 	return count
 }
 
-// dequeuer accepts connections from a queue in place of the server, and hands their requests over.
+// dequeuer accepts connections from a queue in place of the application, and hands their requests over.
 //
 // It learns only after accept which connection it has got, and so from which address to dial. So it dials only for the
 // oldest request in advance, which shows that handovers work. The other requests dial concurrently, once they are accepted.
@@ -112,7 +112,7 @@ type dequeuer struct {
 	hidden map[uint64]bool
 }
 
-func (d *dequeuer) run(lengths map[serverSocket]int) {
+func (d *dequeuer) run(lengths map[appSocket]int) {
 	defer d.isDequeuing.Store(false)
 	defer d.node.noteDequeue(d.order.UID)
 	if err := d.begin(); err != nil {
@@ -154,7 +154,7 @@ func (d *dequeuer) begin() (err error) {
 	return nil
 }
 
-func (d *dequeuer) acceptNext(listener serverSocket) error {
+func (d *dequeuer) acceptNext(listener appSocket) error {
 	slot := d.takeSlot(0, 0)
 	if slot == nil {
 		return errStandstill
@@ -188,7 +188,7 @@ func (d *dequeuer) acceptNext(listener serverSocket) error {
 		back.withdraw(conn, move{isMovable, d.order, receiver})
 		slot.release()
 	}
-	// This connection arrived after pod.survey had listed the queue. The dequeuer gets that far only if the server
+	// This connection arrived after pod.survey had listed the queue. The dequeuer gets that far only if the application
 	// accepts connections too. So stop here.
 	if !isSurveyed {
 		return takeover.ErrChanged
@@ -196,12 +196,12 @@ func (d *dequeuer) acceptNext(listener serverSocket) error {
 	return nil
 }
 
-// route finds a server for an accepted connection, and releases its slot in the end. receiver may be nil.
+// route finds a pod for an accepted connection, and releases its slot in the end. receiver may be nil.
 func (d *dequeuer) route(t *taken, cookie uint64, receiver *net.TCPConn) {
 	defer t.slot.release()
 	defer func() { _ = t.client.Close() }() // a relay has closed it already
 	if receiver != nil {
-		t.server = receiver
+		t.app = receiver
 	}
 	if r, isMovable := d.queue.movable[cookie]; isMovable {
 		t.caller, t.request, t.since = r.caller, r.Next, r.Since

@@ -45,18 +45,18 @@ func onlyIPv4(_ context.Context, callers []Caller) (mayMove []bool) {
 
 func (s *script) pinIPv6() { s.order.MayMove = onlyIPv4 }
 
-// acceptFrom lets the hung server accept a request, which must come from a client's address.
+// acceptFrom lets the hung application accept a request, which must come from a client's address.
 func (s *script) acceptFrom(client peer, request string) peer {
 	s.Helper()
-	server := s.accept(s.hung)
-	server.expect(request)
-	if got, want := addressOf(server.RemoteAddr()).Addr(), addressOf(client.LocalAddr()).Addr(); got != want {
-		s.Errorf("The server sees the client at %s, want %s", got, want)
+	app := s.accept(s.hung)
+	app.expect(request)
+	if got, want := addressOf(app.RemoteAddr()).Addr(), addressOf(client.LocalAddr()).Addr(); got != want {
+		s.Errorf("The application sees the client at %s, want %s", got, want)
 	}
-	return server
+	return app
 }
 
-// awaitReturned returns the server's sockets once the given number of returned requests wait in its accept queue.
+// awaitReturned returns the application's sockets once the given number of returned requests wait in its accept queue.
 func (s *script) awaitReturned(count int) (found []sockets.Socket) {
 	s.Helper()
 	p, _ := s.node.findPod(podUID)
@@ -87,7 +87,7 @@ func (s *script) overtake() {
 func TestPinnedRequestsStayWhereTheyAre(t *testing.T) {
 	s := newScript(t)
 	s.pinIPv6()
-	accepted, server := s.keptAlive(podAddressIPv6)
+	accepted, app := s.keptAlive(podAddressIPv6)
 	accepted.send(post)
 	s.connect(podAddress).send(post)
 	queued := s.connect(podAddressIPv6)
@@ -95,7 +95,7 @@ func TestPinnedRequestsStayWhereTheyAre(t *testing.T) {
 	s.handOver(post)
 	s.runRound()
 	s.expectNoHandover(2)
-	server.expect(post)
+	app.expect(post)
 	if from := s.acceptFrom(queued, post).RemoteAddr().String(); from != queued.LocalAddr().String() {
 		t.Errorf("The request comes from %s, want the client's own connection", from)
 	}
@@ -121,14 +121,14 @@ func TestPinnedRequestsLetOthersPassAndRunOnceInTheirOwnPod(t *testing.T) {
 	}
 	size := len(slices.Collect(maps.Keys(clients))[0])
 	for range count {
-		server, request := s.accept(s.hung), make([]byte, size)
-		_, err := io.ReadFull(server, request)
+		app, request := s.accept(s.hung), make([]byte, size)
+		_, err := io.ReadFull(app, request)
 		s.must(err)
 		client, isOpen := clients[string(request)]
 		if delete(clients, string(request)); !isOpen {
-			t.Fatalf("The server has got %q twice", request)
+			t.Fatalf("The application has got %q twice", request)
 		}
-		server.send(answer)
+		app.send(answer)
 		client.expect(closedAnswer)
 		client.Close()
 	}
@@ -261,7 +261,7 @@ func TestTheReceiverAnswersAHalfClosedClient(t *testing.T) {
 	client.expect(closedAnswer)
 }
 
-// The server has woken and emptied the queue, so the severer accepts a connection that it hasn't surveyed.
+// The application has woken and emptied the queue, so the severer accepts a connection that it hasn't surveyed.
 func TestALostRaceLosesNoRequest(t *testing.T) {
 	s := newScript(t)
 	p, _ := s.node.findPod(podUID)
@@ -273,7 +273,7 @@ func TestALostRaceLosesNoRequest(t *testing.T) {
 		client := s.connect(podAddress)
 		client.send(request)
 		d := &dequeuer{pod: p, order: s.order, queue: &queue{port: 80, oldest: Caller{Local: netip.MustParseAddrPort(podAddress)}}, left: 1}
-		d.run(map[serverSocket]int{listener: 1})
+		d.run(map[appSocket]int{listener: 1})
 		s.accept(s.receivers) // it was meant for a surveyed request
 		return client
 	}

@@ -20,9 +20,9 @@ const (
 	GoAwayGrace = 250 * time.Millisecond
 )
 
-// Refuse takes an HTTP/2 connection from the server, and ends it with a GOAWAY that refuses the calls that the server
-// hasn't read. The server never gets these calls, so the client may repeat them elsewhere. Refuse reports whether the
-// server has lost the connection.
+// Refuse takes an HTTP/2 connection from the application, and ends it with a GOAWAY that refuses the calls that the
+// application hasn't read. The application never gets these calls, so the client may repeat them elsewhere. Refuse
+// reports whether the application has lost the connection.
 //
 // Set mayFail if the connection would otherwise be reset. Without mayFail, Refuse acts only if it expects the client to
 // repeat every open call, and the oldest call has waited for o.MinWait.
@@ -39,7 +39,7 @@ func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bo
 	c := podconns.Counters(s)
 	h, _ := n.counter.HTTP2(s.Local, s.Remote)
 	calls := n.counter.UnreadCalls(h, c.Read)
-	// There must be an unread call, and the server must have stopped at the end of a frame.
+	// There must be an unread call, and the application must have stopped at the end of a frame.
 	if calls.FirstID == 0 || h.Boundary == 0 || h.Boundary != c.Written {
 		return false, nil
 	}
@@ -48,7 +48,7 @@ func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bo
 	}
 	at := takeover.Point{
 		Local: s.Local, Remote: s.Remote, Read: c.Read, Written: c.Written,
-		ReadSeq: h.ClientSeq + uint32(c.Read), WriteSeq: h.ServerSeq + uint32(c.Written),
+		ReadSeq: h.ClientSeq + uint32(c.Read), WriteSeq: h.AppSeq + uint32(c.Written),
 	}
 	// A GOAWAY names the last stream that it doesn't refuse. The IDs of a client's streams grow in steps of two.
 	switch err = p.takeAndRefuse(s, at, max(calls.FirstID, 2)-2); {
@@ -68,8 +68,8 @@ func willRepeat(h outcomes.HTTP2, calls outcomes.UnreadCalls, unreadBytes uint32
 // hasGoAwayGracePassed reports whether the client has had time to act on the first GOAWAY, which Drain sends and which
 // refuses no call. Until the client has acted on it, the client can still begin a call that is too large to repeat.
 //
-// The severer can't send the first GOAWAY while it can't suspend the server, or if the frame could end the open calls.
-// There is then nothing to wait for, so the result is true.
+// The severer can't send the first GOAWAY while it can't suspend the application, or if the frame could end the open
+// calls. There is then nothing to wait for, so the result is true.
 func (p *pod) hasGoAwayGracePassed(s sockets.Socket, h outcomes.HTTP2) bool {
 	if write, isOwn := p.node.ownWrites.Load(s.Cookie); isOwn {
 		return time.Since(write.(ownWrite).at) >= GoAwayGrace
@@ -107,8 +107,8 @@ func sendGoAwayAndClose(client *net.TCPConn, lastStream uint32) {
 	closeGently(client)
 }
 
-// closeGently ends a connection with a FIN instead of a reset, as a server ends an idle one. The caller must still
-// close the connection.
+// closeGently ends a connection with a FIN instead of a reset, as an application ends an idle one. The caller must
+// still close the connection.
 func closeGently(client *net.TCPConn) {
 	_, _ = client.SetLinger(-1), client.CloseWrite() // they fail only if the client has gone
 	discardFor(client, CloseGrace)

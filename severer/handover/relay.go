@@ -28,23 +28,23 @@ var errUnfinished = errors.New("the receiver's answer didn't reach the client")
 
 // lifetimes say how long the severer may keep the connections of a container.
 type lifetimes struct {
-	// container ends with the server's container, and relays can end later: see lingering.
+	// container ends with the application's container, and relays can end later: see lingering.
 	container, relays context.Context
 }
 
-// serverConn leads to the server of an exchange. It is a *net.TCPConn, unless the client is returned to its own pod.
-type serverConn interface {
+// appConn leads to the application of an exchange. It is a *net.TCPConn, unless the client is returned to its own pod.
+type appConn interface {
 	io.ReadWriteCloser
 	CloseWrite() error
 	SetLinger(seconds int) error
 }
 
-// exchange joins a client's connection that the severer has taken with a connection to a server.
+// exchange joins a client's connection that the severer has taken with a connection to an application.
 type exchange struct {
 	// Closing client resets its connection, unless finishClient or closeGently has run.
 	client *net.TCPConn
-	server serverConn
-	// unread has the client's bytes that the severer has already read. The server gets them first.
+	app    appConn
+	// unread has the client's bytes that the severer has already read. The application gets them first.
 	unread       []byte
 	maxSilence   time.Duration
 	sparesWrites bool
@@ -72,7 +72,7 @@ func (x *exchange) relay(lifetime lifetimes, r httpflow.Request) {
 	defer x.enforceLimits(ctx)()
 	var upload sync.WaitGroup
 	defer upload.Wait()
-	in, rest := x.reader(x.server), make(chan io.Writer, 1)
+	in, rest := x.reader(x.app), make(chan io.Writer, 1)
 	upload.Go(func() {
 		x.sendRequest(r, rest)
 		if isSpared { // the client has left
@@ -81,7 +81,7 @@ func (x *exchange) relay(lifetime lifetimes, r httpflow.Request) {
 	})
 	head, answer, err := x.awaitAnswer(in, r)
 	if err == nil && answer.NeedsConnection {
-		rest <- x.server
+		rest <- x.app
 		x.onEnd(nil)
 		x.continueAsPipe(lifetime, io.MultiReader(bytes.NewReader(head), in))
 		return
@@ -92,12 +92,12 @@ func (x *exchange) relay(lifetime lifetimes, r httpflow.Request) {
 		x.onEnd(errUnfinished)
 		return
 	}
-	_ = x.server.SetLinger(-1) // the exchange is complete, so the server needs no reset
+	_ = x.app.SetLinger(-1) // the exchange is complete, so the application needs no reset
 	x.finishClient()
 	x.onEnd(nil)
 }
 
-// continueAsPipe treats the connection like the server's own: it may be silent, and doesn't outlast the container.
+// continueAsPipe treats the connection like the application's own: it may be silent, and doesn't outlast the container.
 func (x *exchange) continueAsPipe(lifetime lifetimes, answers io.Reader) {
 	x.mu.Lock()
 	x.maxSilence = maxRelayTime
@@ -107,18 +107,18 @@ func (x *exchange) continueAsPipe(lifetime lifetimes, answers io.Reader) {
 	x.returnAll(answers)
 }
 
-// pipe connects the client to the server, whatever they send.
+// pipe connects the client to the application, whatever they send.
 func (x *exchange) pipe(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, maxRelayTime)
 	defer cancel()
 	defer x.enforceLimits(ctx)()
 	var upload sync.WaitGroup
 	defer upload.Wait()
-	upload.Go(func() { x.passEnd(copyAll(x.server, x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client)))) })
-	x.returnAll(x.reader(x.server))
+	upload.Go(func() { x.passEnd(copyAll(x.app, x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client)))) })
+	x.returnAll(x.reader(x.app))
 }
 
-// returnAll gives the client all that the server sends, and then ends its connection as the server has.
+// returnAll gives the client all that the application sends, and then ends its connection as the application has.
 func (x *exchange) returnAll(answers io.Reader) {
 	if copyAll(x.client, answers) != nil {
 		x.close()
@@ -139,7 +139,7 @@ func (x *exchange) enforceLimits(ctx context.Context) (end func()) {
 	}
 }
 
-func (x *exchange) close() { _, _ = x.client.Close(), x.server.Close() } // they may be closed already
+func (x *exchange) close() { _, _ = x.client.Close(), x.app.Close() } // they may be closed already
 
 // finishClient ends the client's connection with a FIN. It turns the reset on close off, so that the kernel still
 // delivers the rest of the answer.
@@ -180,9 +180,9 @@ func (x *exchange) sendRequest(r httpflow.Request, rest <-chan io.Writer) {
 		head = append(withoutHeaders(head, "Upgrade", "HTTP2-Settings", "Connection"), "\r\n"...)
 	}
 	if err == nil {
-		err = copyMessage(x.server, head, in, r.BodyLength)
+		err = copyMessage(x.app, head, in, r.BodyLength)
 	}
-	// A failed write doesn't end the exchange, because a server may answer without reading the whole request.
+	// A failed write doesn't end the exchange, because an application may answer without reading the whole request.
 	if failed, ok := errors.AsType[*net.OpError](err); err == nil || ok && failed.Op == "write" {
 		if _, err = in.Peek(1); err == nil {
 			err = copyAll(<-rest, in)
@@ -193,13 +193,13 @@ func (x *exchange) sendRequest(r httpflow.Request, rest <-chan io.Writer) {
 	x.passEnd(err)
 }
 
-// passEnd tells the server how the client's data has ended. After an error, it closes both connections. Otherwise the
-// server gets a FIN.
+// passEnd tells the application how the client's data has ended. After an error, it closes both connections. Otherwise
+// the application gets a FIN.
 func (x *exchange) passEnd(err error) {
 	if err != nil {
 		x.close()
 	}
-	_ = x.server.CloseWrite() // the reader of the answer notices a broken connection
+	_ = x.app.CloseWrite() // the reader of the answer notices a broken connection
 }
 
 // awaitAnswer passes interim answers on, and returns the head of the final one.
@@ -210,7 +210,7 @@ func (x *exchange) awaitAnswer(in *bufio.Reader, r httpflow.Request) (head []byt
 		}
 		answer, err = r.ParseResponse(head)
 		// The request has already run, and the client may understand an answer that httpflow rejects. So pass on all
-		// that the server sends.
+		// that the application sends.
 		if err != nil {
 			answer.BodyLength = httpflow.UntilClose
 		}

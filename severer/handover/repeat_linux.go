@@ -23,7 +23,7 @@ const (
 	maxReadingAge = 250 * time.Millisecond
 )
 
-// openStates are those of a connection that the server hasn't closed.
+// openStates are those of a connection that the application hasn't closed.
 var openStates = []sockets.State{sockets.Established, sockets.CloseWait}
 
 // repeats has what a pod needs to judge requests between its rounds.
@@ -42,7 +42,7 @@ type reading struct {
 	beganAt  time.Time
 }
 
-// readCounts has how many bytes the server has read on each of its connections.
+// readCounts has how many bytes the application has read on each of its connections.
 type readCounts map[httpflow.Key]uint64
 
 // countRead adds a socket. A returned connection also counts as that of its client, which the capture follows.

@@ -14,27 +14,27 @@ const (
 	otherImport = importHead + "3\r\n\r\nok"
 )
 
-// block lets the server read blocker.
-func (s *script) block() (client, server peer) {
-	client, server = s.keptAlive(podAddress)
-	client.tell(server, blocker)
-	return client, server
+// block lets the application read blocker.
+func (s *script) block() (client, app peer) {
+	client, app = s.keptAlive(podAddress)
+	client.tell(app, blocker)
+	return client, app
 }
 
 func TestTheLastPodGetsNoRequestLikeTheSuspect(t *testing.T) {
 	s := newScript(t)
 	s.order.IsReceiverLast = true
-	alike, server := s.keptAlive(podAddress)
+	alike, app := s.keptAlive(podAddress)
 	other, _ := s.keptAlive(podAddress)
 	s.block()
 	alike.send(otherImport)
 	s.expectNoHandover(1)
 	other.send(post)
 	s.handOver(post)
-	server.expect(otherImport)
+	app.expect(otherImport)
 }
 
-func TestARepeatStaysWithItsServer(t *testing.T) {
+func TestARepeatStaysWithItsApplication(t *testing.T) {
 	for name, leave := range map[string]func(*net.TCPConn) error{
 		"the first attempt waits":   func(*net.TCPConn) error { return nil },
 		"its connection was closed": (*net.TCPConn).Close,
@@ -42,7 +42,7 @@ func TestARepeatStaysWithItsServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScript(t)
-			repeater, server := s.keptAlive(podAddress)
+			repeater, app := s.keptAlive(podAddress)
 			other, _ := s.keptAlive(podAddress)
 			first, _ := s.block()
 			s.must(leave(first.Conn.(*net.TCPConn)))
@@ -55,7 +55,7 @@ func TestARepeatStaysWithItsServer(t *testing.T) {
 			}
 			other.send(otherImport)
 			s.handOver(otherImport)
-			server.expect(retry)
+			app.expect(retry)
 		})
 	}
 }
@@ -63,8 +63,8 @@ func TestARepeatStaysWithItsServer(t *testing.T) {
 func TestARequestThatThePodUsuallyAnswersIsHandedOver(t *testing.T) {
 	s := newScript(t)
 	client, _ := s.keptAlive(podAddress)
-	running, server := s.keptAlive(podAddress)
-	running.tell(server, post)
+	running, app := s.keptAlive(podAddress)
+	running.tell(app, post)
 	client.send(post)
 	s.handOver(post)
 }
@@ -104,13 +104,13 @@ func TestAQueuedRepeatLetsOthersPassAndIsServedByItsOwnPod(t *testing.T) {
 
 func TestAReturnedRepeatIsHandedOverWhenThePodHasAnsweredTheFirstAttempt(t *testing.T) {
 	s := newScript(t)
-	first, server := s.block()
+	first, app := s.block()
 	repeater := s.connect(podAddress)
 	repeater.send(retry)
 	s.overtake()
 	s.awaitReturned(1)
 	// This answer ends the suspicion without making the request harmless, as a late one does.
-	server.tell(first, "HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")
+	app.tell(first, "HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")
 	s.handOver(retry).send(answer)
 	repeater.expect(closedAnswer)
 }
@@ -149,9 +149,9 @@ func TestTheBodyOnAHeldConnectionClearsItsRequest(t *testing.T) {
 	client.expect(closedAnswer)
 }
 
-func TestARepeatOnASplicedConnectionStaysWithItsServer(t *testing.T) {
+func TestARepeatOnASplicedConnectionStaysWithItsApplication(t *testing.T) {
 	s := newScript(t)
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	other, _ := s.keptAlive(podAddress)
 	s.await("both splices", func() bool { _, err := s.drain(); s.must(err); return s.taken.Load() == 2 })
 	s.block()
@@ -169,5 +169,5 @@ func TestARepeatOnASplicedConnectionStaysWithItsServer(t *testing.T) {
 		return true
 	})
 	s.expectNoHandover(1)
-	server.expect(retry)
+	app.expect(retry)
 }

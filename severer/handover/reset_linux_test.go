@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// socketOf waits until the server's socket for a client has some unread bytes, and returns it.
+// socketOf waits until the application's socket for a client has some unread bytes, and returns it.
 func (s *script) socketOf(client peer, unread int) (found sockets.Socket) {
 	s.Helper()
 	p, _ := s.node.findPod(podUID)
@@ -31,9 +31,9 @@ func (s *script) newDiscarder() Discarder {
 	return s.node.NewDiscarder(p.diag)
 }
 
-func TestAServerThatWakesFindsNoDiscardedRequest(t *testing.T) {
+func TestAnApplicationThatWakesFindsNoDiscardedRequest(t *testing.T) {
 	s := newScript(t)
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	client.send(post)
 	socket, d := s.socketOf(client, len(post)), s.newDiscarder()
 	if unread := d.Peek(socket); string(unread) != post {
@@ -41,8 +41,8 @@ func TestAServerThatWakesFindsNoDiscardedRequest(t *testing.T) {
 	}
 	s.must(d.Discard(t.Context(), podUID, socket))
 	client.expectEnd(syscall.ECONNRESET)
-	if read, _ := io.ReadAll(server); len(read) > 0 {
-		t.Errorf("The server has read %q after the reset", read)
+	if read, _ := io.ReadAll(app); len(read) > 0 {
+		t.Errorf("The application has read %q after the reset", read)
 	}
 }
 
@@ -54,11 +54,11 @@ func TestADiscardedConnectionLeavesTheAcceptQueue(t *testing.T) {
 	s.await("the reset", func() bool { return d.Discard(t.Context(), podUID, socket) == nil })
 	client.expectEnd(syscall.ECONNRESET)
 	if s.node.DequeuedAt(podUID).IsZero() {
-		t.Error("The shorter queue would look like work of the server")
+		t.Error("The shorter queue would look like work of the application")
 	}
 	next := s.connect(podAddress)
 	if from := s.accept(s.hung).RemoteAddr().(*net.TCPAddr); addressOf(from) != addressOf(next.LocalAddr()) {
-		t.Errorf("The server has accepted the connection from %v, want only the next one", from)
+		t.Errorf("The application has accepted the connection from %v, want only the next one", from)
 	}
 }
 
@@ -84,9 +84,9 @@ func TestOpenRequestsShowWhetherAWriteCouldRunLate(t *testing.T) {
 		{name: "bytes that begin no request yet", unread: "\x17\x03\x03"},
 	} {
 		s := newScript(t)
-		client, server := s.keptAlive(podAddress)
-		client.tell(server, c.read)
-		server.tell(client, c.written)
+		client, app := s.keptAlive(podAddress)
+		client.tell(app, c.read)
+		app.tell(client, c.written)
 		client.send(c.unread)
 		if got := s.node.OpenRequests(podUID, s.socketOf(client, len(c.unread))); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)

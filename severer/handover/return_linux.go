@@ -15,21 +15,21 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// maxCopySize is how much of a returned request the severer passes on before the server begins to read. It then checks for
-// that every readCheckInterval.
+// maxCopySize is how much of a returned request the severer passes on before the application begins to read. It then
+// checks for that every readCheckInterval.
 const maxCopySize, readCheckInterval = 32 << 10, 50 * time.Millisecond
 
 // returned leads a connection that the severer has taken back to its own pod, from the client's address. It is the
-// serverConn of that connection's exchange. The server sees a client like any other, and a reset of its socket reaches the
-// real client.
+// appConn of that connection's exchange. The application sees a client like any other, and a reset of its socket
+// reaches the real client.
 //
 // The new connection waits in the accept queue, where a dequeuer may accept it again. Relaying it once more would build a
 // chain. So the dequeuer withdraws it instead, and returned connects again and repeats what it has sent. The kernel gives a
-// connection either to the server or to the dequeuer, so the request can't run twice.
+// connection either to the application or to the dequeuer, so the request can't run twice.
 //
 // A withdrawn request can also go to the receiver, if it may do so by then.
 //
-// Read makes the connections, so the exchange must read before the server gets anything.
+// Read makes the connections, so the exchange must read before the application gets anything.
 type returned struct {
 	*taken
 	path *lasthop.Path
@@ -45,7 +45,7 @@ type returned struct {
 	// isSettled is true once the connection can't be withdrawn any more.
 	isSettled atomic.Bool
 
-	// writeMu is held while bytes or a FIN go to the server. Lock it before stateMu.
+	// writeMu is held while bytes or a FIN go to the application. Lock it before stateMu.
 	writeMu sync.Mutex
 	stateMu sync.Mutex
 	// conn is nil while there is no connection. attempt grows with each withdrawal.
@@ -70,8 +70,8 @@ func (m move) abandon() {
 	}
 }
 
-// returnToPod passes the connection to its own server, and returns when it has ended. An HTTP connection ends with the
-// first answer. The client may wait as long as it would have waited for the server.
+// returnToPod passes the connection to its own pod, and returns when it has ended. An HTTP connection ends with the
+// first answer. The client may wait as long as it would have waited for the application.
 func (t *taken) returnToPod(o Order) {
 	p, s := t.pod, sockets.Socket{Local: t.caller.Local, Remote: t.caller.Remote}
 	r := &returned{taken: t, path: p.newPath(s.Remote.Addr(), s.Local, t.slot), beganAt: time.Now(), isClient: o.Pod.IsClient(s), reportEnd: func(error) {}}
@@ -83,7 +83,7 @@ func (t *taken) returnToPod(o Order) {
 	defer p.returns.Delete(r.path)
 	p.node.returnedCount.Add(1)
 	defer p.node.returnedCount.Add(-1)
-	t.server, t.maxSilence, t.sparesWrites, t.onEnd = r, maxRelayTime, false, func(err error) { r.reportEnd(err) }
+	t.app, t.maxSilence, t.sparesWrites, t.onEnd = r, maxRelayTime, false, func(err error) { r.reportEnd(err) }
 	if t.request.Kind == 0 {
 		t.pipe(t.relays)
 	} else {
@@ -91,7 +91,7 @@ func (t *taken) returnToPod(o Order) {
 	}
 }
 
-// findReturned returns nil unless a connection of the server is a returned one.
+// findReturned returns nil unless a connection of the application is a returned one.
 func (p *pod) findReturned(k httpflow.Key) *returned {
 	path := p.router.Find(k.Local, k.Remote)
 	if path == nil {
@@ -121,7 +121,8 @@ func (n *Node) findReturned(s sockets.Socket) *returned {
 	return owner.findReturned(keyOf(s))
 }
 
-// isWaiting reports whether the request on the server's socket can be handed over, if it may move and is no repeat.
+// isWaiting reports whether the request on the application's socket can be handed over, if it may move and is no
+// repeat.
 func (r *returned) isWaiting(s sockets.Socket) bool {
 	return r.isClient && r.request.Kind == httpflow.ForService && !r.request.OpensWebSocket && s.State == sockets.Established && s.ReadQueue > 0
 }
@@ -132,7 +133,8 @@ func (r *returned) fingerprint() httpflow.Fingerprint {
 	return httpflow.FingerprintOf(r.sent)
 }
 
-// backdate makes a socket that the server hasn't touched as old as its request. Each withdrawal would restart its times.
+// backdate makes a socket that the application hasn't touched as old as its request. Each withdrawal would restart its
+// times.
 func (r *returned) backdate(s *sockets.Socket) {
 	if c, info := podconns.Counters(*s), s.TCPInfo; c.Read == 0 && c.Written == 0 {
 		age := time.Since(r.since)
@@ -144,7 +146,8 @@ func (r *returned) backdate(s *sockets.Socket) {
 func (r *returned) withdraw(accepted *net.TCPConn, next move) {
 	r.stateMu.Lock()
 	defer r.stateMu.Unlock()
-	// If this end has closed the connection first, it may already have another one, which the server may have accepted.
+	// If this end has closed the connection first, it may already have another one, which the application may have
+	// accepted.
 	isCurrent := !lasthop.IsOver(accepted) && r.lifetime.Err() == nil
 	_ = accepted.Close() // the request is in r.sent
 	if !isCurrent {
@@ -241,7 +244,7 @@ func (r *returned) beginHandover(o Order) {
 func (r *returned) Write(p []byte) (int, error) {
 	// Only this goroutine changes r.sent.
 	for len(r.sent) >= maxCopySize && !r.isSettled.Load() {
-		if r.hasServerRead() {
+		if r.hasAppRead() {
 			r.isSettled.Store(true)
 		} else if err := timing.Sleep(r.lifetime, readCheckInterval); err != nil {
 			return 0, err
@@ -263,13 +266,13 @@ func (r *returned) Write(p []byte) (int, error) {
 	return len(p), r.lifetime.Err()
 }
 
-func (r *returned) hasServerRead() bool {
+func (r *returned) hasAppRead() bool {
 	last := r.pod.recentReading()
 	return last.beganAt.After(r.beganAt) && last.read.of(httpflow.Key{Local: r.caller.Local, Remote: r.path.From()}) > 0
 }
 
-// CloseWrite passes the client's FIN on. A probe that has timed out would keep its slot until the server wakes, so the
-// exchange of a worthless request then ends.
+// CloseWrite passes the client's FIN on. A probe that has timed out would keep its slot until the application wakes, so
+// the exchange of a worthless request then ends.
 func (r *returned) CloseWrite() error {
 	if r.isWorthless {
 		r.restartSilenceTimer(CloseGrace)
@@ -285,7 +288,8 @@ func (r *returned) CloseWrite() error {
 	return r.conn.CloseWrite()
 }
 
-// SetLinger does nothing. The connection always ends with a reset, so that the server sends nothing after its rule is gone.
+// SetLinger does nothing. The connection always ends with a reset, so that the application sends nothing after its rule
+// is gone.
 func (r *returned) SetLinger(int) error { return nil }
 
 func (r *returned) Close() error {

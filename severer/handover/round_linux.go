@@ -25,7 +25,7 @@ const (
 	clockSlack = time.Second
 	// uploadSlack is how much more data may arrive between listing a connection and taking it.
 	uploadSlack = 16 << 10
-	// dialTimeout limits an attempt to reach the receiver. lastDialTimeout does if the server has already lost the
+	// dialTimeout limits an attempt to reach the receiver. lastDialTimeout does if the application has already lost the
 	// connection. It outlasts two lost SYNs.
 	dialTimeout, lastDialTimeout = 1500 * time.Millisecond, 4 * time.Second
 	// maxSurveyed limits the waiting connections that one round looks at.
@@ -45,7 +45,7 @@ type request struct {
 // point returns the state in which the connection must still be when the severer takes it.
 func (r request) point(maxUnread int) takeover.Point {
 	return takeover.Point{
-		Local: r.Local, Remote: r.Remote, Read: r.Read, Written: r.Written, ReadSeq: r.ClientSeq, WriteSeq: r.ServerSeq, MaxUnread: maxUnread,
+		Local: r.Local, Remote: r.Remote, Read: r.Read, Written: r.Written, ReadSeq: r.ClientSeq, WriteSeq: r.AppSeq, MaxUnread: maxUnread,
 		Harmless: httpflow.HarmlessBytes,
 	}
 }
@@ -69,9 +69,9 @@ func (n *Node) Prospect(uid types.UID, s sockets.Socket) (prospect Prospect) {
 	return prospect
 }
 
-// assessHandover decides whether a connection can be handed over. The server must have read and written exactly up to
-// the connection's last boundary, which is the end of the last complete request and its answer. Then the server owes no
-// answer, and its first unread byte begins a request.
+// assessHandover decides whether a connection can be handed over. The application must have read and written exactly up
+// to the connection's last boundary, which is the end of the last complete request and its answer. Then the application
+// owes no answer, and its first unread byte begins a request.
 func assessHandover(flows *httpflow.Table, s sockets.Socket) (request, Prospect) {
 	b, isFollowed := flows.Boundary(keyOf(s))
 	r, c := request{Socket: s, Boundary: b}, podconns.Counters(s)
@@ -81,7 +81,7 @@ func assessHandover(flows *httpflow.Table, s sockets.Socket) (request, Prospect)
 	case b.Next.Kind == 0 && (b.Read > 0 && c.Unread == 0 || min(time.Since(b.Since), time.Since(b.ReceivedAt)) < firstRequestWait):
 		return r, Idle
 	case r.hasMissedPackets():
-	case b.Next.OpensWebSocket: // it would depend on the severer for good, even if the server has only stalled
+	case b.Next.OpensWebSocket: // it would depend on the severer for good, even if the application has only stalled
 	case b.Next.Kind == httpflow.ForService:
 		return r, Waiting
 	}
@@ -101,7 +101,7 @@ func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	// The server has stopped reading during a drain. A later round finds these requests without their splices.
+	// The application has stopped reading during a drain. A later round finds these requests without their splices.
 	requests = slices.DeleteFunc(requests, func(r request) bool {
 		x := p.spliceOf(r.Socket)
 		if x != nil {
@@ -154,7 +154,7 @@ func (p *pod) listWaiting(ctx context.Context, o Order) (waiting []request, byPo
 	q := o.Pod.Narrow(sockets.Query{States: []sockets.State{sockets.Listen, sockets.Established, sockets.CloseWait}, WithTCPInfo: true})
 	err = p.diag.List(ctx, q, func(s sockets.Socket) error {
 		p.countRead(read, s)
-		// A connection has no inode until the server has accepted it.
+		// A connection has no inode until the application has accepted it.
 		switch {
 		case !o.Receivers[s.Local.Port()].IsValid(), s.ReadQueue == 0 && s.Inode != 0, len(direct) == maxSurveyed:
 		case p.router.Find(s.Local, s.Remote) == nil:
@@ -198,8 +198,8 @@ func (p *pod) listWaiting(ctx context.Context, o Order) (waiting []request, byPo
 	return waiting, byPort, err
 }
 
-// beginRequest starts the handover of a connection that the server has accepted. It returns false if it gets no slot,
-// or can't find the socket. A later round then tries again.
+// beginRequest starts the handover of a connection that the application has accepted. It returns false if it gets no
+// slot, or can't find the socket. A later round then tries again.
 func (p *pod) beginRequest(o Order, r request) bool {
 	slot := p.takeSlot(r.Cookie, int(r.ReadQueue)+uploadSlack)
 	if slot == nil {
@@ -234,8 +234,8 @@ func (p *pod) reportTaken(o Order, k httpflow.Key) {
 	o.OnTaken()
 }
 
-// takeRequest connects to a receiver, and only then takes the connection from the server.
-func (p *pod) takeRequest(o Order, r request, old serverConnection, slot *slot) (*exchange, error) {
+// takeRequest connects to a receiver, and only then takes the connection from the application.
+func (p *pod) takeRequest(o Order, r request, old appConnection, slot *slot) (*exchange, error) {
 	receiver, err := p.dialReceiver(o, r.caller, dialTimeout)
 	if err != nil {
 		return nil, err
@@ -245,7 +245,7 @@ func (p *pod) takeRequest(o Order, r request, old serverConnection, slot *slot) 
 		return nil, errors.Join(err, receiver.Close())
 	}
 	x := newExchange(o, client)
-	x.server, x.unread = receiver, unread
+	x.app, x.unread = receiver, unread
 	return x, nil
 }
 

@@ -20,7 +20,7 @@ var errStandstill = fmt.Errorf("the severer can't take the connections, or alrea
 // keeps the node's watchdog armed.
 type slot struct {
 	pod *pod
-	// cookie is that of the server's socket, or 0 for a connection from the accept queue.
+	// cookie is that of the application's socket, or 0 for a connection from the accept queue.
 	cookie uint64
 	// bytes is how much unread data the severer may take from the socket into its memory.
 	bytes int

@@ -24,7 +24,7 @@ const (
 // guards it.
 //
 // No quick reaction to the end of an answer could splice them. The client must first acknowledge the answer, and a busy
-// client does that only with its next request. So a socket filter keeps that request from the server: see
+// client does that only with its next request. So a socket filter keeps that request from the application: see
 // takeover.SocketFilters. The severer gets the request from the capture, or else when the client's kernel sends it again.
 type filtering struct {
 	// filters is nil unless watchSocketFilters runs.
@@ -44,7 +44,7 @@ type filteredConn struct {
 	// The capture's lock guards recording.
 	recording    httpflow.Recording
 	hasDiscarded bool
-	// giveUpAt is when the severer leaves the connection to the server.
+	// giveUpAt is when the severer leaves the connection to the application.
 	giveUpAt time.Time
 }
 
@@ -132,7 +132,7 @@ func (p *pod) checkSocketFilters(includesIdle bool) {
 		}
 	}
 	current := map[uint64]sockets.Socket{}
-	// After an error, the server keeps the connections that are missing. Drain gets the same error.
+	// After an error, the application keeps the connections that are missing. Drain gets the same error.
 	_ = p.diag.Refresh(p.lifetime, due, func(s sockets.Socket) { current[s.Cookie] = s })
 	for _, old := range due {
 		c := f.conns[old.Cookie]
@@ -147,7 +147,7 @@ func (p *pod) checkSocketFilters(includesIdle bool) {
 	}
 }
 
-// detachSocketFilter leaves a connection to the server.
+// detachSocketFilter leaves a connection to the application.
 func (p *pod) detachSocketFilter(c *filteredConn) {
 	p.filtering.filters.Detach(c.holder, c.Cookie)
 	if c.hasDiscarded {

@@ -32,11 +32,11 @@ func newBusyScript(t testing.TB) *script {
 const restOfAnswer = "ok"
 
 // busy returns a connection whose answer has begun, so that it needs a socket filter.
-func (s *script) busy(address string) (client, server peer) {
-	client, server = s.keptAlive(address)
-	client.tell(server, post)
-	server.tell(client, strings.TrimSuffix(answer, restOfAnswer))
-	return client, server
+func (s *script) busy(address string) (client, app peer) {
+	client, app = s.keptAlive(address)
+	client.tell(app, post)
+	app.tell(client, strings.TrimSuffix(answer, restOfAnswer))
+	return client, app
 }
 
 // whileSevererHangs keeps the severer from looking at its socket filters.
@@ -70,11 +70,11 @@ func TestABusyConnectionEndsWithItsNextAnswer(t *testing.T) {
 		t.Run(fmt.Sprint(size*10, " bytes"), func(t *testing.T) {
 			rest := fmt.Sprintf("Content-Length: %d\r\n\r\n%s", size*10, strings.Repeat("0123456789", size))
 			s := newBusyScript(t)
-			client, server := s.busy(address)
+			client, app := s.busy(address)
 			s.drainOne()
-			server.tell(client, restOfAnswer)
-			client.tell(server, postHead+rest)
-			go io.WriteString(server, "HTTP/1.1 200 OK\r\n"+rest)
+			app.tell(client, restOfAnswer)
+			client.tell(app, postHead+rest)
+			go io.WriteString(app, "HTTP/1.1 200 OK\r\n"+rest)
 			client.expect("HTTP/1.1 200 OK\r\n" + strings.Replace(rest, "\r\n", "\r\nConnection: close\r\n", 1))
 			client.expectEnd(io.EOF)
 		})
@@ -83,24 +83,24 @@ func TestABusyConnectionEndsWithItsNextAnswer(t *testing.T) {
 
 func TestTheRequestAtASocketFilterNeedsNoRetransmission(t *testing.T) {
 	s := newBusyScript(t)
-	client, server := s.busy(podAddress)
+	client, app := s.busy(podAddress)
 	s.drainOne()
 	s.whileSevererHangs(func() {
-		server.tell(client, restOfAnswer)
+		app.tell(client, restOfAnswer)
 		client.send(post)
 		client.control(func(fd int) error { // the socket sends no more packets
 			return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, math.MaxInt32)
 		})
 	})
-	server.expect(post)
+	app.expect(post)
 }
 
 func TestABusyConnectionIsAlsoSplicedWithoutAnotherRequest(t *testing.T) {
 	s := newBusyScript(t)
-	client, server := s.busy(podAddress)
+	client, app := s.busy(podAddress)
 	s.drainOne()
-	server.tell(client, restOfAnswer)
-	s.await("the splice", server.isSpliced)
+	app.tell(client, restOfAnswer)
+	s.await("the splice", app.isSpliced)
 }
 
 func TestEachBusyConnectionCountsOnceAgainstTheLimit(t *testing.T) {
@@ -118,18 +118,18 @@ func TestEachBusyConnectionCountsOnceAgainstTheLimit(t *testing.T) {
 
 func TestASocketFilterExpiresWithoutTheSeverer(t *testing.T) {
 	s := newBusyScript(t)
-	client, server := s.busy(podAddress)
+	client, app := s.busy(podAddress)
 	s.drainOne()
 	s.whileSevererHangs(func() {
-		server.tell(client, restOfAnswer)
+		app.tell(client, restOfAnswer)
 		// The request and the FIN share a segment.
 		client.control(func(fd int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_CORK, 1) })
 		client.send(post)
 		s.must(client.Conn.(*net.TCPConn).CloseWrite())
-		server.expect(post)
-		server.expectEnd(io.EOF)
-		server.tell(client, answer)
-		server.Close()
+		app.expect(post)
+		app.expectEnd(io.EOF)
+		app.tell(client, answer)
+		app.Close()
 		client.expectEnd(io.EOF)
 	})
 	s.awaitNoSocketFilters()
@@ -137,21 +137,21 @@ func TestASocketFilterExpiresWithoutTheSeverer(t *testing.T) {
 
 func TestASocketFilterDelaysAPipeliningClientOnce(t *testing.T) {
 	s := newBusyScript(t)
-	client, server := s.busy(podAddress)
+	client, app := s.busy(podAddress)
 	s.drainOne()
-	client.tell(server, post)
+	client.tell(app, post)
 	s.awaitNoSocketFilters()
-	server.tell(client, restOfAnswer+strings.TrimSuffix(answer, restOfAnswer))
+	app.tell(client, restOfAnswer+strings.TrimSuffix(answer, restOfAnswer))
 	s.expectDrained(0)
 }
 
 func TestASocketFilterEndsWithItsOrder(t *testing.T) {
 	s := newBusyScript(t)
-	client, server := s.busy(podAddress)
+	client, app := s.busy(podAddress)
 	s.drainOne()
 	s.awaitNoSocketFilters()
-	server.tell(client, restOfAnswer)
-	client.tell(server, post)
+	app.tell(client, restOfAnswer)
+	client.tell(app, post)
 	s.expectDrained(1)
 }
 
@@ -164,10 +164,10 @@ func TestUploadsAndSocketsWithTheirOwnFilterGetNoSocketFilter(t *testing.T) {
 		passAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: maxPacketSize}}
 		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, passAll)
 	})
-	client, server := s.keptAlive(podAddress)
-	client.tell(server, strings.TrimSuffix(post, "hi"))
+	client, app := s.keptAlive(podAddress)
+	client.tell(app, strings.TrimSuffix(post, "hi"))
 	s.expectDrained(0)
-	client.tell(server, "hi")
+	client.tell(app, "hi")
 	s.expectDrained(1)
 }
 
@@ -175,7 +175,7 @@ func TestEachRequestRunsOnceWhileBusyClientsAreDrained(t *testing.T) {
 	n, log := newNetwork(t), t.TempDir()+"/log"
 	node, order := n.startCountingNode(), newOrder()
 	order.Receivers = nil
-	n.start(n.pod, "server", "hung", log)
+	n.start(n.pod, "http", "hung", log)
 	var sent, moved, finished atomic.Int64
 	var clients sync.WaitGroup
 	const clientCount = 16
@@ -186,9 +186,9 @@ func TestEachRequestRunsOnceWhileBusyClientsAreDrained(t *testing.T) {
 				c := numberingClient{address: []string{podAddress, podAddressIPv6}[id%2], random: rand.NewChaCha8([32]byte{byte(id)})}
 				defer c.hangUp()
 				for !t.Failed() && (int(sent.Load()) < *posts || moved.Load() == 0) {
-					if server, err := c.post(sent.Add(1)); err != nil {
+					if app, err := c.post(sent.Add(1)); err != nil {
 						t.Error(err)
-					} else if server == "drained" {
+					} else if app == "drained" {
 						moved.Add(1)
 					}
 				}

@@ -31,17 +31,19 @@ var errSeveralInterfaces = errors.New("the pod has its addresses on several inte
 
 // splicing has the splices of a pod.
 type splicing struct {
-	// byCookie has a *splice for the cookies of the server's sockets.
+	// byCookie has a *splice for the cookies of the application's sockets.
 	byCookie sync.Map
 	// roundMu guards failure and failedAt.
 	failure  error
 	failedAt time.Time
 }
 
-// splice drains an HTTP/1.x connection of a server that still answers. It passes all bytes on between the client and
-// the server's own socket, and adds Connection: close to the next answer. If it can't do that, it steps out again.
+// splice drains an HTTP/1.x connection of an application that still answers. It passes all bytes on between the client
+// and the application's own socket, and adds Connection: close to the next answer. If it can't do that, it steps out
+// again.
 //
-// Conceal hides only the severer's two sockets. The server's socket is measured like any other, and can get a reset.
+// Conceal hides only the severer's two sockets. The application's socket is measured like any other, and can get a
+// reset.
 type splice struct {
 	exchange
 	pod   *pod
@@ -53,7 +55,7 @@ type splice struct {
 
 	stateMu sync.Mutex
 	state   spliceState
-	// received counts the client's bytes since the handshake that the server has got, or is about to get.
+	// received counts the client's bytes since the handshake that the application has got, or is about to get.
 	received uint64
 }
 
@@ -119,7 +121,7 @@ func (p *pod) beginSplice(o Order, s sockets.Socket, filtered *filteredConn) (er
 		p.filtering.filters.Detach(filtered.holder, s.Cookie)
 	}
 	x := &splice{
-		exchange: exchange{client: link.Client, server: link.Server, unread: discarded, maxSilence: maxRelayTime},
+		exchange: exchange{client: link.Client, app: link.App, unread: discarded, maxSilence: maxRelayTime},
 		pod:      p, order: o, link: link, key: keyOf(s), began: r.Boundary, received: at.Read,
 	}
 	p.splicing.byCookie.Store(s.Cookie, x)
@@ -150,7 +152,7 @@ func (p *pod) newLink(old takeover.Socket, at takeover.Point, slot *slot) (_ *ta
 	if err := p.renewRoutes(httpflow.Key{Local: at.Local, Remote: at.Remote}); err != nil {
 		return nil, err
 	}
-	for _, fd := range []*int{&spare.Client, &spare.Server} {
+	for _, fd := range []*int{&spare.Client, &spare.App} {
 		if *fd, err = p.newTCPSocket(at.Remote); err != nil {
 			return nil, err
 		}
@@ -173,7 +175,7 @@ func (p *pod) renewRoutes(k httpflow.Key) error {
 	return errors.Join(takeover.RouteThroughLoopback(netlink, k.Local.Addr()), takeover.RouteThroughLoopback(netlink, k.Remote.Addr()))
 }
 
-// spliceOf returns nil if a socket of the server isn't spliced.
+// spliceOf returns nil if a socket of the application isn't spliced.
 func (p *pod) spliceOf(s sockets.Socket) *splice {
 	found, _ := p.splicing.byCookie.Load(s.Cookie)
 	x, _ := found.(*splice)
@@ -184,7 +186,7 @@ func (p *pod) spliceOf(s sockets.Socket) *splice {
 func (x *splice) run(relays context.Context) {
 	ctx, cancel := context.WithCancel(x.pod.lifetime)
 	defer cancel()
-	// A server may exit as soon as it has written its answer, which still has to pass.
+	// An application may exit as soon as it has written its answer, which still has to pass.
 	defer context.AfterFunc(relays, func() { time.AfterFunc(CloseGrace, cancel) })()
 	defer x.enforceLimits(ctx)()
 	go x.supervise(ctx)
@@ -196,9 +198,9 @@ func (x *splice) run(relays context.Context) {
 		return
 	}
 	x.finishClient()
-	// The server gets the time to close its end, because it would otherwise see a reset.
+	// The application gets the time to close its end, because it would otherwise see a reset.
 	x.passEnd(nil)
-	_ = copyAll(io.Discard, x.server) // the client has its answer
+	_ = copyAll(io.Discard, x.app) // the client has its answer
 }
 
 type writerFunc func([]byte) (int, error)
@@ -208,15 +210,15 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 func (x *splice) passRequests() {
 	x.passEnd(copyAll(writerFunc(func(data []byte) (int, error) {
 		if x.admit(len(data)) {
-			_, _ = x.server.Write(data) // the server may have answered before it closed, so passAnswers decides
+			_, _ = x.app.Write(data) // the application may have answered before it closed, so passAnswers decides
 		}
 		return len(data), nil
 	}), x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client))))
-	// The client has probably left, and a hung server would keep the slot.
+	// The client has probably left, and a hung application would keep the slot.
 	x.restartSilenceTimer(max(x.order.MaxHold, CloseGrace))
 }
 
-// admit reports whether the server gets the client's next bytes.
+// admit reports whether the application gets the client's next bytes.
 func (x *splice) admit(count int) bool {
 	x.stateMu.Lock()
 	defer x.stateMu.Unlock()
@@ -226,9 +228,9 @@ func (x *splice) admit(count int) bool {
 	return x.state != closing
 }
 
-// passAnswers returns after the last answer, or when the server has closed the connection.
+// passAnswers returns after the last answer, or when the application has closed the connection.
 func (x *splice) passAnswers() error {
-	for in := x.reader(x.server); ; {
+	for in := x.reader(x.app); ; {
 		head, readErr := readHead(in)
 		answer, isLast := x.judgeAnswer(head)
 		if isLast {
@@ -245,8 +247,8 @@ func (x *splice) passAnswers() error {
 	}
 }
 
-// judgeAnswer decides whether the connection can end with an answer. The capture must prove that the server has got
-// exactly one whole request. A second one would run, and its answer would be lost.
+// judgeAnswer decides whether the connection can end with an answer. The capture must prove that the application has
+// got exactly one whole request. A second one would run, and its answer would be lost.
 func (x *splice) judgeAnswer(head []byte) (_ httpflow.Response, isLast bool) {
 	x.stateMu.Lock()
 	defer x.stateMu.Unlock()
@@ -296,7 +298,7 @@ func (x *splice) isSteppingOut() bool {
 	return x.state == steppingOut
 }
 
-// stepOut leaves the connection to the server, unless its last answer has begun.
+// stepOut leaves the connection to the application, unless its last answer has begun.
 func (x *splice) stepOut() {
 	x.stateMu.Lock()
 	defer x.stateMu.Unlock()

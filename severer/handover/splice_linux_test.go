@@ -40,41 +40,41 @@ func (p peer) isSpliced() bool {
 }
 
 // finish sends the last answer, and checks that both ends see an orderly close.
-func (s *script) finish(client, server peer) {
+func (s *script) finish(client, app peer) {
 	s.Helper()
-	server.send(answer)
+	app.send(answer)
 	client.expect(closedAnswer)
 	client.expectEnd(io.EOF)
-	server.expectEnd(io.EOF)
-	s.must(errors.Join(client.Close(), server.Close()))
+	app.expectEnd(io.EOF)
+	s.must(errors.Join(client.Close(), app.Close()))
 }
 
 // expectDirect waits until the severer has stepped out, and checks that the connection works without it.
-func (s *script) expectDirect(client, server peer) {
+func (s *script) expectDirect(client, app peer) {
 	s.Helper()
-	if s.awaitNoSocketFilters(); server.isSpliced() {
-		s.Fatal("The server's socket is still bound to an interface")
+	if s.awaitNoSocketFilters(); app.isSpliced() {
+		s.Fatal("The application's socket is still bound to an interface")
 	}
-	client.tell(server, post)
-	server.tell(client, answer)
+	client.tell(app, post)
+	app.tell(client, answer)
 }
 
 func TestASplicedConnection(t *testing.T) {
-	for name, play := range map[string]func(s *script, client, server peer){
-		"ends with the answer of its own server": func(s *script, client, server peer) {
-			client.tell(server, post)
-			s.finish(client, server)
+	for name, play := range map[string]func(s *script, client, app peer){
+		"ends with the answer of its own application": func(s *script, client, app peer) {
+			client.tell(app, post)
+			s.finish(client, app)
 		},
-		"needs no listener": func(s *script, client, server peer) {
+		"needs no listener": func(s *script, client, app peer) {
 			s.hung.Close()
-			client.tell(server, post)
-			s.finish(client, server)
-			namespacetest.Listen(s, s.pod, "tcp", ":80") // a restarted server gets its port
+			client.tell(app, post)
+			s.finish(client, app)
+			namespacetest.Listen(s, s.pod, "tcp", ":80") // a restarted application gets its port
 		},
 		"leaves the client's other connections alone": func(s *script, client, _ peer) {
-			other, server := s.keptAlive(client.RemoteAddr().String())
+			other, app := s.keptAlive(client.RemoteAddr().String())
 			other.Close()
-			server.Close()
+			app.Close()
 			client.Close()
 		},
 		"counts once, and is drained once": func(s *script, client, _ peer) {
@@ -86,85 +86,85 @@ func TestASplicedConnection(t *testing.T) {
 			}
 			client.Close()
 		},
-		"passes on that the server closes it": func(_ *script, client, server peer) {
-			server.tell(client, "HTTP/1.1 408 Request Timeout\r\n\r\n")
-			server.Close()
+		"passes on that the application closes it": func(_ *script, client, app peer) {
+			app.tell(client, "HTTP/1.1 408 Request Timeout\r\n\r\n")
+			app.Close()
 			client.expectEnd(io.EOF)
 		},
-		"passes on the server's reset": func(s *script, client, server peer) {
-			s.must(errors.Join(server.Conn.(*net.TCPConn).SetLinger(0), server.Close()))
+		"passes on the application's reset": func(s *script, client, app peer) {
+			s.must(errors.Join(app.Conn.(*net.TCPConn).SetLinger(0), app.Close()))
 			client.expectEnd(syscall.ECONNRESET)
 		},
-		"passes on the client's reset": func(s *script, client, server peer) {
+		"passes on the client's reset": func(s *script, client, app peer) {
 			s.must(errors.Join(client.Conn.(*net.TCPConn).SetLinger(0), client.Close()))
-			server.expectEnd(syscall.ECONNRESET)
+			app.expectEnd(syscall.ECONNRESET)
 		},
-		"can be reset at the deadline": func(s *script, client, server peer) {
-			client.tell(server, post)
+		"can be reset at the deadline": func(s *script, client, app peer) {
+			client.tell(app, post)
 			p, _ := s.node.findPod(podUID)
 			s.node.AllowResets(p.diag)
 			s.must(p.diag.Destroy(s.Context(), s.node.clients(s)[0]))
 			client.expectEnd(syscall.ECONNRESET)
 		},
-		"answers a client that has finished sending": func(s *script, client, server peer) {
-			client.tell(server, post)
+		"answers a client that has finished sending": func(s *script, client, app peer) {
+			client.tell(app, post)
 			s.must(client.Conn.(*net.TCPConn).CloseWrite())
-			server.expectEnd(io.EOF)
-			server.tell(client, answer)
+			app.expectEnd(io.EOF)
+			app.tell(client, answer)
 		},
-		"passes 100 Continue and chunks on unchanged": func(s *script, client, server peer) {
-			client.tell(server, postHead+"Expect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n")
-			server.tell(client, goOn)
-			client.tell(server, "1\r\nh\r\n01\r\ni\r\n0\r\n\r\n")
-			s.finish(client, server)
+		"passes 100 Continue and chunks on unchanged": func(s *script, client, app peer) {
+			client.tell(app, postHead+"Expect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n")
+			app.tell(client, goOn)
+			client.tell(app, "1\r\nh\r\n01\r\ni\r\n0\r\n\r\n")
+			s.finish(client, app)
 		},
-		"delivers a large answer after the server has closed it": func(_ *script, client, server peer) {
+		"delivers a large answer after the application has closed it": func(_ *script, client, app peer) {
 			body := strings.Repeat("0123456789", 500_000)
 			head := fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n", len(body))
-			client.tell(server, post)
-			go func() { io.WriteString(server, head+"\r\n"+body); server.Close() }()
+			client.tell(app, post)
+			go func() { io.WriteString(app, head+"\r\n"+body); app.Close() }()
 			client.expect(head + "Connection: close\r\n\r\n" + body)
 			client.expectEnd(io.EOF)
 		},
-		"runs no request behind its last answer": func(_ *script, client, server peer) {
-			client.tell(server, post)
-			server.send(strings.TrimSuffix(answer, restOfAnswer))
+		"runs no request behind its last answer": func(_ *script, client, app peer) {
+			client.tell(app, post)
+			app.send(strings.TrimSuffix(answer, restOfAnswer))
 			client.expect(strings.TrimSuffix(closedAnswer, restOfAnswer))
 			client.send(post)
-			server.tell(client, restOfAnswer)
-			server.expectEnd(io.EOF)
+			app.tell(client, restOfAnswer)
+			app.expectEnd(io.EOF)
 		},
-		"stays if its client pipelines": func(s *script, client, server peer) {
-			client.tell(server, post+post)
-			server.tell(client, answer+answer)
-			s.expectDirect(client, server)
+		"stays if its client pipelines": func(s *script, client, app peer) {
+			client.tell(app, post+post)
+			app.tell(client, answer+answer)
+			s.expectDirect(client, app)
 		},
-		"ends after an early answer, once the request is complete": func(s *script, client, server peer) {
-			client.tell(server, strings.TrimSuffix(post, "hi"))
-			server.tell(client, answer)
-			client.tell(server, "hi")
+		"ends after an early answer, once the request is complete": func(s *script, client, app peer) {
+			client.tell(app, strings.TrimSuffix(post, "hi"))
+			app.tell(client, answer)
+			client.tell(app, "hi")
 			s.drainOne()
-			client.tell(server, post)
-			s.finish(client, server)
+			client.tell(app, post)
+			s.finish(client, app)
 		},
-		"stays for the next step of a login": func(s *script, client, server peer) {
-			client.tell(server, postHead+"Authorization: NTLM first\r\n\r\n")
-			server.tell(client, "HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: NTLM second\r\nContent-Length: 0\r\n\r\n")
+		"stays for the next step of a login": func(s *script, client, app peer) {
+			client.tell(app, postHead+"Authorization: NTLM first\r\n\r\n")
+			app.tell(client, "HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: NTLM second\r\nContent-Length: 0\r\n\r\n")
 			s.drainOne()
-			client.tell(server, postHead+"Authorization: NTLM third\r\n\r\n")
-			s.finish(client, server)
+			client.tell(app, postHead+"Authorization: NTLM third\r\n\r\n")
+			s.finish(client, app)
 		},
-		"has its unread request handed over if the pod hangs": func(s *script, client, server peer) {
+		"has its unread request handed over if the pod hangs": func(s *script, client, app peer) {
 			client.send(post)
 			s.order.Receivers = newOrder().Receivers
 			s.handOver(post).send(answer)
 			client.expect(closedAnswer)
-			server.expectEnd(io.EOF)
+			app.expectEnd(io.EOF)
 		},
-		"is held once the pod stops answering": func(s *script, client, server peer) {
+		"is held once the pod stops answering": func(s *script, client, app peer) {
 			s.order.Receivers = newOrder().Receivers
 			s.holdOne()
-			server.expectEnd(io.EOF)
+			app.expectEnd(io.EOF)
 			client.send(post)
 			s.receiveRequest(post).send(answer)
 			client.expect(closedAnswer)
@@ -174,9 +174,9 @@ func TestASplicedConnection(t *testing.T) {
 			t.Run(name+" at "+address, func(t *testing.T) {
 				s := newScript(t)
 				s.order.Receivers = nil
-				client, server := s.keptAlive(address)
+				client, app := s.keptAlive(address)
 				s.drainOne()
-				play(s, client, server)
+				play(s, client, app)
 			})
 		}
 	}
@@ -188,11 +188,11 @@ func TestARunningRequestIsTheLastOne(t *testing.T) {
 	s.order.Receivers, s.order.PodEndsAt = nil, time.Now().Add(time.Hour)
 	for _, address := range []string{podAddress, podAddressIPv6} {
 		s.hung = namespacetest.Listen(t, s.pod, "tcp", address)
-		client, server := s.connect(address), s.accept(s.hung)
+		client, app := s.connect(address), s.accept(s.hung)
 		client.send(post)
 		s.drainOne()
-		server.expect(post)
-		s.finish(client, server)
+		app.expect(post)
+		s.finish(client, app)
 	}
 }
 
@@ -210,49 +210,49 @@ func TestASpliceWorksForClientsBehindAGatewayWithAStrictReversePathFilter(t *tes
 			return errors.Join(linkErr, addErr, err)
 		}))
 		conn.SetDeadline(time.Now().Add(patience))
-		client, server := peer{s.network, conn}, s.accept(s.hung)
-		client.tell(server, post)
+		client, app := peer{s.network, conn}, s.accept(s.hung)
+		client.tell(app, post)
 		s.drainOne()
 		dependency := net.JoinHostPort(c.client, "5432")
 		namespacetest.Listen(t, s.outside, "tcp", dependency)
 		namespacetest.Dial(t, s.pod, "", dependency)
-		s.finish(client, server)
+		s.finish(client, app)
 	}
 }
 
 func TestTheEndOfADrainClosesIdleConnectionsOnlyOnRequest(t *testing.T) {
 	s := newScript(t)
-	kept, keptServer := s.keptAlive(podAddressIPv6)
+	kept, keptApp := s.keptAlive(podAddressIPv6)
 	s.drainOne()
 	s.order.ClosesIdle = true
-	idle, idleServer := s.keptAlive(podAddress)
+	idle, idleApp := s.keptAlive(podAddress)
 	s.drainOne()
-	running, runningServer := s.keptAlive(podAddress)
+	running, runningApp := s.keptAlive(podAddress)
 	s.drainOne()
-	running.tell(runningServer, post)
+	running.tell(runningApp, post)
 	idle.expectEnd(io.EOF)
-	idleServer.expectEnd(io.EOF)
-	s.expectDirect(kept, keptServer)
-	runningServer.tell(running, answer)
+	idleApp.expectEnd(io.EOF)
+	s.expectDirect(kept, keptApp)
+	runningApp.tell(running, answer)
 }
 
 func TestAnOfferToUpgradeIsAnOrdinaryRequestInADrain(t *testing.T) {
 	s := newScript(t)
 	for _, protocol := range []string{"websocket", "h2c", "TLS/1.2"} {
 		t.Log(protocol)
-		client, server := s.connect(podAddress), s.accept(s.hung)
-		client.tell(server, offer(protocol))
-		server.tell(client, answer)
+		client, app := s.connect(podAddress), s.accept(s.hung)
+		client.tell(app, offer(protocol))
+		app.tell(client, answer)
 		s.drainOne()
-		client.tell(server, offer(protocol))
-		s.finish(client, server)
+		client.tell(app, offer(protocol))
+		s.finish(client, app)
 
-		client, server = s.keptAlive(podAddress)
+		client, app = s.keptAlive(podAddress)
 		s.drainOne()
-		client.tell(server, offer(protocol))
-		server.tell(client, switching+"\x00a greeting")
-		client.tell(server, "\x00a message")
-		s.expectDirect(client, server)
+		client.tell(app, offer(protocol))
+		app.tell(client, switching+"\x00a greeting")
+		client.tell(app, "\x00a message")
+		s.expectDirect(client, app)
 		s.expectDrained(0)
 	}
 }
@@ -282,19 +282,19 @@ func TestAnOfferToUpgradeIsAnOrdinaryRequestInAHang(t *testing.T) {
 	}
 }
 
-func TestTheHandshakeOfAWebSocketWaitsForItsServer(t *testing.T) {
+func TestTheHandshakeOfAWebSocketWaitsForItsApplication(t *testing.T) {
 	s := newScript(t)
-	client, server := s.keptAlive(podAddress)
+	client, app := s.keptAlive(podAddress)
 	client.send(offer("websocket"))
 	s.expectNoHandover(1)
-	server.expect(offer("websocket"))
+	app.expect(offer("websocket"))
 }
 
 func TestAConnectionWithALoginIsNotHandedOver(t *testing.T) {
 	s := newScript(t)
-	client, server := s.keptAlive(podAddress)
-	client.tell(server, postHead+"Authorization: Negotiate ticket\r\n\r\n")
-	server.tell(client, answer)
+	client, app := s.keptAlive(podAddress)
+	client.tell(app, postHead+"Authorization: Negotiate ticket\r\n\r\n")
+	app.tell(client, answer)
 	client.send(post)
 	s.expectNoHandover(1)
 }
@@ -319,7 +319,7 @@ func (n *network) routing() (all []string) {
 func TestNothingStaysInAPodAfterTheSevererIsKilled(t *testing.T) {
 	n := newNetwork(t)
 	severer := n.start(nil, "splicer", n.namespacesDir)
-	n.start(n.pod, "server", "old", os.DevNull)
+	n.start(n.pod, "http", "old", os.DevNull)
 	clients := []peer{n.connect(podAddress), n.connect(podAddressIPv6), n.connect(podAddressIPv6)}
 	for _, c := range clients {
 		_, err := ask(c, "/", nil)
@@ -365,7 +365,7 @@ func TestNoRequestFailsWhileSplicesBeginAndStepOut(t *testing.T) {
 	n := newNetwork(t)
 	s := &script{network: n, node: n.startNode("/proc", nil), order: newOrder()}
 	s.order.OnTaken = func() { s.taken.Add(1) }
-	n.start(n.pod, "server", "hung", os.DevNull)
+	n.start(n.pod, "http", "hung", os.DevNull)
 	ctx, cancel := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
 	defer clients.Wait()

@@ -22,7 +22,7 @@ const (
 	ownCallerWait = 100 * time.Millisecond
 )
 
-// taken is a connection that its server has lost before the severer had another server for it.
+// taken is a connection that its application has lost before the severer had another pod for it.
 type taken struct {
 	*exchange
 	lifetimes
@@ -34,10 +34,10 @@ type taken struct {
 	since   time.Time
 }
 
-// routeStray finds a server for a stray: a connection that the dequeuer has accepted without knowing its request. A stray
+// routeStray finds a pod for a stray: a connection that the dequeuer has accepted without knowing its request. A stray
 // is a monitor's or the pod's own, or is half-closed, silent or a repeat, or has arrived after the survey.
 //
-// Handing it over needs no proof: the server has never had the connection, so its first byte begins a request.
+// Handing it over needs no proof: the application has never had the connection, so its first byte begins a request.
 func (t *taken) routeStray(o Order) {
 	isClient, wait := o.Pod.IsClient(sockets.Socket{Remote: t.caller.Remote}), ownCallerWait
 	if isClient {
@@ -59,7 +59,7 @@ func (t *taken) routeStray(o Order) {
 
 // handOver passes a request from the accept queue to the receiver, or else returns it.
 func (t *taken) handOver(o Order) {
-	if t.server == nil && !t.dialReceiver(o) {
+	if t.app == nil && !t.dialReceiver(o) {
 		t.returnToPod(o)
 		return
 	}
@@ -68,14 +68,14 @@ func (t *taken) handOver(o Order) {
 	t.relay(t.lifetimes, t.request)
 }
 
-// dialReceiver sets t.server, and reports whether it could.
+// dialReceiver sets t.app, and reports whether it could.
 func (t *taken) dialReceiver(o Order) bool {
 	conn, err := t.pod.dialReceiver(o, t.caller, lastDialTimeout)
 	if err != nil {
 		t.pod.noteResult(err)
 		return false
 	}
-	t.server = conn
+	t.app = conn
 	return true
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // suspendRetryDelay is the time between a failed suspension and the next attempt. Attempts are rare, because each one
-// stops the server's other threads while it waits for the thread that doesn't stop.
+// stops the application's other threads while it waits for the thread that doesn't stop.
 const suspendRetryDelay = 5 * time.Second
 
 // suspender suspends the processes of a pod.
@@ -27,8 +27,8 @@ type suspender struct {
 	failure           error
 }
 
-// SuspendedAt returns when the severer last suspended the processes of a pod. A process that was stopped at that time may
-// have been stopped by the severer, and so is no sign of a hang.
+// SuspendedAt returns when the severer last suspended the processes of a pod. A process that was stopped at that time
+// may have been stopped by the severer, and so is no sign of a hang.
 func (n *Node) SuspendedAt(uid types.UID) time.Time {
 	// The error doesn't matter: the severer doesn't suspend a pod that it can't enter.
 	p, _ := n.findPod(uid)

@@ -12,24 +12,24 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/takeover"
 )
 
-// usualReadSize is how much most servers read at once. They get all of a smaller request, or none of it.
+// usualReadSize is how much most applications read at once. They get all of a smaller request, or none of it.
 const usualReadSize = 4 << 10
 
-// serverSocket is a socket that a process of the pod holds.
-type serverSocket struct {
+// appSocket is a socket that a process of the pod holds.
+type appSocket struct {
 	takeover.Socket
 	lifetimes
 }
 
-// serverConnection is a connection that the severer is about to take.
-type serverConnection struct {
-	serverSocket
+// appConnection is a connection that the severer is about to take.
+type appConnection struct {
+	appSocket
 	// readers has the processes that must not run while the connection is taken.
 	readers []int
 }
 
 // findSocket returns takeover.ErrChanged if no process holds the socket. The caller holds roundMu.
-func (p *pod) findSocket(inode uint32) (s serverSocket, err error) {
+func (p *pod) findSocket(inode uint32) (s appSocket, err error) {
 	if s.Socket, err = p.holders.Find(inode); err != nil {
 		return s, err
 	}
@@ -45,20 +45,20 @@ func (p *pod) findSocket(inode uint32) (s serverSocket, err error) {
 	return s, err
 }
 
-// findConnection sets readers only if more than usualReadSize is unread, because a server that wakes could then read
-// just a part of the request. The caller holds roundMu.
-func (p *pod) findConnection(s sockets.Socket) (c serverConnection, err error) {
+// findConnection sets readers only if more than usualReadSize is unread, because an application that wakes could then
+// read just a part of the request. The caller holds roundMu.
+func (p *pod) findConnection(s sockets.Socket) (c appConnection, err error) {
 	if s.ReadQueue > usualReadSize {
 		c.readers = p.holders.Sharing(s.Inode)
 	}
-	c.serverSocket, err = p.findSocket(s.Inode)
+	c.appSocket, err = p.findSocket(s.Inode)
 	return c, err
 }
 
-// take moves a connection from old, the server's socket, to a new socket of the severer. It also returns the bytes that
-// the server hasn't read.
-func (p *pod) take(s sockets.Socket, old serverConnection, at takeover.Point, slot *slot) (client *net.TCPConn, unread []byte, err error) {
-	// takeover.Take needs two new sockets: one replaces the server's socket, and the other drops the client's packets
+// take moves a connection from old, the application's socket, to a new socket of the severer. It also returns the bytes
+// that the application hasn't read.
+func (p *pod) take(s sockets.Socket, old appConnection, at takeover.Point, slot *slot) (client *net.TCPConn, unread []byte, err error) {
+	// takeover.Take needs two new sockets: one replaces the application's socket, and the other drops the client's packets
 	// during the switch.
 	var spare [2]int
 	for i := range spare {
@@ -70,8 +70,8 @@ func (p *pod) take(s sockets.Socket, old serverConnection, at takeover.Point, sl
 	slot.concealSockets(socketCookie(spare[0]), socketCookie(spare[1]))
 	p.node.owned.Store(s.Cookie, true)
 	take := func() { client, unread, err = takeover.Take(old.Socket, spare[0], spare[1], at) }
-	// If the suspension fails, take the connection without one. The server is unlikely to wake at this very moment, and the
-	// client would otherwise wait until its connection is reset.
+	// If the suspension fails, take the connection without one. The application is unlikely to wake at this very moment,
+	// and the client would otherwise wait until its connection is reset.
 	if len(old.readers) == 0 || p.suspender.whileSuspended(old.readers, take) != nil {
 		take()
 	}
@@ -87,7 +87,7 @@ func (p *pod) take(s sockets.Socket, old serverConnection, at takeover.Point, sl
 	return client, unread, nil
 }
 
-// disown stops following a connection. What happens on it from now on says nothing about the server.
+// disown stops following a connection. What happens on it from now on says nothing about the application.
 func (p *pod) disown(k httpflow.Key) {
 	p.withFlows(func(flows *httpflow.Table) { flows.Forget(k) })
 }

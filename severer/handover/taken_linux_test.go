@@ -64,7 +64,7 @@ func TestAHeldConnectionWithAnotherProtocolReturnsToItsPod(t *testing.T) {
 	}
 	client := takenEarly["in a drain"](s)
 	client.send("\x00one")
-	server := s.acceptFrom(client, "\x00one")
-	server.tell(client, "two")
-	client.tell(server, "three")
+	app := s.acceptFrom(client, "\x00one")
+	app.tell(client, "two")
+	client.tell(app, "three")
 }

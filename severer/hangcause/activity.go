@@ -14,7 +14,7 @@ const (
 	// A thread spins if it uses minSpinningShare of a core. On a busy node, a spinning thread gets less. So
 	// minStarvedShare is enough if the thread ran at both looks and the pod answers nothing.
 	minSpinningShare, minStarvedShare = 0.7, 0.15
-	// An idle server uses at most maxIdleShare of a core, and the rest of its pod at most maxSidecarShare.
+	// An idle application uses at most maxIdleShare of a core, and the rest of its pod at most maxSidecarShare.
 	maxIdleShare, maxSidecarShare = 0.06, 0.3
 	// The CPU limit is the cause if it stops the pod for at least minThrottledShare of the time. From minMentionedShare
 	// on, the message of BurnsCPU mentions the limit.
@@ -34,7 +34,7 @@ const (
 // activity is what a pod has done between two looks. Shares of a core can exceed 1.
 type activity struct {
 	hasCPUTimes bool
-	// cpu is the share of a core that the server has used, and otherCPU that of the rest of the pod.
+	// cpu is the share of a core that the application has used, and otherCPU that of the rest of the pod.
 	cpu, otherCPU float64
 	// busiestThread is the highest share of a core among the threads that were running at both looks. spinner is the
 	// process of that thread, or nil if there is no such thread.
@@ -46,7 +46,7 @@ type activity struct {
 	// in bytes. waitsForMemory is true if the pod's processes also have to wait for these pages.
 	memoryLimit    uint64
 	waitsForMemory bool
-	// waitsForDisk is true if a thread of the server is in an uninterruptible sleep. hasEndedRequests is true if an
+	// waitsForDisk is true if a thread of the application is in an uninterruptible sleep. hasEndedRequests is true if an
 	// accepted request that waited at the first look no longer waits.
 	waitsForDisk, hasEndedRequests bool
 	dependencySegmentsPerSecond    float64
@@ -69,7 +69,7 @@ func (s *scene) activitySince(before *scene) (a activity) {
 		}
 	}
 	for _, c := range s.Sockets.outgoing {
-		if c.TCPInfo != nil && c.ReadQueue == 0 && (s.serverOf(c) != nil || len(s.servers) == 0) {
+		if c.TCPInfo != nil && c.ReadQueue == 0 && (s.appProcessOf(c) != nil || len(s.appProcesses) == 0) {
 			a.dependencySegmentsPerSecond += float64(c.TCPInfo.DataSegmentsReceived-received[c.Cookie]) / elapsed.Seconds()
 		}
 	}
@@ -83,7 +83,7 @@ func (a *activity) addThreads(s, before *scene, elapsed time.Duration) {
 			earlier[t.ID] = t
 		}
 	}
-	for _, p := range s.servers {
+	for _, p := range s.appProcesses {
 		for _, t := range p.Threads {
 			old, known := earlier[t.ID]
 			if !known {
@@ -181,11 +181,11 @@ func (s *scene) idleCause(a activity, mayWaitForDependency bool) Cause {
 		return unknown("the pod answers some requests, and is at none of its limits")
 	case a.cpu > maxIdleShare || a.otherCPU > maxSidecarShare || a.dependencySegmentsPerSecond > maxIdleSegmentRate:
 		return unknown("the pod is at work, and at none of its limits")
-	case mayWaitForDependency || slices.ContainsFunc(s.servers, s.blocksWithRequest):
+	case mayWaitForDependency || slices.ContainsFunc(s.appProcesses, s.blocksWithRequest):
 		return unknown("the pod uses no CPU, and may be in a deadlock or wait for another program")
 	case stopped != "":
 		return Cause{Reason: Idle, Message: stopped + " is stopped, and the rest of the pod does nothing."}
-	case len(s.servers) == 0:
+	case len(s.appProcesses) == 0:
 		return Cause{Reason: Idle, Message: s.subject + " does nothing at all, as in a deadlock or when it is stopped."}
 	}
 	return Cause{Reason: Idle, Message: s.subject + " does nothing at all, as in a deadlock."}

@@ -46,8 +46,8 @@ type dependencyWaits struct {
 //
 //   - The pod sent the request at about the start of the hang. Since then, the dependency has sent nothing on any
 //     connection.
-//   - A process of the server holds the connection. Either the server still reads its clients' requests, or a thread of
-//     that process blocks on a socket.
+//   - A process of the application holds the connection. Either the application still reads its clients' requests, or
+//     a thread of that process blocks on a socket.
 //   - The pod sent the request right after a client's request, or the only thread of the process blocks on a socket, or
 //     requests to the dependency pile up.
 //
@@ -101,7 +101,7 @@ func (s *scene) holdsUpProbes(w *dependencyWaits) bool {
 func (s *scene) waitsByDependency() map[netip.AddrPort]*dependencyWaits {
 	all := map[netip.AddrPort]*dependencyWaits{}
 	for _, c := range s.Sockets.outgoing {
-		if s.HungProcess != 0 && s.serverOf(c) == nil {
+		if s.HungProcess != 0 && s.appProcessOf(c) == nil {
 			continue
 		}
 		w := all[c.Remote]
@@ -175,7 +175,7 @@ func wasSentRightAfter(outgoing, request sockets.Socket) bool {
 func (s *scene) explainsHang(w *dependencyWaits) bool {
 	readsRequests := s.readsRequests()
 	cannotBeCause := func(c sockets.Socket) bool {
-		p := s.serverOf(c)
+		p := s.appProcessOf(c)
 		if p == nil {
 			return len(s.Processes) > 0 || !readsRequests
 		}
@@ -185,7 +185,7 @@ func (s *scene) explainsHang(w *dependencyWaits) bool {
 	// Drop the attempts to connect that began before the hang. The kernel retransmits a SYN after a second or more, so
 	// an attempt is at least as many seconds old as it has had timeouts.
 	connecting = slices.DeleteFunc(connecting, func(c sockets.Socket) bool { return time.Duration(c.RetransmitTimeouts)*time.Second > s.maxHangAge })
-	if len(connecting) > 1 || len(connecting) == 1 && s.blocksWithRequest(s.serverOf(connecting[0])) {
+	if len(connecting) > 1 || len(connecting) == 1 && s.blocksWithRequest(s.appProcessOf(connecting[0])) {
 		return true
 	}
 	oldestSend, newestSend := time.Duration(0), never
@@ -197,7 +197,7 @@ func (s *scene) explainsHang(w *dependencyWaits) bool {
 		if info.BytesReceived > 0 && info.TimeSinceLastReceive <= s.maxHangAge {
 			waited = info.TimeSinceLastReceive
 		}
-		if waited >= max(minWait, s.minHangAge-onsetSlack) && s.followsRequest(c) || info.TimeSinceLastSend >= minWait && s.blocksWithRequest(s.serverOf(c)) {
+		if waited >= max(minWait, s.minHangAge-onsetSlack) && s.followsRequest(c) || info.TimeSinceLastSend >= minWait && s.blocksWithRequest(s.appProcessOf(c)) {
 			return true
 		}
 		oldestSend, newestSend = max(oldestSend, info.TimeSinceLastSend), min(newestSend, info.TimeSinceLastSend)

@@ -50,7 +50,7 @@ const (
 type Cause struct {
 	Reason  Reason
 	Message string
-	// Dependency is the server that the pod waits for. If Reason is empty, the next look still has to confirm the wait.
+	// Dependency is the peer that the pod waits for. If Reason is empty, the next look still has to confirm the wait.
 	Dependency netip.AddrPort
 }
 
@@ -70,7 +70,8 @@ type Look struct {
 	Cgroups []cgroup.Usage
 	// HungProcess is the ID of the only process that hangs. Zero: the whole pod hangs.
 	HungProcess int
-	// BackendInodes are the listening sockets of a server that takes no requests from the pod's proxy, if there is one.
+	// BackendInodes are the listening sockets of an application that takes no requests from the pod's proxy, if there is
+	// one.
 	BackendInodes []uint32
 }
 
@@ -125,7 +126,7 @@ func (s *scene) findCause(before *scene, last Cause) Cause {
 	if stopped, all := s.stoppedProcess(); all {
 		if s.HungProcess == 0 {
 			stopped = s.subject
-		} else if len(s.servers) > 1 {
+		} else if len(s.appProcesses) > 1 {
 			stopped = "The pod"
 		}
 		return Cause{Reason: Idle, Message: stopped + " is stopped, by a signal such as SIGSTOP or by a debugger."}

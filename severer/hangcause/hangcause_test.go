@@ -49,7 +49,7 @@ type fakePod struct {
 	readsNothing, keepsAnswering bool
 	// hasTwoProbes makes the second request a probe, too.
 	hasTwoProbes bool
-	// threads are those of the server. The default is one that sleeps. The first uses cpu of a core.
+	// threads are those of the application. The default is one that sleeps. The first uses cpu of a core.
 	threads                      []hungprocess.ThreadState
 	cpu, sidecarCPU              float64
 	throttled, memoryStall       float64
@@ -61,11 +61,11 @@ type fakePod struct {
 
 func (p fakePod) look(now time.Duration) Look {
 	l := Look{At: hangBegan.Add(now), Sockets: NewSockets(testPod)}
-	server := process{Process: hungprocess.Process{ID: 100, IDInContainer: 7, Name: "app"}}
-	add := func(s sockets.Socket, local, remote string, isServers bool) {
-		s.Local, s.Remote, s.Inode = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote), uint32(len(server.SocketInodes)+1)
+	app := process{Process: hungprocess.Process{ID: 100, IDInContainer: 7, Name: "app"}}
+	add := func(s sockets.Socket, local, remote string, belongsToApp bool) {
+		s.Local, s.Remote, s.Inode = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote), uint32(len(app.SocketInodes)+1)
 		s.Cookie = uint64(s.Inode)
-		if server.SocketInodes = append(server.SocketInodes, s.Inode); !isServers {
+		if app.SocketInodes = append(app.SocketInodes, s.Inode); !belongsToApp {
 			s.Inode += 1000
 		}
 		l.Sockets.Add(s)
@@ -98,12 +98,12 @@ func (p fakePod) look(now time.Duration) Look {
 		add(s, "10.0.0.1:40000", cmp.Or(c.to, postgres), !c.ofSidecar)
 	}
 	total := func(share float64) time.Duration { return time.Minute + time.Duration(share*float64(now)) }
-	server.Threads = []hungprocess.Thread{{ID: 100}}
+	app.Threads = []hungprocess.Thread{{ID: 100}}
 	for i, state := range p.threads {
-		server.Threads = append(server.Threads[:i], hungprocess.Thread{ID: 100 + i, State: state})
+		app.Threads = append(app.Threads[:i], hungprocess.Thread{ID: 100 + i, State: state})
 	}
-	if server.Threads[0].CPUTime = total(p.cpu); !p.hidesProcesses {
-		l.Processes = []process{server}
+	if app.Threads[0].CPUTime = total(p.cpu); !p.hidesProcesses {
+		l.Processes = []process{app}
 	}
 	container := cgroup.Usage{
 		Counters:   cgroup.Counters{CPUTimeUsed: total(p.cpu), CPUThrottled: total(p.throttled), MemoryStallTime: total(p.memoryStall)},
@@ -159,12 +159,12 @@ func TestCauses(t *testing.T) {
 		{"a long poll began just before a deadlock", fakePod{threads: oneBlocked, conns: conns(longPoll(-200 * ms))}, Unknown, ""},
 		{"several long polls began together, just before a deadlock", fakePod{threads: oneBlocked, conns: conns(longPoll(-200*ms), longPoll(-199*ms))}, Unknown, ""},
 		{"a deadlock has an idle pool", fakePod{conns: conns(outgoing{received: -100 * ms, sent: -100 * ms, acked: -100 * ms, segmentsIn: 9, segmentsOut: 9})}, Idle, ""},
-		{"a deadlock logs each request to a server", fakePod{conns: conns(outgoing{received: -time.Hour, sent: 0, segmentsOut: 900})}, Idle, ""},
+		{"a deadlock logs each request to a peer", fakePod{conns: conns(outgoing{received: -time.Hour, sent: 0, segmentsOut: 900})}, Idle, ""},
 		{"a deadlock logs over TLS", fakePod{conns: conns(outgoing{received: -time.Hour, sent: 0, segmentsIn: 4, segmentsOut: 900})}, Idle, ""},
-		{"the server for its logs reads nothing", fakePod{conns: conns(outgoing{received: -time.Hour, sent: 0, segmentsOut: 900, unacked: 9000})}, Unknown, ""},
+		{"the collector of its logs reads nothing", fakePod{conns: conns(outgoing{received: -time.Hour, sent: 0, segmentsOut: 900, unacked: 9000})}, Unknown, ""},
 		{"a deadlock leaves an answer unread", fakePod{readsNothing: true, conns: conns(outgoing{received: 5 * ms, segmentsIn: 9, segmentsOut: 9, unread: 20})}, Idle, ""},
 		{"a blocked event loop has sent a query", fakePod{readsNothing: true, conns: conns(query(0), query(-100*ms))}, Unknown, ""},
-		{"a sidecar waits for the server", fakePod{conns: conns(outgoing{to: "127.0.0.1:8080", received: -100 * ms, segmentsIn: 9, segmentsOut: 10, ofSidecar: true})}, Idle, ""},
+		{"a sidecar waits for the application", fakePod{conns: conns(outgoing{to: "127.0.0.1:8080", received: -100 * ms, segmentsIn: 9, segmentsOut: 10, ofSidecar: true})}, Idle, ""},
 		{"it waits for a sidecar", fakePod{threads: blocked, conns: conns(outgoing{to: "127.0.0.1:6432", received: -100 * ms, segmentsIn: 9, segmentsOut: 10})}, Unknown, ""},
 		{"only a sidecar waits for a peer", fakePod{conns: conns(outgoing{received: -100 * ms, segmentsIn: 9, segmentsOut: 10, ofSidecar: true})}, Unknown, ""},
 		{"its only thread waits for something that isn't TCP", fakePod{threads: blocked}, Unknown, ""},
@@ -235,7 +235,7 @@ func TestOneHungProcessIsJudgedAlone(t *testing.T) {
 	}
 }
 
-func TestPeersAreServersOutsideThePod(t *testing.T) {
+func TestPeersAreOutsideThePod(t *testing.T) {
 	s := NewSockets(testPod)
 	for _, c := range []struct {
 		state         sockets.State
@@ -256,7 +256,7 @@ func TestPeersAreServersOutsideThePod(t *testing.T) {
 	}
 }
 
-func TestTheServerBehindAProxyIsTheOneThatHangs(t *testing.T) {
+func TestTheApplicationBehindAProxyIsTheOneThatHangs(t *testing.T) {
 	for state, want := range map[hungprocess.ThreadState]string{
 		hungprocess.Stopped:      "The server behind the pod's proxy is stopped",
 		hungprocess.InSocketCall: "The server behind the pod's proxy waits for " + postgres,

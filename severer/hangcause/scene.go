@@ -20,7 +20,7 @@ const (
 	// that span is assumed to be defaultOnsetSpan long. Otherwise it is at most maxOnsetSpan long. onsetSlack is a
 	// margin for comparisons with the start of the hang.
 	defaultOnsetSpan, maxOnsetSpan, onsetSlack = time.Second, 10 * time.Second, 300 * time.Millisecond
-	// reactionTime is how soon a working server reads a request, or passes it on to a dependency.
+	// reactionTime is how soon a working application reads a request, or passes it on to a dependency.
 	reactionTime = 50 * time.Millisecond
 
 	never time.Duration = math.MaxInt64
@@ -35,11 +35,11 @@ type scene struct {
 	subject string
 	// holders has the processes that hold each socket, by the socket's inode.
 	holders map[uint32][]*process
-	// servers are the processes that hold sockets on the server's ports, or the only hung one.
-	servers []*process
+	// appProcesses are the processes that hold sockets on the pod's ports, or the only hung one.
+	appProcesses []*process
 	// requests are the incoming connections that wait for an answer.
 	requests []sockets.Socket
-	// lastAnswerAge is the time since the server last sent data on an incoming connection, or never.
+	// lastAnswerAge is the time since the application last sent data on an incoming connection, or never.
 	lastAnswerAge time.Duration
 	// The hang began at least minHangAge and at most maxHangAge ago. Both are zero if no request waits.
 	minHangAge, maxHangAge time.Duration
@@ -48,21 +48,21 @@ type scene struct {
 // newScene interprets a look. before is the previous one, or nil.
 func newScene(l Look, before *scene) *scene {
 	s := &scene{Look: l, subject: "The pod", holders: l.holdersByInode(), lastAnswerAge: never}
-	isServer := map[*process]bool{}
-	for _, inode := range l.serverInodes() {
+	isAppProcess := map[*process]bool{}
+	for _, inode := range l.appInodes() {
 		for _, p := range s.holders[inode] {
-			if !isServer[p] && (l.HungProcess == 0 || p.ID == l.HungProcess) {
-				isServer[p], s.servers = true, append(s.servers, p)
+			if !isAppProcess[p] && (l.HungProcess == 0 || p.ID == l.HungProcess) {
+				isAppProcess[p], s.appProcesses = true, append(s.appProcesses, p)
 			}
 		}
 	}
-	if l.HungProcess != 0 && len(s.servers) > 0 {
-		s.subject = describe(s.servers[0])
+	if l.HungProcess != 0 && len(s.appProcesses) > 0 {
+		s.subject = describe(s.appProcesses[0])
 	} else if l.isBehindProxy() {
 		s.subject = "The server behind the pod's proxy"
 	}
 	for _, c := range l.Sockets.incoming {
-		if l.HungProcess != 0 && s.serverOf(c) == nil {
+		if l.HungProcess != 0 && s.appProcessOf(c) == nil {
 			continue
 		}
 		if c.TCPInfo.DataSegmentsSent > 0 && (!l.isBehindProxy() || !s.isProbe(c)) { // a proxy may answer probes itself
@@ -78,8 +78,8 @@ func newScene(l Look, before *scene) *scene {
 
 func (l Look) isBehindProxy() bool { return len(l.BackendInodes) > 0 && l.HungProcess == 0 }
 
-// serverInodes returns the sockets that show which processes serve the clients.
-func (l Look) serverInodes() (inodes []uint32) {
+// appInodes returns the sockets that show which processes serve the clients.
+func (l Look) appInodes() (inodes []uint32) {
 	if l.isBehindProxy() {
 		return l.BackendInodes
 	}
@@ -99,10 +99,10 @@ func (l Look) holdersByInode() map[uint32][]*process {
 	return holders
 }
 
-// serverOf returns the process among the servers that holds a socket, or nil.
-func (s *scene) serverOf(c sockets.Socket) *process {
+// appProcessOf returns the process among appProcesses that holds a socket, or nil.
+func (s *scene) appProcessOf(c sockets.Socket) *process {
 	for _, p := range s.holders[c.Inode] {
-		if slices.Contains(s.servers, p) {
+		if slices.Contains(s.appProcesses, p) {
 			return p
 		}
 	}
@@ -160,15 +160,15 @@ func (s *scene) readsRequests() bool {
 	})
 }
 
-// stoppedProcess describes one of the server's processes that is stopped, if any. all is true if all of them are.
+// stoppedProcess describes one of the application's processes that is stopped, if any. all is true if all of them are.
 func (s *scene) stoppedProcess() (description string, all bool) {
 	stopped := 0
-	for _, p := range s.servers {
+	for _, p := range s.appProcesses {
 		if hasThread(p, hungprocess.Stopped) {
 			description, stopped = describe(p), stopped+1
 		}
 	}
-	return description, stopped > 0 && stopped == len(s.servers)
+	return description, stopped > 0 && stopped == len(s.appProcesses)
 }
 
 func hasThread(p *process, state hungprocess.ThreadState) bool {
@@ -178,5 +178,5 @@ func hasThread(p *process, state hungprocess.ThreadState) bool {
 // blocksWithRequest reports whether a process has read a request, and its only thread blocks on a socket.
 func (s *scene) blocksWithRequest(p *process) bool {
 	return p != nil && len(p.Threads) == 1 && hasThread(p, hungprocess.InSocketCall) &&
-		slices.ContainsFunc(s.requests, func(c sockets.Socket) bool { return !hasUnreadData(c) && (s.serverOf(c) == p || s.isBehindProxy()) })
+		slices.ContainsFunc(s.requests, func(c sockets.Socket) bool { return !hasUnreadData(c) && (s.appProcessOf(c) == p || s.isBehindProxy()) })
 }

@@ -18,7 +18,7 @@ const maxConns = 10000
 type Sockets struct {
 	pod            podconns.Pod
 	listeningPorts map[uint16]bool
-	// listeners and incoming are on the server's ports. outgoing includes connections to other programs in the pod.
+	// listeners and incoming are on the application's ports. outgoing includes connections to other programs in the pod.
 	listeners, incoming, outgoing []sockets.Socket
 	connsByDependency             map[netip.AddrPort]int
 }
@@ -42,7 +42,7 @@ func (s *Sockets) Add(c sockets.Socket) {
 		}
 	case s.listeningPorts[port]:
 	case s.isInPod(c.Remote) && s.pod.HasPort(c.Remote.Port()):
-		// This is a sidecar's connection to the server. The sidecar waits for the server here, so the other end is no
+		// This is a sidecar's connection to the application. The sidecar waits for it here, so the other end is no
 		// dependency.
 	default:
 		if !s.isInPod(c.Remote) && (len(s.connsByDependency) < maxConns || s.connsByDependency[c.Remote] > 0) {
@@ -58,7 +58,7 @@ func (s *Sockets) isInPod(a netip.AddrPort) bool {
 	return a.Addr().IsLoopback() || slices.Contains(s.pod.Addresses, a.Addr().WithZone(""))
 }
 
-// Dependencies returns the servers outside the pod that the pod connects to. It includes those to which the pod has
+// Dependencies returns the peers outside the pod that it connects to. It includes those to which the pod has
 // closed a connection within the last minute (TIME_WAIT). Those with the most connections come first.
 func (s *Sockets) Dependencies() []netip.AddrPort {
 	return slices.SortedFunc(maps.Keys(s.connsByDependency), func(a, b netip.AddrPort) int {
@@ -66,7 +66,7 @@ func (s *Sockets) Dependencies() []netip.AddrPort {
 	})
 }
 
-// HasUnknownHolder reports whether a connection of the server belongs to none of the look's processes. The list of
+// HasUnknownHolder reports whether a connection of the application belongs to none of the look's processes. The list of
 // processes is then out of date.
 func (l Look) HasUnknownHolder() bool {
 	holders := l.holdersByInode()

@@ -7,7 +7,7 @@ import (
 )
 
 // maxHashedBody is how much of a body a Fingerprint covers. The first packets of a request carry that much, also if the
-// server reads nothing.
+// application reads nothing.
 const maxHashedBody = 4 << 10
 
 // hashKey is random for each process, so a hash can't be compared with that of a guessed request elsewhere.

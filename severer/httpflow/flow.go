@@ -2,9 +2,9 @@
 // its handshake, and keeps only the offsets at which messages end. A connection "has a proof" for as long as these
 // offsets are certain.
 //
-// The kernel's byte counters can't show where a request begins. A server may answer before it has read the request's
-// body. Its counters then look like those of a server that has finished the request, and the rest of the body can look
-// like a new request.
+// The kernel's byte counters can't show where a request begins. An application may answer before it has read the
+// request's body. Its counters then look like those of an application that has finished the request, and the rest of
+// the body can look like a new request.
 //
 // A connection loses its proof for good if a needed packet is missing, or a message is ambiguous.
 //
@@ -21,15 +21,17 @@ import (
 // maxPipelined limits the requests of one connection that wait for their answers.
 const maxPipelined = 16
 
-// HarmlessBytes is how much of a request a server may read without any effect. Go's servers read one byte ahead.
+// HarmlessBytes is how much of a request an application may read without any effect. Go's net/http reads one byte
+// ahead.
 const HarmlessBytes = 1
 
-// Boundary is the point of a connection after the last request and response whose ends are both known. If the server
-// has read exactly Read bytes and written exactly Written bytes, it owes no answer, and the next byte begins a request.
+// Boundary is the point of a connection after the last request and response whose ends are both known. If the
+// application has read exactly Read bytes and written exactly Written bytes, it owes no answer, and the next byte
+// begins a request.
 type Boundary struct {
 	Read, Written uint64
-	// ClientSeq and ServerSeq are the sequence numbers of each side's first byte after the boundary.
-	ClientSeq, ServerSeq uint32
+	// ClientSeq and AppSeq are the sequence numbers of each side's first byte after the boundary.
+	ClientSeq, AppSeq uint32
 	// Next is the oldest request without a final response. It is zero until the head of such a request has arrived.
 	Next Request
 	// Since is when the head of a request last arrived while no other request was unanswered. Before the first request,
@@ -48,7 +50,8 @@ type Boundary struct {
 	IsClientSending bool
 	// IsForwarded is that of the latest request, with or without a response.
 	IsForwarded bool
-	// HasLogin is true once the server has answered a login with NTLM or Negotiate. Another pod wouldn't know the client.
+	// HasLogin is true once the application has answered a login with NTLM or Negotiate. Another pod wouldn't know the
+	// client.
 	HasLogin bool
 	// Received counts the client's bytes, also beyond the boundary. ReceivedAt is when the last of them were seen.
 	Received   uint64
@@ -62,19 +65,20 @@ type flow struct {
 	unanswered []Request
 	last       Boundary
 	body       bodyHasher
-	// hasClientLeft is true after the client's FIN. The flow then has no proof, and only waits for the server's answer.
+	// hasClientLeft is true after the client's FIN. The flow then has no proof, and only waits for the application's
+	// answer.
 	hasClientLeft bool
 }
 
-func newFlow(clientSeq, serverSeq uint32, now time.Time) *flow {
-	f := &flow{in: stream{firstSeq: clientSeq}, out: stream{firstSeq: serverSeq}, last: Boundary{Since: now}}
+func newFlow(clientSeq, appSeq uint32, now time.Time) *flow {
+	f := &flow{in: stream{firstSeq: clientSeq}, out: stream{firstSeq: appSeq}, last: Boundary{Since: now}}
 	f.in.body = &f.body
 	return f
 }
 
 func (f *flow) boundary() Boundary {
 	b := f.last
-	b.ClientSeq, b.ServerSeq = f.in.firstSeq+uint32(b.Read), f.out.firstSeq+uint32(b.Written)
+	b.ClientSeq, b.AppSeq = f.in.firstSeq+uint32(b.Read), f.out.firstSeq+uint32(b.Written)
 	if len(f.unanswered) > 0 {
 		b.Next = f.unanswered[0]
 	}

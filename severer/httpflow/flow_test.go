@@ -37,7 +37,7 @@ func newWire(budget Budget) wire {
 	return w
 }
 
-// play sends each segment twice. The first character of a step says what happens: the client sends (>), the server
+// play sends each segment twice. The first character of a step says what happens: the client sends (>), the application
 // sends (<), or the client sends and the table misses that (?).
 func (w wire) play(segmentSize int, steps ...string) {
 	for _, step := range steps {
@@ -134,7 +134,7 @@ func TestAConnectionBeyondTheBudgetHasNoProof(t *testing.T) {
 	}
 }
 
-// FuzzRequestsEndWhereNetHTTPSaysSo compares the table with a server that reads all bytes.
+// FuzzRequestsEndWhereNetHTTPSaysSo compares the table with an application that reads all bytes.
 func FuzzRequestsEndWhereNetHTTPSaysSo(f *testing.F) {
 	f.Add(get+post+holdsGet+get+post+chunked+"1\r\nx\r\n0\r\nSum: 1\r\n\r\n"+get, uint8(5))
 	f.Fuzz(func(t *testing.T, data string, segmentSize uint8) {
@@ -150,7 +150,7 @@ func FuzzRequestsEndWhereNetHTTPSaysSo(f *testing.F) {
 				t.Fatal(err)
 			}
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
-				return // a server ends the connection here
+				return // an application ends the connection here
 			}
 			if want := len(data) - source.Len() - in.Buffered(); int(end) != want {
 				t.Fatalf("A request ends at %d, want %d", end, want)

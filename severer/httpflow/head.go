@@ -63,8 +63,8 @@ type Response struct {
 	BodyLength int64
 	// IsInterim is true if another response follows, as it does after 100 Continue.
 	IsInterim bool
-	// NeedsConnection is true if the client must go on with the same connection: the server switches protocols, or asks
-	// for the next step of a login.
+	// NeedsConnection is true if the client must go on with the same connection: the application switches protocols, or
+	// asks for the next step of a login.
 	NeedsConnection bool
 	status          int
 }

@@ -34,7 +34,7 @@ type stream struct {
 	// ends has the offsets at which messages end. flow.add removes each one when the matching message in the other
 	// direction has ended too.
 	ends []uint64
-	// body gets the bodies. It is nil for the server's stream.
+	// body gets the bodies. It is nil for the application's stream.
 	body *bodyHasher
 }
 

@@ -27,8 +27,8 @@ func (s Suspects) Include(request Fingerprint, isForLastPod bool) bool {
 	return s[request] || isForLastPod && s[Fingerprint{route: request.route}]
 }
 
-// Suspects returns the present suspects. The packets don't show what the server has read, so bytesRead must return that
-// for each connection, or zero if the server doesn't have it.
+// Suspects returns the present suspects. The packets don't show what the application has read, so bytesRead must return
+// that for each connection, or zero if the application doesn't have it.
 func (t *Table) Suspects(bytesRead func(Key) uint64) Suspects {
 	suspects := Suspects{}
 	add := func(r sighting) {
@@ -86,7 +86,7 @@ func (h *history) isHarmless(r sighting) bool {
 func (h *history) noteAnswer(r Request, status int, arrivedAt, now time.Time) {
 	switch {
 	case r.Kind != ForService:
-	// A proxy in the pod sends these in place of a server that hasn't answered.
+	// A proxy in the pod sends these in place of an application that hasn't answered.
 	case status == http.StatusBadGateway, status == http.StatusServiceUnavailable, status == http.StatusGatewayTimeout:
 		h.noteAbandoned(r, arrivedAt, now)
 	default:

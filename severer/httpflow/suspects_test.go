@@ -124,7 +124,7 @@ func TestASuspectIsReadAndNotAnswered(t *testing.T) {
 		false: {
 			"it is unread":                      func(p *testPod) { p.receives(r) },
 			"its client has left it unread":     func(p *testPod) { p.receives(r).clientSends(FlagFIN) },
-			"the server has read one byte":      func(p *testPod) { p.read[p.receives(r).key] = 1 },
+			"the application has read one byte": func(p *testPod) { p.read[p.receives(r).key] = 1 },
 			"another body runs":                 func(p *testPod) { p.reads(postOf("/import", "b")) },
 			"it was answered late":              func(p *testPod) { p.reads(r).clientSends(FlagFIN).after(time.Minute).answers(200) },
 			"the pod works again":               func(p *testPod) { p.reads(r).clientSends(FlagRST).reads(get).answers(200) },

@@ -35,7 +35,7 @@ func (t *Table) Add(s Segment, now time.Time) {
 	case s.Flags&FlagRST != 0, len(s.Data) > 0 && !t.addData(f, s, now), s.IsOutgoing && s.Flags&FlagFIN != 0:
 		t.abandon(s.Key, now)
 	case s.Flags&FlagFIN != 0, f.hasClientLeft:
-		// A hung server keeps its socket, which shows whether it has read the request.
+		// A hung application keeps its socket, which shows whether it has read the request.
 		f.hasClientLeft = true
 		if len(f.unanswered) == 0 {
 			t.Forget(s.Key)
@@ -61,7 +61,7 @@ func (t *Table) abandon(k Key, now time.Time) {
 	t.Forget(k)
 }
 
-// begin starts a flow at the server's SYN-ACK, which has the first sequence numbers of both sides.
+// begin starts a flow at the application's SYN-ACK, which has the first sequence numbers of both sides.
 func (t *Table) begin(s Segment, now time.Time) {
 	t.abandon(s.Key, now)
 	if *t.budget >= flowSize {

@@ -1,5 +1,5 @@
 // Package hungprocess finds the connections that wait for one hung process of a pod, while other processes of
-// the pod work. Servers such as Node.js, nginx and gunicorn divide their connections among worker processes,
+// the pod work. Applications such as Node.js, nginx and gunicorn divide their connections among worker processes,
 // so a health check still passes if one of them hangs.
 //
 // The package finds out which process holds each connection, and policy.Process decides whether that process

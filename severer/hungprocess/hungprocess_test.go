@@ -20,9 +20,9 @@ const (
 )
 
 var (
-	serverAddress = netip.MustParseAddrPort("10.0.0.1:80")
-	agentAddress  = netip.MustParseAddr("10.0.0.99")
-	testPod       = podconns.Pod{Port: 80, OtherPorts: []uint16{otherPort}, Observers: map[netip.Addr]bool{agentAddress: true}}
+	podAddress   = netip.MustParseAddrPort("10.0.0.1:80")
+	agentAddress = netip.MustParseAddr("10.0.0.99")
+	testPod      = podconns.Pod{Port: 80, OtherPorts: []uint16{otherPort}, Observers: map[netip.Addr]bool{agentAddress: true}}
 )
 
 // fakePod has a primary process and two workers. The test describes the connections of testedWorker.
@@ -46,7 +46,7 @@ func newFakePod() *fakePod {
 func (p *fakePod) listen(holders ...int) { p.add(sockets.Socket{State: sockets.Listen}, holders...) }
 
 func (p *fakePod) add(s sockets.Socket, holders ...int) *sockets.Socket {
-	s.Local, s.Cookie = serverAddress, uint64(len(p.sockets)+1)
+	s.Local, s.Cookie = podAddress, uint64(len(p.sockets)+1)
 	for _, id := range holders {
 		s.Inode = uint32(s.Cookie)
 		p.processes[id].SocketInodes = append(p.processes[id].SocketInodes, s.Inode)
@@ -55,13 +55,13 @@ func (p *fakePod) add(s sockets.Socket, holders ...int) *sockets.Socket {
 	return &s
 }
 
-// idle adds a connection on which the server has answered a request a minute ago.
+// idle adds a connection on which the application has answered a request a minute ago.
 func (p *fakePod) idle(holders ...int) *sockets.Socket {
 	info := &sockets.TCPInfo{BytesReceived: 100, BytesAcked: 100, TimeSinceLastSend: time.Minute, TimeSinceLastReceive: time.Minute}
 	return p.add(sockets.Socket{State: sockets.Established, TCPInfo: info}, holders...)
 }
 
-// unanswered adds a connection with a request that the server has just read.
+// unanswered adds a connection with a request that the application has just read.
 func (p *fakePod) unanswered(holders ...int) *sockets.Socket {
 	s := p.idle(holders...)
 	s.TCPInfo.BytesReceived, s.TCPInfo.TimeSinceLastReceive = 200, 0
@@ -330,7 +330,7 @@ func TestAPortOfASeparateProgramIsFound(t *testing.T) {
 	for holder, want := range map[int][]uint16{testedWorker: {}, 4: {otherPort}} {
 		p := newFakePod()
 		p.processes[4] = &Process{ID: 4}
-		p.add(sockets.Socket{State: sockets.Listen}, holder).Local = netip.AddrPortFrom(serverAddress.Addr(), otherPort)
+		p.add(sockets.Socket{State: sockets.Listen}, holder).Local = netip.AddrPortFrom(podAddress.Addr(), otherPort)
 		if got, err := PortsOfOtherProcesses(t.Context(), fakeNamespace{p}, p, testPod); err != nil || !slices.Equal(got, want) {
 			t.Errorf("if process %d listens, got %v and the error %v, want %v", holder, got, err, want)
 		}

@@ -8,7 +8,7 @@ import (
 // stopCheckTTL is how long a StopCheck reuses its list of a pod's open files.
 const stopCheckTTL = 2 * time.Second
 
-// StopCheck finds out whether a signal has stopped a server. The zero value is ready to use.
+// StopCheck finds out whether a signal has stopped an application. The zero value is ready to use.
 type StopCheck struct {
 	isStopped bool
 	listedAt  time.Time

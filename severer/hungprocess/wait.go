@@ -29,7 +29,7 @@ const (
 	otherWait
 )
 
-// isForNetwork reports whether the thread waits for network events, as an idle server does.
+// isForNetwork reports whether the thread waits for network events, as an idle application does.
 func (k waitKind) isForNetwork() bool { return k == epollWait || k == pollWait || k == workWait }
 
 // isSocketCall reports whether the thread may be blocked on a single connection. poll counts, because blocking database

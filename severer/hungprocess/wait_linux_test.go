@@ -30,8 +30,8 @@ var workerWaits = map[string]func(){
 	"loop":         func() {},
 	"read from TCP": func() {
 		client, _ := unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0)
-		server, _ := unix.Getsockname(listenOnLoopback())
-		_ = unix.Connect(client, server)
+		listener, _ := unix.Getsockname(listenOnLoopback())
+		_ = unix.Connect(client, listener)
 		_, _ = unix.Read(client, make([]byte, 1))
 	},
 	"read from a Unix socket": func() {

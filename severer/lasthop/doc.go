@@ -1,10 +1,10 @@
-// Package lasthop connects to a pod's server from inside the pod's network namespace, and from the address of a client
-// that is elsewhere. So the server sees the client's address, and no packet leaves the pod.
+// Package lasthop connects to an application from inside its pod's network namespace, and from the address of a client
+// that is elsewhere. So the application sees the client's address, and no packet leaves the pod.
 //
-// A transparent socket can have any address, but the server's answers would still travel to the real client. So each
-// connection gets one routing rule, which matches only its own answers:
+// A transparent socket can have any address, but the application's answers would still travel to the real client. So
+// each connection gets one routing rule, which matches only its own answers:
 //
-//	to CLIENT ipproto tcp sport SERVER_PORT dport OWN_PORT lookup 7265
+//	to CLIENT ipproto tcp sport APP_PORT dport OWN_PORT lookup 7265
 //
 // That table has one route, which delivers everything locally.
 //

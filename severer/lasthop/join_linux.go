@@ -24,14 +24,14 @@ const (
 
 // Join copies bytes, FINs and resets between a client's connection and that of a Path, and closes both in the end. Both
 // get a reset when ctx ends. observe sees all bytes before they are passed on, from one goroutine for each direction.
-func Join(ctx context.Context, client, server *net.TCPConn, observe func(data []byte, isFromServer bool)) {
+func Join(ctx context.Context, client, app *net.TCPConn, observe func(data []byte, isFromApp bool)) {
 	ctx, abort := context.WithCancel(ctx)
 	defer abort()
 	_ = client.SetLinger(0) // it fails only if the connection is closed
-	from, to := &side{TCPConn: client}, &side{TCPConn: server}
+	from, to := &side{TCPConn: client}, &side{TCPConn: app}
 	var copies sync.WaitGroup
 	copies.Go(func() {
-		// After a failed write, the server's answer may still wait to be read.
+		// After a failed write, the application's answer may still wait to be read.
 		if from.passTo(to, func(data []byte) { observe(data, false) }) != nil {
 			abort()
 		}
@@ -53,7 +53,7 @@ func Join(ctx context.Context, client, server *net.TCPConn, observe func(data []
 	for timing.Sleep(ctx, resetCheckInterval) == nil && !from.hasError() {
 		continue
 	}
-	_, _ = client.Close(), server.Close() // the copies end with them
+	_, _ = client.Close(), app.Close() // the copies end with them
 }
 
 // side is one of the two connections of Join.

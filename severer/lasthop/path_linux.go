@@ -14,15 +14,16 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/takeover"
 )
 
-// retryInterval is how often Connect tries again while the server's accept queue is full. The kernel would wait a second
-// at first, and then ever longer.
+// retryInterval is how often Connect tries again while the application's accept queue is full. The kernel would wait a
+// second at first, and then ever longer.
 const retryInterval = 200 * time.Millisecond
 
-// Path leads from a client's address to a server, for one connection at a time. Only From may be called concurrently.
+// Path leads from a client's address to an application, for one connection at a time. Only From may be called
+// concurrently.
 type Path struct {
 	router    *Router
 	client    netip.Addr
-	server    netip.AddrPort
+	app       netip.AddrPort
 	newSocket func() (int, error)
 	// port is 0 while the path has no rule. It changes only under the router's lock.
 	port uint16
@@ -30,12 +31,12 @@ type Path struct {
 
 // NewPath returns a Path, which the caller must release. Both addresses must have the same IP version. newSocket returns a
 // non-blocking TCP socket of that version in the pod's namespace.
-func (r *Router) NewPath(client netip.Addr, server netip.AddrPort, newSocket func() (int, error)) *Path {
-	return &Path{router: r, client: client, server: server, newSocket: newSocket}
+func (r *Router) NewPath(client netip.Addr, app netip.AddrPort, newSocket func() (int, error)) *Path {
+	return &Path{router: r, client: client, app: app, newSocket: newSocket}
 }
 
-// Connect connects to the server. It waits for room in the accept queue until ctx ends. Closing the connection resets it,
-// and so does the end of this process. Another call uses the same port if it can.
+// Connect connects to the application. It waits for room in the accept queue until ctx ends. Closing the connection
+// resets it, and so does the end of this process. Another call uses the same port if it can.
 func (p *Path) Connect(ctx context.Context) (*net.TCPConn, error) {
 	for conflicts := 0; conflicts < MaxPort; {
 		if p.port == 0 {
@@ -57,7 +58,7 @@ func (p *Path) Connect(ctx context.Context) (*net.TCPConn, error) {
 	return nil, errNoPort
 }
 
-// From returns the address and the port that the server sees.
+// From returns the address and the port that the application sees.
 func (p *Path) From() netip.AddrPort {
 	p.router.mu.Lock()
 	defer p.router.mu.Unlock()
@@ -88,8 +89,8 @@ func (p *Path) dial(ctx context.Context) (*net.TCPConn, error) {
 		controlErr := c.Control(func(fd uintptr) { err = unix.Dup3(inPod, int(fd), unix.O_CLOEXEC) })
 		return errors.Join(controlErr, err)
 	}}
-	conn, err := d.DialTCP(ctx, "tcp", netip.AddrPortFrom(p.client, p.port), p.server)
-	// On a busy node, the time can run out although the handshake is complete. The server would see a reset.
+	conn, err := d.DialTCP(ctx, "tcp", netip.AddrPortFrom(p.client, p.port), p.app)
+	// On a busy node, the time can run out although the handshake is complete. The application would see a reset.
 	if os.IsTimeout(err) && ctx.Err() == nil && isConnected(inPod) {
 		return takeover.NewConn(inPod)
 	}

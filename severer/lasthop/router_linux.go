@@ -22,7 +22,8 @@ const (
 	table, priority = 7265, 1
 	// loopbackInterface is the index of lo in every network namespace.
 	loopbackInterface = 1
-	// ruleGrace is how long a rule outlasts its connection. The server's socket may send until the reset has reached it.
+	// ruleGrace is how long a rule outlasts its connection. The application's socket may send until the reset has reached
+	// it.
 	ruleGrace = 50 * time.Millisecond
 )
 
@@ -49,22 +50,22 @@ type Router struct {
 }
 
 // ends are the addresses of a connection.
-type ends struct{ client, server netip.AddrPort }
+type ends struct{ client, app netip.AddrPort }
 
 // NewRouter returns the Router of a network namespace. The file must stay open until Close has returned.
 func NewRouter(namespace *os.File) *Router {
 	return &Router{namespace: namespace, families: map[int]bool{}, paths: map[ends]*Path{}}
 }
 
-// Prepare returns an error if the kernel can't route the answers from a server's address.
-func (r *Router) Prepare(server netip.Addr) error {
+// Prepare returns an error if the kernel can't route the answers from an application's address.
+func (r *Router) Prepare(app netip.Addr) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.prepare(server)
+	return r.prepare(app)
 }
 
-func (r *Router) prepare(server netip.Addr) (err error) {
-	family := familyOf(server)
+func (r *Router) prepare(app netip.Addr) (err error) {
+	family := familyOf(app)
 	switch {
 	case r.isClosed:
 		return errClosed
@@ -76,7 +77,7 @@ func (r *Router) prepare(server netip.Addr) (err error) {
 		}
 	}
 	// Try a rule first. A kernel without rules has only one table, where the route would catch all of the pod's packets.
-	own := netip.AddrPortFrom(server, 1)
+	own := netip.AddrPortFrom(app, 1)
 	trial := ruleFor(ends{own, own})
 	if err := errors.Join(r.addRule(trial), r.handle.RuleDel(trial)); err != nil {
 		return fmt.Errorf("the kernel needs CONFIG_IP_MULTIPLE_TABLES and CONFIG_IPV6_MULTIPLE_TABLES: %w", err)
@@ -88,14 +89,14 @@ func (r *Router) prepare(server netip.Addr) (err error) {
 	return nil
 }
 
-// Find returns the Path of a server's connection, or nil if that comes from a real client.
-func (r *Router) Find(server, client netip.AddrPort) *Path {
+// Find returns the Path of an application's connection, or nil if that comes from a real client.
+func (r *Router) Find(app, client netip.AddrPort) *Path {
 	if client.Port() > MaxPort {
 		return nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.paths[ends{client, server}]
+	return r.paths[ends{client, app}]
 }
 
 // Close waits until all Paths are released, and then removes the table.
@@ -116,13 +117,13 @@ func (r *Router) Close() {
 func (r *Router) reserve(p *Path) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.prepare(p.server.Addr()); err != nil {
+	if err := r.prepare(p.app.Addr()); err != nil {
 		return err
 	}
 	for range MaxPort {
 		r.lastPort = r.lastPort%MaxPort + 1
-		e := ends{netip.AddrPortFrom(p.client, r.lastPort), p.server}
-		if r.paths[e] != nil || r.lastPort == p.server.Port() {
+		e := ends{netip.AddrPortFrom(p.client, r.lastPort), p.app}
+		if r.paths[e] != nil || r.lastPort == p.app.Port() {
 			continue
 		}
 		if err := r.addRule(ruleFor(e)); err != nil {
@@ -142,7 +143,7 @@ func (r *Router) release(p *Path) {
 	if p.port == 0 {
 		return
 	}
-	e := ends{netip.AddrPortFrom(p.client, p.port), p.server}
+	e := ends{netip.AddrPortFrom(p.client, p.port), p.app}
 	p.port = 0
 	time.AfterFunc(ruleGrace, func() {
 		defer r.rules.Done()
@@ -195,9 +196,9 @@ func newRule(family int) *netlink.Rule {
 }
 
 func ruleFor(e ends) *netlink.Rule {
-	rule := newRule(familyOf(e.server.Addr()))
+	rule := newRule(familyOf(e.app.Addr()))
 	rule.Dst = netlink.NewIPNet(e.client.Addr().AsSlice())
-	rule.Sport, rule.Dport = netlink.NewRulePortRange(e.server.Port(), e.server.Port()), netlink.NewRulePortRange(e.client.Port(), e.client.Port())
+	rule.Sport, rule.Dport = netlink.NewRulePortRange(e.app.Port(), e.app.Port()), netlink.NewRulePortRange(e.client.Port(), e.client.Port())
 	return rule
 }
 

@@ -11,23 +11,23 @@ import (
 func TestOnlyWorkForClientsCounts(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		step   func(s *testServer, c *testConn)
+		step   func(s *testApp, c *testConn)
 		isWork bool
 	}{
-		{"nothing", func(*testServer, *testConn) {}, false},
-		{"a runtime reads requests at once", func(s *testServer, _ *testConn) { s.connect().send().read() }, false},
-		{"a probe gets answers", func(_ *testServer, c *testConn) { c.send().read().answer().IsProbe = true }, false},
-		{"the kubelet gets answers", func(s *testServer, _ *testConn) { s.connect().send().read().answer().IsFromNode = true }, false},
-		{"gRPC pings after each request", func(_ *testServer, c *testConn) { c.send().write(30).send().read() }, false},
-		{"new connections have their TLS handshake", func(s *testServer, _ *testConn) { s.connect().send().write(3000).send().send().read() }, false},
-		{"no data gets out", func(_ *testServer, c *testConn) { c.answer().IsRetransmitting = true }, false},
-		{"a stream gets events", func(_ *testServer, c *testConn) { c.write(5) }, true},
-		{"a client gets answers", func(_ *testServer, c *testConn) { c.send().read().answer() }, true},
-		{"a client gets short answers", func(_ *testServer, c *testConn) { c.send().read().write(5) }, true},
-		{"an upload goes on", func(_ *testServer, c *testConn) { c.send().read().SegmentsIn += 100 }, true},
-		{"clients come and go between two scans", func(s *testServer, _ *testConn) { s.AnsweredAt = s.now }, true},
+		{"nothing", func(*testApp, *testConn) {}, false},
+		{"a runtime reads requests at once", func(s *testApp, _ *testConn) { s.connect().send().read() }, false},
+		{"a probe gets answers", func(_ *testApp, c *testConn) { c.send().read().answer().IsProbe = true }, false},
+		{"the kubelet gets answers", func(s *testApp, _ *testConn) { s.connect().send().read().answer().IsFromNode = true }, false},
+		{"gRPC pings after each request", func(_ *testApp, c *testConn) { c.send().write(30).send().read() }, false},
+		{"new connections have their TLS handshake", func(s *testApp, _ *testConn) { s.connect().send().write(3000).send().send().read() }, false},
+		{"no data gets out", func(_ *testApp, c *testConn) { c.answer().IsRetransmitting = true }, false},
+		{"a stream gets events", func(_ *testApp, c *testConn) { c.write(5) }, true},
+		{"a client gets answers", func(_ *testApp, c *testConn) { c.send().read().answer() }, true},
+		{"a client gets short answers", func(_ *testApp, c *testConn) { c.send().read().write(5) }, true},
+		{"an upload goes on", func(_ *testApp, c *testConn) { c.send().read().SegmentsIn += 100 }, true},
+		{"clients come and go between two scans", func(s *testApp, _ *testConn) { s.AnsweredAt = s.now }, true},
 	} {
-		s := newTestServer(1 + policy.MinUnanswered)
+		s := newTestApp(1 + policy.MinUnanswered)
 		s.takeRequests(s.conns[1:]...)
 		s.run(10*time.Second, func() { c.step(s, s.conns[0]) })
 		if s.works() != c.isWork {
@@ -45,7 +45,7 @@ func TestClientsThatExpectNothingDoNotWait(t *testing.T) {
 		"a probe":            func(c *testConn) { c.send().IsProbe = true },
 		"a client that left": func(c *testConn) { c.send().HasCallerLeft = true },
 	} {
-		s := newTestServer(2)
+		s := newTestApp(2)
 		use(s.conns[0])
 		use(s.conns[1])
 		if s.run(10*time.Second, nil); s.waits.Unread > 0 || s.waits.IsNotReading {
@@ -55,7 +55,7 @@ func TestClientsThatExpectNothingDoNotWait(t *testing.T) {
 }
 
 func TestAQueueThatMovesIsABacklog(t *testing.T) {
-	s := newTestServer(0)
+	s := newTestApp(0)
 	for range 5 {
 		s.connect().enqueue().send()
 	}
@@ -73,7 +73,7 @@ func TestAQueueThatMovesIsABacklog(t *testing.T) {
 }
 
 func TestAMeterOfManyConnectionsIsBoundedAndSeesAllWork(t *testing.T) {
-	s := newTestServer(3 * maxTrackedConns)
+	s := newTestApp(3 * maxTrackedConns)
 	last := s.conns[len(s.conns)-1]
 	if s.run(5*time.Second, func() { last.write(5) }); len(s.meter.conns) > 2*maxTrackedConns || !s.works() {
 		t.Errorf("the Meter has %d connections, and says %+v", len(s.meter.conns), s.waits)
@@ -81,7 +81,7 @@ func TestAMeterOfManyConnectionsIsBoundedAndSeesAllWork(t *testing.T) {
 }
 
 func TestAMeterIsBoundedIfAScanListsNewConnectionsFirst(t *testing.T) {
-	s := newTestServer(0)
+	s := newTestApp(0)
 	for range 2 {
 		for range 2*maxTrackedConns - 1 {
 			s.connect().send()
@@ -95,7 +95,7 @@ func TestAMeterIsBoundedIfAScanListsNewConnectionsFirst(t *testing.T) {
 }
 
 func BenchmarkScanOf1000Connections(b *testing.B) {
-	s := newTestServer(1000)
+	s := newTestApp(1000)
 	b.ReportAllocs()
 	for b.Loop() {
 		s.run(scanInterval, nil)
@@ -114,13 +114,13 @@ func TestAQueueThatTheSevererEmptiesIsNoWork(t *testing.T) {
 			m.End(port)
 		}
 		if m.Stall().ShowsWork(quickLimits) == bySeverer {
-			t.Errorf("The severer has emptied the queue: %t. The server works: %t", bySeverer, bySeverer)
+			t.Errorf("The severer has emptied the queue: %t. The application works: %t", bySeverer, bySeverer)
 		}
 	}
 }
 
-func TestAServerThatDoesNotReadStaysSoWithoutItsConnections(t *testing.T) {
-	s := newTestServer(2)
+func TestAnApplicationThatDoesNotReadStaysSoWithoutItsConnections(t *testing.T) {
+	s := newTestApp(2)
 	s.conns[0].send()
 	s.conns[1].send()
 	if s.run(3*time.Second, nil); !s.waits.IsNotReading || s.waits.IsRemembered || s.waits.Unread != 2 || s.waits.Longest != 3*time.Second {
@@ -152,8 +152,8 @@ func TestARequestIsBegunUntilItsAnswer(t *testing.T) {
 	}
 }
 
-func TestASuspensionByTheSevererDoesNotWakeAStoppedServer(t *testing.T) {
-	s := newTestServer(1)
+func TestASuspensionByTheSevererDoesNotWakeAStoppedApplication(t *testing.T) {
+	s := newTestApp(1)
 	s.conns[0].send()
 	s.IsStopped = true
 	s.run(3*time.Second, nil)

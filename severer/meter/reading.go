@@ -8,51 +8,51 @@ import (
 )
 
 const (
-	// If a server still does other I/O more than deliberateUnreadTime after some data has arrived, the Meter assumes
+	// If an application still does other I/O more than deliberateUnreadTime after some data has arrived, the Meter assumes
 	// that it leaves this data unread on purpose.
 	deliberateUnreadTime = time.Second
 	// minUploadSize is the number of unread bytes from which they are more likely an upload than a request. A healthy
-	// server may leave an upload unread to slow it down.
+	// application may leave an upload unread to slow it down.
 	minUploadSize = 16 << 10
 )
 
-// readState says whether a server takes its input. The states change like this:
+// readState says whether an application takes its input. The states change like this:
 //
-//   - reads becomes blocked when input has been ignored for PromptTime, or a signal has stopped the server.
+//   - reads becomes blocked when input has been ignored for PromptTime, or a signal has stopped the application.
 //   - blocked becomes provenNotReading in Meter.Waits, if provesNotReading is true.
 //   - provenNotReading becomes blocked again after policy.StallMemory without any waiting input or client.
-//   - Both become reads as soon as the server does I/O again.
+//   - Both become reads as soon as the application does I/O again.
 type readState uint8
 
 const (
 	reads readState = iota
-	// blocked means that the server has left input unread, and has done nothing since.
+	// blocked means that the application has left input unread, and has done nothing since.
 	blocked
 	// provenNotReading means that enough of the unread input came from clients, and has waited for Reading.Timeout.
 	provenNotReading
 )
 
-// reader follows the readState. The state outlasts the connections that showed it, because a hung server without
+// reader follows the readState. The state outlasts the connections that showed it, because a hung application without
 // connections looks like an idle one.
 //
 // None of its times ever moves back.
 type reader struct {
 	state readState
-	// lastIOAt is when the server last accepted, read or sent anything. Unlike watch.servedAt, it also counts probes
+	// lastIOAt is when the application last accepted, read or sent anything. Unlike watch.servedAt, it also counts probes
 	// and prompt reads. Go's runtime, for example, still reads while all handlers hang.
 	lastIOAt time.Time
-	// lastRequestAt is when the newest request arrived that the server has read completely. It is never later than
+	// lastRequestAt is when the newest request arrived that the application has read completely. It is never later than
 	// lastIOAt.
 	lastRequestAt time.Time
-	// waitSeenAt is when a scan last showed that input or a client waits for the blocked server. While the state isn't
+	// waitSeenAt is when a scan last showed that input or a client waits for the blocked application. While the state isn't
 	// reads, waitSeenAt is later than lastIOAt.
 	waitSeenAt time.Time
 }
 
 func (r *reader) isBlocked() bool { return r.state != reads }
 
-// noteIO notes I/O of the server. I/O from before waitSeenAt doesn't unblock the server, because each scan reports the
-// same old timestamps again.
+// noteIO notes I/O of the application. I/O from before waitSeenAt doesn't unblock the application, because each scan
+// reports the same old timestamps again.
 func (r *reader) noteIO(at time.Time) {
 	r.lastIOAt = timing.Latest(r.lastIOAt, at)
 	if !r.lastIOAt.Before(r.waitSeenAt) {
@@ -61,7 +61,7 @@ func (r *reader) noteIO(at time.Time) {
 }
 
 // noteTimestamps notes the I/O that the kernel's timestamps of a connection show. The kernel doesn't record when a
-// process reads. So if the server has read everything, the arrival of the data stands in for the time of the read.
+// process reads. So if the application has read everything, the arrival of the data stands in for the time of the read.
 func (r *reader) noteTimestamps(t trackedConn, now time.Time) {
 	if t.Written > 0 && !t.IsRetransmitting {
 		r.noteIO(now.Add(-t.SinceSend))
@@ -72,8 +72,9 @@ func (r *reader) noteTimestamps(t trackedConn, now time.Time) {
 	}
 }
 
-// follow updates the state at the end of a scan. ignoresInput is true if the server is stopped, or has ignored input
-// for PromptTime. A waiting client doesn't make a server blocked, but renews waitSeenAt for a blocked server.
+// follow updates the state at the end of a scan. ignoresInput is true if the application is stopped, or has ignored
+// input for PromptTime. A waiting client doesn't make an application blocked, but renews waitSeenAt for a blocked
+// application.
 func (r *reader) follow(now time.Time, ignoresInput, hasWaitingClient bool) {
 	switch {
 	case ignoresInput && now.After(r.lastIOAt):
@@ -85,20 +86,20 @@ func (r *reader) follow(now time.Time, ignoresInput, hasWaitingClient bool) {
 	}
 }
 
-// Reading says when unread requests prove that a server doesn't read.
+// Reading says when unread requests prove that an application doesn't read.
 type Reading struct {
-	// Timeout is how long the server must have ignored the requests.
+	// Timeout is how long the application must have ignored the requests.
 	Timeout time.Duration
-	// HasProcessPerConn is true for a server such as PostgreSQL. Its client may send more while a query runs, so unread
-	// data on an accepted connection is no evidence.
+	// HasProcessPerConn is true for an application such as PostgreSQL. Its client may send more while a query runs, so
+	// unread data on an accepted connection is no evidence.
 	HasProcessPerConn bool
-	// IsSuspect is true if the controller already doubts the server.
+	// IsSuspect is true if the controller already doubts the application.
 	IsSuspect bool
 }
 
-// provesNotReading reports whether enough requests of clients have been ignored for long enough. A running server must
-// have ignored policy.MinUnreadRequests. For a stopped server one is enough, and none is needed if the controller
-// already doubts it.
+// provesNotReading reports whether enough requests of clients have been ignored for long enough. A running application
+// must have ignored policy.MinUnreadRequests. For a stopped application one is enough, and none is needed if the
+// controller already doubts it.
 func (m *Meter) provesNotReading(r Reading) bool {
 	if m.port.IsStopped && r.IsSuspect {
 		return true
@@ -108,10 +109,10 @@ func (m *Meter) provesNotReading(r Reading) bool {
 		switch {
 		case m.ignoredFor(c) < r.Timeout || !c.isClient() && !c.IsFromProxy:
 		case c.IsQueued || m.port.IsStopped:
-			// All input of a stopped server counts, also on accepted connections.
+			// All input of a stopped application counts, also on accepted connections.
 			queued++
 		case c.Unread < minUploadSize && !c.HasCallerLeft && !r.HasProcessPerConn && (c.state == Unread || c.isCallerSendOnly()):
-			// A running server may have a reason not to read an accepted connection, so fewer of these count.
+			// A running application may have a reason not to read an accepted connection, so fewer of these count.
 			accepted++
 		}
 	}
@@ -124,7 +125,7 @@ func (m *Meter) provesNotReading(r Reading) bool {
 	return queued+accepted >= policy.MinUnreadRequests && !m.mayBeStarting()
 }
 
-// hasIgnoredInput reports whether a request or a probe has waited for PromptTime while the server did no I/O.
+// hasIgnoredInput reports whether a request or a probe has waited for PromptTime while the application did no I/O.
 func (m *Meter) hasIgnoredInput() bool {
 	for _, c := range m.conns {
 		if m.ignoredFor(c) >= PromptTime {
@@ -135,8 +136,8 @@ func (m *Meter) hasIgnoredInput() bool {
 	return min(m.queuedFor(), m.now.Sub(m.reader.lastIOAt)) >= PromptTime
 }
 
-// ignoredFor returns how long a connection has had input while the server did no I/O on any connection. It returns 0
-// for input that waits for a sidecar, and for input that the server leaves unread on purpose.
+// ignoredFor returns how long a connection has had input while the application did no I/O on any connection. It returns
+// 0 for input that waits for a sidecar, and for input that the application leaves unread on purpose.
 func (m *Meter) ignoredFor(c trackedConn) time.Duration {
 	if !c.HasInput() || c.EndsAtProxy || !c.IsQueued && m.reader.lastIOAt.Sub(c.arrivedAt) > deliberateUnreadTime {
 		return 0
@@ -144,7 +145,7 @@ func (m *Meter) ignoredFor(c trackedConn) time.Duration {
 	return m.now.Sub(timing.Latest(c.arrivedAt, m.reader.lastIOAt))
 }
 
-// hasWaitingClient reports whether a client waits with a request that has arrived since the server's last work. A
+// hasWaitingClient reports whether a client waits with a request that has arrived since the application's last work. A
 // request that is older than policy.MaxWait doesn't count.
 func (m *Meter) hasWaitingClient() bool {
 	for _, c := range m.conns {

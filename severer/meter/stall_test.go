@@ -9,9 +9,9 @@ import (
 
 const tooEarly, begun, closed, served = policy.TooEarly, policy.Begun, policy.Close, policy.Served
 
-func TestABlockedServerKeepsTheRequestsThatItHasBegun(t *testing.T) {
+func TestABlockedApplicationKeepsTheRequestsThatItHasBegun(t *testing.T) {
 	for isStopped, deadline := range map[bool]time.Duration{true: quickDeadline, false: policy.DefaultDeadline} {
-		s := newTestServer(4) // two running requests, an unread one, and an idle connection
+		s := newTestApp(4) // two running requests, an unread one, and an idle connection
 		s.takeRequests(s.conns[:2]...)
 		s.conns[2].send()
 		s.IsStopped, s.limits.Deadline = isStopped, deadline
@@ -27,8 +27,8 @@ func TestABlockedServerKeepsTheRequestsThatItHasBegun(t *testing.T) {
 	}
 }
 
-func TestAServerThatReadsOnKeepsAllRequests(t *testing.T) {
-	s := newTestServer(4)
+func TestAnApplicationThatReadsOnKeepsAllRequests(t *testing.T) {
+	s := newTestApp(4)
 	s.takeRequests(s.conns[0])
 	s.conns[3].answer()
 	s.run(scanInterval, nil)
@@ -41,11 +41,11 @@ func TestAServerThatReadsOnKeepsAllRequests(t *testing.T) {
 }
 
 func TestBesideStreamsEachRequestGetsAMinute(t *testing.T) {
-	s := newTestServer(3 + policy.MinUnanswered)
+	s := newTestApp(3 + policy.MinUnanswered)
 	stream, late := s.conns[0], s.conns[2] // the connection between them stays idle
 	sendEvent := func() { stream.write(5) }
 	s.silentSince = s.now
-	stream.send() // the server never reads this ping
+	stream.send() // the application never reads this ping
 	for _, c := range s.conns[3:] {
 		c.send().read()
 		s.run(scanInterval, sendEvent)
@@ -58,14 +58,14 @@ func TestBesideStreamsEachRequestGetsAMinute(t *testing.T) {
 }
 
 func TestAFewLongRequestsBesideStreamsStay(t *testing.T) {
-	s := newTestServer(policy.MinUnanswered)
+	s := newTestApp(policy.MinUnanswered)
 	s.takeRequests(s.conns[1:]...)
 	s.run(2*policy.DefaultRunningLimit, func() { s.conns[0].write(5) })
 	wantFates(t, "after two minutes", s.conns, served, served, served, served)
 }
 
 func TestAStallThatStopsTheStreamsClosesThemFirst(t *testing.T) {
-	s := newTestServer(5)
+	s := newTestApp(5)
 	s.takeRequests(s.conns[1:3]...)
 	s.run(20*time.Second, func() { s.conns[0].write(5) })
 	s.takeRequests(s.conns[3:]...)
@@ -74,7 +74,7 @@ func TestAStallThatStopsTheStreamsClosesThemFirst(t *testing.T) {
 }
 
 func TestAnswersOnConnectionsThatNoScanShowsAreWork(t *testing.T) {
-	s := newTestServer(1)
+	s := newTestApp(1)
 	s.takeRequests(s.conns...)
 	s.run(2*policy.DefaultRunningLimit, func() { s.AnsweredAt = s.now })
 	wantFates(t, "while it answers others", s.conns, served)
@@ -84,25 +84,25 @@ func TestAnswersOnConnectionsThatNoScanShowsAreWork(t *testing.T) {
 	wantFates(t, "after a minute", s.conns, closed)
 }
 
-func TestTheErrorsOfAProxyAreNoWorkOfItsBlockedServer(t *testing.T) {
-	s := newTestServer(2)
+func TestTheErrorsOfAProxyAreNoWorkOfItsBlockedApplication(t *testing.T) {
+	s := newTestApp(2)
 	client, inner := s.conns[0], s.conns[1]
 	s.HasProxy, client.EndsAtProxy, inner.IsFromProxy = true, true, true
 	inner.send()
 	s.run(3*quickDeadline, func() { s.AnsweredAt = s.now })
-	wantFates(t, "while the server is blocked", []*testConn{client}, closed)
+	wantFates(t, "while the application is blocked", []*testConn{client}, closed)
 }
 
 func TestARequestThatFollowsAnAnswerAtOnceIsBegun(t *testing.T) {
-	s := newTestServer(2)
+	s := newTestApp(2)
 	s.conns[0].send().read().answer().send().read()
 	s.conns[1].send()
 	s.run(10*time.Second, nil)
-	wantFates(t, "while it blocks the server", s.conns, begun, closed)
+	wantFates(t, "while it blocks the application", s.conns, begun, closed)
 }
 
-func TestBehindAProxyOnlyWhatTheServerHasReadIsBegun(t *testing.T) {
-	s := newTestServer(4)
+func TestBehindAProxyOnlyWhatTheApplicationHasReadIsBegun(t *testing.T) {
+	s := newTestApp(4)
 	clients, inner := s.conns[:2], s.conns[2:]
 	for i := range clients {
 		clients[i].EndsAtProxy, inner[i].IsFromProxy = true, true
@@ -112,18 +112,18 @@ func TestBehindAProxyOnlyWhatTheServerHasReadIsBegun(t *testing.T) {
 	inner[1].send()
 	s.takeRequests(clients[1])
 	s.run(3*quickDeadline, nil)
-	wantFates(t, "while the server is blocked", clients, begun, closed)
+	wantFates(t, "while the application is blocked", clients, begun, closed)
 }
 
-func TestAServerThatAcceptsNoMoreLosesOnlyItsQueue(t *testing.T) {
-	s := newTestServer(2)
+func TestAnApplicationThatAcceptsNoMoreLosesOnlyItsQueue(t *testing.T) {
+	s := newTestApp(2)
 	s.connect().enqueue().send()
 	s.run(4*quickDeadline, func() { s.conns[0].send().read().answer() })
 	wantFates(t, "after a long wait", s.conns, served, served, closed)
 }
 
 func TestASlowEventLoopKeepsItsQueue(t *testing.T) {
-	s := newTestServer(40)
+	s := newTestApp(40)
 	for _, c := range s.conns {
 		c.send()
 	}
@@ -136,7 +136,7 @@ func TestASlowEventLoopKeepsItsQueue(t *testing.T) {
 }
 
 func TestAMeterThatHasStalledWatchesAgainBeforeItCloses(t *testing.T) {
-	s := newTestServer(1)
+	s := newTestApp(1)
 	s.conns[0].send()
 	s.now = s.now.Add(time.Minute)
 	s.run(time.Second, nil)
@@ -146,7 +146,7 @@ func TestAMeterThatHasStalledWatchesAgainBeforeItCloses(t *testing.T) {
 }
 
 func TestAMeterWithAHistoryNeedsOnlyAShortWatch(t *testing.T) {
-	s := newTestServer(1)
+	s := newTestApp(1)
 	s.conns[0].send()
 	s.run(quickDeadline, nil)
 	s.receiveOrder()
@@ -154,8 +154,8 @@ func TestAMeterWithAHistoryNeedsOnlyAShortWatch(t *testing.T) {
 	wantFates(t, "after one scan", s.conns, closed)
 }
 
-func TestAnOldRequestOnAQuietServerGetsItsWholeTime(t *testing.T) {
-	s := newTestServer(1)
+func TestAnOldRequestOnAQuietApplicationGetsItsWholeTime(t *testing.T) {
+	s := newTestApp(1)
 	s.takeRequests(s.conns[0])
 	s.run(2*policy.DefaultRunningLimit, nil)
 	s.IsStopped = true
@@ -167,7 +167,7 @@ func TestAnOldRequestOnAQuietServerGetsItsWholeTime(t *testing.T) {
 }
 
 func TestARequestGetsItsWholeTimeIfThePodStallsLongAfterItsOrder(t *testing.T) {
-	s := newTestServer(1)
+	s := newTestApp(1)
 	s.takeRequests(s.conns[0])
 	s.receiveOrder()
 	s.run(2*policy.DefaultRunningLimit, nil)
@@ -180,14 +180,14 @@ func TestARequestGetsItsWholeTimeIfThePodStallsLongAfterItsOrder(t *testing.T) {
 }
 
 func TestACallThatOnlyGotAPingIsBegun(t *testing.T) {
-	s := newTestServer(2)
+	s := newTestApp(2)
 	s.conns[0].send().read().write(17).send().read()
 	s.run(2*quickDeadline, nil)
-	wantFates(t, "while the server answers no call", s.conns, begun, closed)
+	wantFates(t, "while the application answers no call", s.conns, begun, closed)
 }
 
 func TestNoRequestFailsBeforeADeadlineThatIsLongerThanItsOwnLimit(t *testing.T) {
-	s := newTestServer(1 + policy.MinUnanswered)
+	s := newTestApp(1 + policy.MinUnanswered)
 	s.silentSince = s.now
 	s.limits.Deadline = 2 * policy.DefaultRunningLimit
 	s.takeRequests(s.conns[1:]...)

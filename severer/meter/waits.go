@@ -6,11 +6,11 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
-// A server has a backlog if it still works policy.MinBacklogWait after a waiting probe or a queued connection has
+// An application has a backlog if it still works policy.MinBacklogWait after a waiting probe or a queued connection has
 // arrived. The Meter remembers the backlog for backlogMemory.
 const backlogMemory = 10 * time.Second
 
-// minQueuedTime is more than an idle server needs to wake up, and than a tick of the kernel's clock.
+// minQueuedTime is more than an idle application needs to wake up, and than a tick of the kernel's clock.
 const minQueuedTime = 10 * time.Millisecond
 
 // IsQueuedInput reports whether a request waits for its turn. Older input, and an upload, may be unread on purpose.
@@ -18,24 +18,24 @@ func (c Conn) IsQueuedInput() bool {
 	return c.Unread > 0 && c.Unread < minUploadSize && c.SinceReceive >= minQueuedTime && c.SinceReceive < deliberateUnreadTime
 }
 
-// Waits describes the input that waits for a server to accept or read it.
+// Waits describes the input that waits for an application to accept or read it.
 type Waits struct {
 	// Unread is the number of clients whose request has been unread for policy.MinWait. Longest is their longest wait.
 	Unread  int
 	Longest time.Duration
-	// IsBlocked is true if the server runs, but has done nothing since it left input unread.
+	// IsBlocked is true if the application runs, but has done nothing since it left input unread.
 	IsBlocked bool
-	// IsNotReading is true if the server has ignored its clients' requests for Reading.Timeout.
+	// IsNotReading is true if the application has ignored its clients' requests for Reading.Timeout.
 	IsNotReading bool
 	// IsRemembered is true if IsNotReading comes from earlier scans only, because nothing waits any more.
 	IsRemembered bool
-	// IsBacklogged is true if the server answers clients, while probes or new connections wait for their turn.
+	// IsBacklogged is true if the application answers clients, while probes or new connections wait for their turn.
 	IsBacklogged bool
 	// HasQueue is true if a client waits in the accept queue, or its connection IsQueuedInput.
 	HasQueue bool
-	// HasFreedWorker is true if the server has taken input that had to wait, since the scan before.
+	// HasFreedWorker is true if the application has taken input that had to wait, since the scan before.
 	HasFreedWorker bool
-	// QueueStuckFor is how long the server has left its accept queue alone.
+	// QueueStuckFor is how long the application has left its accept queue alone.
 	QueueStuckFor time.Duration
 	// IsUrgent is true if the next scan may change a decision: input waits, or IsBacklogged or IsNotReading is true.
 	IsUrgent bool
@@ -64,7 +64,8 @@ func (m *Meter) Waits(r Reading) Waits {
 	return w
 }
 
-// followBacklog advances backloggedAt if the server has worked for others while a probe or a queued connection waited.
+// followBacklog advances backloggedAt if the application has worked for others while a probe or a queued connection
+// waited.
 func (m *Meter) followBacklog() {
 	for _, c := range m.conns {
 		waitsForTurn := (c.IsProbe || c.IsQueued) && c.state.Waits() && !c.HasCallerLeft && m.now.Sub(c.arrivedAt) <= policy.MaxWait

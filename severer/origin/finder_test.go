@@ -18,7 +18,7 @@ import (
 
 const patience = 250 * time.Millisecond
 
-var serverPod, service = netip.MustParseAddrPort("10.0.1.1:80"), netip.MustParseAddrPort("10.96.0.1:80")
+var calledPod, service = netip.MustParseAddrPort("10.0.1.1:80"), netip.MustParseAddrPort("10.96.0.1:80")
 
 // fakeNode has the tables and the pods of a node. The tests of Tables use the kernel's.
 type fakeNode struct {
@@ -50,7 +50,8 @@ func (n *fakeNode) witness() *Witness {
 	})
 }
 
-// fakeCluster has the nodes 1 to 3. Node n has the range 10.0.n.0/24, and the address 192.168.0.n. The server is on node 1.
+// fakeCluster has the nodes 1 to 3. Node n has the range 10.0.n.0/24, and the address 192.168.0.n. The called pod is on
+// node 1.
 type fakeCluster struct {
 	*Finder
 	nodes        map[string]*fakeNode
@@ -98,11 +99,11 @@ func (c *fakeCluster) lookUpPods(_ context.Context, addresses []netip.Addr) (map
 	return found, c.directoryErr
 }
 
-// connect makes a connection that leaves a node with an address. The server's node sees only its own translations.
+// connect makes a connection that leaves a node with an address. The called pod's node sees only its own translations.
 func (c *fakeCluster) connect(node, address string, to netip.AddrPort) Flow {
 	local := c.nodes["1"].destinations
-	f := Flow{Local: serverPod, Remote: netip.MustParseAddrPort(fmt.Sprint(address, ":", 30000+len(local)))}
-	local[f.Remote] = serverPod
+	f := Flow{Local: calledPod, Remote: netip.MustParseAddrPort(fmt.Sprint(address, ":", 30000+len(local)))}
+	local[f.Remote] = calledPod
 	if n := c.nodes[node]; n != nil {
 		n.destinations[f.Remote] = to
 		if a := f.Remote.Addr(); a != n.own && n.pods[a] == nil {
@@ -113,7 +114,7 @@ func (c *fakeCluster) connect(node, address string, to netip.AddrPort) Flow {
 }
 
 func TestTheCallersNodeIsAsked(t *testing.T) {
-	nodePort, direct := netip.MustParseAddrPort("192.168.0.3:30080"), Origin{Destination: serverPod, Caller: Workload}
+	nodePort, direct := netip.MustParseAddrPort("192.168.0.3:30080"), Origin{Destination: calledPod, Caller: Workload}
 	for name, c := range map[string]struct {
 		node, address string
 		to            netip.AddrPort
@@ -121,14 +122,14 @@ func TestTheCallersNodeIsAsked(t *testing.T) {
 		wantAsked     []string
 	}{
 		"a Service's client on the same node": {"1", "10.0.1.9", service, Origin{Destination: service}, nil},
-		"a direct caller on the same node":    {"1", "10.0.1.9", serverPod, direct, nil},
+		"a direct caller on the same node":    {"1", "10.0.1.9", calledPod, direct, nil},
 		"a Service's client on another node":  {"2", "10.0.2.9", service, Origin{Destination: service}, []string{"2"}},
-		"a direct caller on another node":     {"3", "10.0.3.9", serverPod, direct, []string{"3"}},
+		"a direct caller on another node":     {"3", "10.0.3.9", calledPod, direct, []string{"3"}},
 		"a node port":                         {"3", "192.168.0.3", nodePort, Origin{Destination: nodePort}, []string{"3"}},
-		"a program on another node":           {"3", "192.168.0.3", serverPod, Origin{Destination: serverPod, Caller: Node}, []string{"3"}},
+		"a program on another node":           {"3", "192.168.0.3", calledPod, Origin{Destination: calledPod, Caller: Node}, []string{"3"}},
 		"a network without ranges":            {"3", "10.0.2.9", service, Origin{Destination: service}, []string{"2", "controller", "3"}},
 		"an address far from all agents":      {"3", "172.16.0.1", service, Origin{Destination: service}, []string{"controller", "3"}},
-		"a caller outside the cluster":        {"", "192.0.2.1", serverPod, Origin{Destination: serverPod, Caller: Outside}, []string{"controller"}},
+		"a caller outside the cluster":        {"", "192.0.2.1", calledPod, Origin{Destination: calledPod, Caller: Outside}, []string{"controller"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := newFakeCluster()
@@ -195,7 +196,7 @@ func TestACallerIsNotCalledDirectOnWeakEvidence(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newFakeCluster()
 			spoil(c)
-			if got := c.Find(t.Context(), []Flow{c.connect("3", "172.16.0.1", serverPod)}, patience)[0]; got.Destination.IsValid() || got.Problem == "" {
+			if got := c.Find(t.Context(), []Flow{c.connect("3", "172.16.0.1", calledPod)}, patience)[0]; got.Destination.IsValid() || got.Problem == "" {
 				t.Errorf("%s: got %+v, want only the cause", name, got)
 			}
 		})
@@ -204,14 +205,14 @@ func TestACallerIsNotCalledDirectOnWeakEvidence(t *testing.T) {
 
 func TestAWitnessDescribesItsCallers(t *testing.T) {
 	c := newFakeCluster()
-	flows := []Flow{c.connect("2", "10.0.2.7", serverPod), c.connect("2", "10.0.2.8", serverPod), c.connect("2", "10.0.2.9", serverPod)}
+	flows := []Flow{c.connect("2", "10.0.2.7", calledPod), c.connect("2", "10.0.2.8", calledPod), c.connect("2", "10.0.2.9", calledPod)}
 	n := c.nodes["2"]
 	n.watcher = flows[0].Remote.Addr()
 	n.pods[flows[1].Remote.Addr()].Labels = map[string]string{"gateway.networking.k8s.io/gateway-name": "shop"}
 	n.pods[flows[2].Remote.Addr()].OwnerReferences = []metav1.OwnerReference{{UID: "db", Controller: new(true)}}
 	got, err := n.witness().Testify(t.Context(), flows)
-	gateway := Testimony{Destination: serverPod, Caller: PossibleGateway}
-	if want := []Testimony{gateway, gateway, {Destination: serverPod, Caller: Workload, Owner: "db"}}; err != nil || !slices.Equal(got, want) {
+	gateway := Testimony{Destination: calledPod, Caller: PossibleGateway}
+	if want := []Testimony{gateway, gateway, {Destination: calledPod, Caller: Workload, Owner: "db"}}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %+v and the error %v, want %+v", got, err, want)
 	}
 }

@@ -57,14 +57,14 @@ func (t *Tables) addressesOfNode() map[netip.Addr]bool {
 }
 
 // IsConnectedTo reports whether the pod with this address, on this node, has an established TCP connection to one of
-// the servers. It is false if no pod here has the address. The kernel goes through the sockets of the whole machine for
+// apiServers. It is false if no pod here has the address. The kernel goes through the sockets of the whole machine for
 // this, so remember the answer.
-func (t *Tables) IsConnectedTo(ctx context.Context, pod netip.Addr, servers []netip.AddrPort) (isConnected bool, err error) {
+func (t *Tables) IsConnectedTo(ctx context.Context, pod netip.Addr, apiServers []netip.AddrPort) (isConnected bool, err error) {
 	err = t.pods.ForEach(ctx, func(ns *os.File, addresses []netip.Addr) error {
 		if !slices.Contains(addresses, pod.Unmap()) {
 			return nil
 		}
-		return forEachConnection(ctx, ns, func(s sockets.Socket) { isConnected = isConnected || slices.Contains(servers, s.Remote) })
+		return forEachConnection(ctx, ns, func(s sockets.Socket) { isConnected = isConnected || slices.Contains(apiServers, s.Remote) })
 	})
 	return isConnected, err
 }

@@ -26,7 +26,7 @@ func TestTheConntrackTableShowsTheDestinationOfOpenAndClosedConnections(t *testi
 		"a pod's call to a NodePort":       {n.client, nodePort},
 		"a pod's direct call":              {n.client, podAddress},
 		"a pod's direct call over IPv6":    {n.client, podAddressIPv6},
-		"a pod's call to its own Service":  {n.server, clusterIP},
+		"a pod's call to its own Service":  {n.callee, clusterIP},
 		"the node's call to a Service":     {n.node, clusterIP},
 		"the node's direct call":           {n.node, podAddress},
 		"a masqueraded call from outside":  {n.outside, nodePort},

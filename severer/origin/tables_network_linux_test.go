@@ -41,11 +41,12 @@ const proxyRules = `table inet proxy {
 	}
 }`
 
-// testNode is a node with a client's pod, and two hosts elsewhere: a server's pod, and a client outside the cluster. All
-// are network namespaces. They have the addresses 10.0.N.2 and fd00:N::2, in that order, and the node is their gateway.
+// testNode is a node with a client's pod, and two hosts elsewhere: the called pod, and a client outside the cluster.
+// All are network namespaces. They have the addresses 10.0.N.2 and fd00:N::2, in that order, and the node is their
+// gateway.
 type testNode struct {
 	t                             *testing.T
-	node, client, server, outside *os.File
+	node, client, callee, outside *os.File
 	listener                      *net.TCPListener
 	cfg                           TablesConfig
 }
@@ -59,10 +60,10 @@ func newTestNode(t *testing.T) *testNode {
 	n.runIn(n.node, func() error {
 		return errors.Join(setSysctl("ipv4/ip_forward", "1"), setSysctl("ipv6/conf/all/forwarding", "1"), setSysctl("ipv6/conf/default/accept_dad", "0"))
 	})
-	n.client, n.server, n.outside = n.addHost(1), n.addHost(2), n.addHost(3)
+	n.client, n.callee, n.outside = n.addHost(1), n.addHost(2), n.addHost(3)
 	n.runIn(n.node, func() error { return addDefaultRoutes(3, 2) }) // for clients on the node itself
 	n.applyRules(proxyRules)
-	n.listener = namespacetest.Listen(t, n.server, "tcp", ":8080")
+	n.listener = namespacetest.Listen(t, n.callee, "tcp", ":8080")
 	n.cfg = TablesConfig{Namespaces: t.TempDir(), NodeNetnsPath: namespacetest.BindMount(t, n.node, t.TempDir(), "net")}
 	namespacetest.BindMount(t, n.client, n.cfg.Namespaces, "client")
 	return n
@@ -134,20 +135,20 @@ func (n *testNode) bypassConntrack() {
 // testConnection has both ends of a connection.
 type testConnection struct {
 	Flow
-	client, server *net.TCPConn
+	client, callee *net.TCPConn
 }
 
-// connect connects a client to the server's pod. With port 0, the kernel chooses the client's port.
+// connect connects a client to the called pod. With port 0, the kernel chooses the client's port.
 func (n *testNode) connect(from *os.File, port int, to string) (c testConnection) {
 	n.t.Helper()
 	n.runIn(from, func() (err error) {
 		if c.client, err = net.DialTCP("tcp", &net.TCPAddr{Port: port}, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(to))); err == nil {
-			c.server, err = n.listener.AcceptTCP()
+			c.callee, err = n.listener.AcceptTCP()
 		}
 		return err
 	})
-	n.t.Cleanup(func() { c.client.Close(); c.server.Close() })
-	c.Flow = newFlow(c.server.LocalAddr().String(), c.server.RemoteAddr().String())
+	n.t.Cleanup(func() { c.client.Close(); c.callee.Close() })
+	c.Flow = newFlow(c.callee.LocalAddr().String(), c.callee.RemoteAddr().String())
 	return c
 }
 
@@ -155,8 +156,8 @@ func (n *testNode) connect(from *os.File, port int, to string) (c testConnection
 func (c testConnection) reset() {
 	c.client.SetLinger(0)
 	c.client.Close()
-	c.server.Read(make([]byte, 1))
-	c.server.Close()
+	c.callee.Read(make([]byte, 1))
+	c.callee.Close()
 }
 
 func newFlow(local, remote string) Flow {

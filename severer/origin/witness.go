@@ -29,7 +29,7 @@ type Testimony = Origin
 type nodeTables interface {
 	Destinations(context.Context, []Flow) ([]netip.AddrPort, error)
 	HasAddress(netip.Addr) bool
-	IsConnectedTo(ctx context.Context, pod netip.Addr, servers []netip.AddrPort) (bool, error)
+	IsConnectedTo(ctx context.Context, pod netip.Addr, apiServers []netip.AddrPort) (bool, error)
 	Problem(ctx context.Context, apiServerClusterIP netip.Addr) error
 }
 
@@ -52,11 +52,11 @@ type Witness struct {
 // NewWitness returns a Witness.
 func NewWitness(cfg WitnessConfig) *Witness {
 	return &Witness{cfg: cfg, watchesAPI: memo.New(maxWatchers, watchLifetime, func(ctx context.Context, pod netip.Addr) (bool, error) {
-		servers, err := cfg.APIServers(ctx)
+		apiServers, err := cfg.APIServers(ctx)
 		if err != nil {
 			return false, err
 		}
-		return cfg.Tables.IsConnectedTo(ctx, pod, servers)
+		return cfg.Tables.IsConnectedTo(ctx, pod, apiServers)
 	})}
 }
 

@@ -42,7 +42,7 @@ func (w *Window) answerTimes() (a wire.AnswerTimes) {
 }
 
 // recentWait returns the mean wait of the requests that have ended in the last recentPeriod, or zero. While clients
-// wait, that period ends with the last answer, because a slow server answers rarely. The window must not be empty.
+// wait, that period ends with the last answer, because a slow application answers rarely. The window must not be empty.
 func (w *Window) recentWait() time.Duration {
 	var ended, micros uint64
 	since := w.readAt.Add(-recentPeriod)

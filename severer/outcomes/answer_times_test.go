@@ -54,8 +54,8 @@ func TestTheTypicalWaitIsNotThatOfOneClient(t *testing.T) {
 	}
 }
 
-// reportingServer gets requests at random times, and answers them after random times.
-type reportingServer struct {
+// reportingPod gets requests at random times, and answers them after random times.
+type reportingPod struct {
 	random   *rand.Rand
 	now      time.Time
 	total    Counts
@@ -65,7 +65,7 @@ type reportingServer struct {
 }
 
 // run returns the number of reports.
-func (s *reportingServer) run(d time.Duration, perSecond float64, meanWait time.Duration) (reports int) {
+func (s *reportingPod) run(d time.Duration, perSecond float64, meanWait time.Duration) (reports int) {
 	for end := s.now.Add(d); s.now.Before(end); s.now = s.now.Add(time.Second) {
 		for at := s.random.ExpFloat64(); at < perSecond; at += s.random.ExpFloat64() {
 			client := s.random.IntN(10)
@@ -82,7 +82,7 @@ func (s *reportingServer) run(d time.Duration, perSecond float64, meanWait time.
 func TestAnswerTimesAreReportedOnlyWhenTheyChange(t *testing.T) {
 	for _, perSecond := range []float64{10, 100} {
 		for _, wait := range []time.Duration{5 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond} {
-			s := reportingServer{random: rand.New(rand.NewPCG(1, 2)), now: start}
+			s := reportingPod{random: rand.New(rand.NewPCG(1, 2)), now: start}
 			s.run(time.Minute, perSecond, wait)
 			if reports := s.run(time.Hour, perSecond, wait); reports > 0 {
 				t.Errorf("%v requests a second of %v: %d reports in a steady hour", perSecond, wait, reports)
@@ -98,7 +98,7 @@ func TestAnswerTimesAreReportedOnlyWhenTheyChange(t *testing.T) {
 }
 
 func BenchmarkWindowSum(b *testing.B) {
-	s := reportingServer{random: rand.New(rand.NewPCG(1, 2)), now: start}
+	s := reportingPod{random: rand.New(rand.NewPCG(1, 2)), now: start}
 	s.run(time.Minute, 100, time.Second)
 	b.ReportAllocs()
 	for b.Loop() {

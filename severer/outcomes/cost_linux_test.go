@@ -169,7 +169,7 @@ func emptyFilter(b *testing.B) filter {
 	return filter{"empty-filter", program, func(b *testing.B, n *nginx, l *link) func() { return attachProgram(b, n, l, program) }}
 }
 
-// otherFilter loads a build whose map servers is a hash map. Its values begin with the server's ID.
+// otherFilter loads a build whose map servers is a hash map. Its values begin with the entry's ID.
 func otherFilter(b *testing.B, path string) filter {
 	const answeredOffset = 80
 	object, err := ebpf.LoadCollection(filepath.Join("../..", path))

@@ -84,7 +84,7 @@ func (c *Counter) Close() error {
 	return errors.Join(k.Program.Close(), k.CopyFilter.Close(), k.Copied.Close(), k.Servers.Close(), k.Conns.Close(), k.Streams.Close(), k.Probers.Close(), k.JumpTable.Close())
 }
 
-// SetObservers sets the addresses of the pods that probe servers. Their requests aren't counted.
+// SetObservers sets the addresses of the pods that probe other pods. Their requests aren't counted.
 func (c *Counter) SetObservers(observers map[netip.Addr]bool) error {
 	if !c.isLoaded() {
 		return nil

@@ -47,13 +47,13 @@ type Waits struct {
 	Open []time.Duration
 	// Age is how long ago the requests were listed.
 	Age time.Duration
-	// Unfinished counts the abandoned requests that the server has neither answered nor closed.
+	// Unfinished counts the abandoned requests that the application has neither answered nor closed.
 	Unfinished int
 	// SinceAnswer is the time since the last answer. It is valid only if HasAnswered is true. An answer that came too
 	// late for its client counts too.
 	//
 	// A TLS record that is as short as a ping doesn't count here, so it doesn't postpone the closing of a stalled pod's
-	// connections. Such a record still counts as an answer in Counts, and so ends a Silence, because some servers may
+	// connections. Such a record still counts as an answer in Counts, and so ends a Silence, because some applications may
 	// never send a longer answer.
 	SinceAnswer time.Duration
 	HasAnswered bool

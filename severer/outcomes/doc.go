@@ -1,5 +1,5 @@
 // Package outcomes counts how each request to a pod ends: with an answer, with a 5xx status, abandoned by its client,
-// or dropped by the server.
+// or dropped by the application.
 //
 // An eBPF socket filter on the pod's interface, "the program", does the counting (see bpf/outcomes.c). It changes no
 // packet, copies none, and ends with this process. When it can't tell what has happened to a request, it counts no

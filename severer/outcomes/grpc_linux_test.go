@@ -30,36 +30,36 @@ func message(isLast bool) string {
 
 func TestHowACallCountsWithAndWithoutErrors(t *testing.T) {
 	request, reply, end := client(0, headers(1)+message(true)), message(false), trailers(1)
-	upload, early := client(0, headers(1)+message(false)), server(0, headers(1))
+	upload, early := client(0, headers(1)+message(false)), app(0, headers(1))
 	answered, failed, nothing := result{Answered: 1}, result{Errors: 1}, result{}
 	for name, c := range map[string]struct {
 		steps         steps
 		without, with result
 		wait          time.Duration
 	}{
-		"a call succeeds":               {steps{request, server(2*s, headers(1)+reply+end)}, answered, answered, 2 * s},
-		"its headers come early":        {steps{request, early, server(2*s, reply), server(ms, end)}, answered, answered, 2 * s},
-		"it fails at once":              {steps{request, server(ms, end)}, answered, failed, 0},
-		"it fails after its headers":    {steps{request, early, server(ms, end)}, answered, failed, 0},
-		"it fails late":                 {steps{request, server(5*s, end)}, nothing, failed, 0},
-		"an empty frame ends a request": {steps{upload, client(0, data(1, 0, true)), server(ms, end)}, answered, failed, 0},
-		"an upload is no wait":          {steps{upload, client(9*s, message(true)), server(s, headers(1)+reply+end)}, answered, answered, s},
-		"nor after early headers":       {steps{upload, early, client(9*s, message(true)), server(s, reply+end)}, answered, answered, s},
-		"nor without gRPC":              {steps{client(0, headers(1)+data(1, 10, false)), client(9*s, data(1, 10, true)), server(s, headers(1))}, answered, answered, s},
-		"a stream begins late":          {steps{request, server(2*s, headers(1)+reply), server(9*s, reply+end)}, answered, answered, 2 * s},
-		"a watch has a late event":      {steps{request, early, server(9*s, reply), server(9*s, reply+end)}, nothing, nothing, 0},
-		"a quiet watch is cancelled":    {steps{request, early, client(9*s, reset(1, http2.ErrCodeCancel))}, nothing, nothing, 0},
-		"a quiet watch ends":            {steps{request, early, server(time.Hour, end)}, nothing, nothing, 0},
-		"both sides have streamed":      {steps{upload, early, server(0, reply), client(9*s, message(true)), server(0, end)}, answered, answered, 0},
-		"the server has sent first":     {steps{client(0, headers(1)), early, server(0, reply), client(s, message(true)), server(0, end)}, answered, answered, 0},
-		"the message is missed":         {steps{request, early, server(100*ms, strings.Repeat(settings(), 100)+reply), server(0, end)}, answered, answered, 0},
-		"a GET or HEAD gets no content": {steps{client(0, trailers(1)), server(0, end)}, answered, answered, 0},
-		"a POST gets no content":        {steps{client(0, call(1)), server(0, end)}, answered, answered, 0},
+		"a call succeeds":                {steps{request, app(2*s, headers(1)+reply+end)}, answered, answered, 2 * s},
+		"its headers come early":         {steps{request, early, app(2*s, reply), app(ms, end)}, answered, answered, 2 * s},
+		"it fails at once":               {steps{request, app(ms, end)}, answered, failed, 0},
+		"it fails after its headers":     {steps{request, early, app(ms, end)}, answered, failed, 0},
+		"it fails late":                  {steps{request, app(5*s, end)}, nothing, failed, 0},
+		"an empty frame ends a request":  {steps{upload, client(0, data(1, 0, true)), app(ms, end)}, answered, failed, 0},
+		"an upload is no wait":           {steps{upload, client(9*s, message(true)), app(s, headers(1)+reply+end)}, answered, answered, s},
+		"nor after early headers":        {steps{upload, early, client(9*s, message(true)), app(s, reply+end)}, answered, answered, s},
+		"nor without gRPC":               {steps{client(0, headers(1)+data(1, 10, false)), client(9*s, data(1, 10, true)), app(s, headers(1))}, answered, answered, s},
+		"a stream begins late":           {steps{request, app(2*s, headers(1)+reply), app(9*s, reply+end)}, answered, answered, 2 * s},
+		"a watch has a late event":       {steps{request, early, app(9*s, reply), app(9*s, reply+end)}, nothing, nothing, 0},
+		"a quiet watch is cancelled":     {steps{request, early, client(9*s, reset(1, http2.ErrCodeCancel))}, nothing, nothing, 0},
+		"a quiet watch ends":             {steps{request, early, app(time.Hour, end)}, nothing, nothing, 0},
+		"both sides have streamed":       {steps{upload, early, app(0, reply), client(9*s, message(true)), app(0, end)}, answered, answered, 0},
+		"the application has sent first": {steps{client(0, headers(1)), early, app(0, reply), client(s, message(true)), app(0, end)}, answered, answered, 0},
+		"the message is missed":          {steps{request, early, app(100*ms, strings.Repeat(settings(), 100)+reply), app(0, end)}, answered, answered, 0},
+		"a GET or HEAD gets no content":  {steps{client(0, trailers(1)), app(0, end)}, answered, answered, 0},
+		"a POST gets no content":         {steps{client(0, call(1)), app(0, end)}, answered, answered, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for doErrorsFail, want := range map[bool]result{false: c.without, true: c.with} {
 				p := newPod(t, load(t), outcomes.Target{DoErrorsFail: doErrorsFail})
-				p.connect("10.0.1.1:40000").run(accept(), server(0, settings()), client(0, http2.ClientPreface+settings())).run(c.steps...)
+				p.connect("10.0.1.1:40000").run(accept(), app(0, settings()), client(0, http2.ClientPreface+settings())).run(c.steps...)
 				p.expect(want)
 				must(t, outcomestest.TimeTrace{Name: name, Want: c.wait}.Check(p.counts()))
 			}
@@ -70,7 +70,7 @@ func TestHowACallCountsWithAndWithoutErrors(t *testing.T) {
 func TestOnlyAQuickErrorEndsASilence(t *testing.T) {
 	for after, want := range map[time.Duration]bool{ms: true, 5 * s: false} {
 		p := newPod(t, load(t), outcomes.Target{DoErrorsFail: true})
-		p.connect("10.0.1.1:40000").run(client(0, headers(1)+message(true)), server(after, trailers(1)))
+		p.connect("10.0.1.1:40000").run(client(0, headers(1)+message(true)), app(after, trailers(1)))
 		p.expect(result{Errors: 1})
 		var silence outcomes.Silence
 		silence.Add(time.Now(), p.counts(), p.waits())
@@ -84,7 +84,7 @@ func TestOnlyAQuickErrorEndsASilence(t *testing.T) {
 func TestRealGRPCCalls(t *testing.T) {
 	for name, c := range map[string]struct {
 		size int
-		// If work is set, the server sends its headers first.
+		// If work is set, the application sends its headers first.
 		work time.Duration
 		code codes.Code
 		want result

@@ -14,15 +14,15 @@ const (
 
 // HTTP2 is what the program knows about a connection with cleartext HTTP/2.
 type HTTP2 struct {
-	// IsProven is true if the program has seen each frame that the server has sent, and so knows where the frames end.
+	// IsProven is true if the program has seen each frame that the application has sent, and so knows where the frames end.
 	IsProven bool
-	// Boundary is the last offset in the server's bytes at which a frame can be inserted. Inserting one is safe only
-	// while the server has written exactly that many bytes. Boundary is zero before the server's first frame.
+	// Boundary is the last offset in the application's bytes at which a frame can be inserted. Inserting one is safe only
+	// while the application has written exactly that many bytes. Boundary is zero before the application's first frame.
 	Boundary uint64
 	// IsDraining is true once the client has been sent a GOAWAY.
 	IsDraining bool
 	// IsFromGRPCLibrary is true if the client looks like grpc-go, grpc-js or gRPC's C core, which repeat a call that
-	// the server refuses. That takes two signs: a call has ended with trailers, as in gRPC, and the client's SETTINGS
+	// the application refuses. That takes two signs: a call has ended with trailers, as in gRPC, and the client's SETTINGS
 	// match these libraries. nginx, Envoy and Go's proxies don't repeat a call. Their SETTINGS differ, because they
 	// turn server push off.
 	IsFromGRPCLibrary bool
@@ -31,14 +31,14 @@ type HTTP2 struct {
 	DoCallsSurviveGoAway, IsIdle bool
 	// AreCallsKnown is true if the program has seen each frame of both sides.
 	AreCallsKnown bool
-	// ClientSeq and ServerSeq are the sequence numbers of the first bytes.
-	ClientSeq, ServerSeq uint32
+	// ClientSeq and AppSeq are the sequence numbers of the first bytes.
+	ClientSeq, AppSeq uint32
 
 	key  connKey
 	conn conn
 }
 
-// UnreadCalls describes the open calls of which the server hasn't read a byte. They are always the newest calls of
+// UnreadCalls describes the open calls of which the application hasn't read a byte. They are always the newest calls of
 // their connection.
 type UnreadCalls struct {
 	// FirstID is the stream ID of the oldest unread call, or 0 if there is none.
@@ -52,8 +52,8 @@ type UnreadCalls struct {
 	AreAlone bool
 }
 
-// findConn returns the key and the server of a connection. It returns false if the program doesn't count the requests
-// to the local address.
+// findConn returns the key of a connection, and its entry in the map Servers. It returns false if the program doesn't
+// count the requests to the local address.
 func (c *Counter) findConn(local, client netip.AddrPort) (key connKey, s server, isCounted bool) {
 	if !c.isLoaded() || c.kernel.Servers.Lookup(&serverKey{local.Addr().As16(), uint32(local.Port())}, &s) != nil {
 		return key, s, false
@@ -73,15 +73,15 @@ func (c *Counter) HTTP2(local, client netip.AddrPort) (h HTTP2, ok bool) {
 	h.DoCallsSurviveGoAway = doCallsSurviveGoAway(found.Client.Settings, found.Server.Settings, s.SpeaksGRPC != 0)
 	h.AreCallsKnown = h.IsProven && found.Client.IsExact
 	h.IsIdle = found.Client.IsExact && found.OpenStreams == 0
-	h.ClientSeq, h.ServerSeq = found.FirstByte.Client, found.FirstByte.Server
+	h.ClientSeq, h.AppSeq = found.FirstByte.Client, found.FirstByte.Server
 	return h, true
 }
 
-// UnreadCalls finds the calls of which the server hasn't read a byte. It finds none unless the program has seen each
-// frame of both sides.
+// UnreadCalls finds the calls of which the application hasn't read a byte. It finds none unless the program has seen
+// each frame of both sides.
 //
-// read is the number of bytes that the server has read. Measure it before you get h, so that h includes every call that
-// the server had read by then.
+// read is the number of bytes that the application has read. Measure it before you get h, so that h includes every call
+// that the application had read by then.
 func (c *Counter) UnreadCalls(h HTTP2, read uint64) (calls UnreadCalls) {
 	if !h.AreCallsKnown || h.conn.Client.Offset <= read {
 		return calls
@@ -121,7 +121,7 @@ func (c *Counter) HasMissedStart(local, client netip.AddrPort) bool {
 	return found.IsHTTP1 && isCopied && found.CopyID != current.id
 }
 
-// Ignore stops counting a connection, because the severer answers on it instead of the server.
+// Ignore stops counting a connection, because the severer answers on it instead of the application.
 func (c *Counter) Ignore(local, client netip.AddrPort) {
 	if key, _, isCounted := c.findConn(local, client); isCounted {
 		_ = c.kernel.Conns.Put(&key, &conn{Protocol: ignored}) // the map always makes room

@@ -24,7 +24,7 @@ func (k settingKinds) isPythonH2() bool {
 	return k.hasAll(setsHeaderTableSize | setsPush | setsMaxStreams | setsWindowSize | setsMaxFrameSize | setsMaxHeaderListSize)
 }
 
-// mayBeTomcat is for a server. Tomcat closes a connection as soon as its client sends a GOAWAY.
+// mayBeTomcat is for the application's side. Tomcat closes a connection as soon as its client sends a GOAWAY.
 func (k settingKinds) mayBeTomcat() bool {
 	return k&(setsMaxStreams|setsMaxFrameSize|setsMaxHeaderListSize) == setsMaxStreams
 }
@@ -41,7 +41,8 @@ func (k settingKinds) mayBeGRPCLibrary() bool {
 }
 
 // doCallsSurviveGoAway reports whether the open calls of a connection finish after its client has got a GOAWAY. RFC 9113
-// demands that, but not every library obeys. Of the servers, only those of gRPC are known to bear the answer of Node.
-func doCallsSurviveGoAway(client, server settingKinds, speaksGRPC bool) bool {
-	return !client.isPythonH2() && (!client.mayBeNode() || speaksGRPC && !server.mayBeTomcat() && !server.isPythonH2())
+// demands that, but not every library obeys. On the application's side, only those of gRPC are known to bear the answer
+// of Node.
+func doCallsSurviveGoAway(client, app settingKinds, speaksGRPC bool) bool {
+	return !client.isPythonH2() && (!client.mayBeNode() || speaksGRPC && !app.mayBeTomcat() && !app.isPythonH2())
 }

@@ -14,7 +14,7 @@ const (
 	longRequestMemory = 2 * time.Minute
 )
 
-// LongRequests follows the requests that stay open while their server answers others, as long polls do. It reports
+// LongRequests follows the requests that stay open while their application answers others, as long polls do. It reports
 // their recent peak, so that polls that come and go cause no writes to etcd.
 type LongRequests struct {
 	peak wire.LongRequests
@@ -22,13 +22,13 @@ type LongRequests struct {
 	seenAt time.Time
 }
 
-// Update adds a reading, and returns what to report. workedAt is when the server last answered.
+// Update adds a reading, and returns what to report. workedAt is when the application last answered.
 func (l *LongRequests) Update(now, workedAt time.Time, w Waits) wire.LongRequests {
 	if now.Sub(l.seenAt) > longRequestMemory {
 		l.peak = wire.LongRequests{}
 	}
 	count, longest := w.AtLeast(policy.MinWait)
-	// Only the wait until the last answer counts, because the server may have hung since then.
+	// Only the wait until the last answer counts, because the application may have hung since then.
 	age := min(longest-now.Sub(workedAt), maxLongRequestAge).Truncate(longRequestStep)
 	if age <= 0 {
 		return l.peak

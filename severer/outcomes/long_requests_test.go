@@ -24,7 +24,7 @@ func TestSteadyLongPollsChangeNoReport(t *testing.T) {
 	}
 }
 
-func TestTheRequestsOfAHungServerAreNoLongPolls(t *testing.T) {
+func TestTheRequestsOfAHungApplicationAreNoLongPolls(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, workedAt := range []time.Time{now.Add(-time.Minute), {}} {
 		if got := new(LongRequests).Update(now, workedAt, Waits{Open: []time.Duration{time.Minute}}); got.Count > 0 {

@@ -24,14 +24,14 @@ http { access_log off; keepalive_requests 1000000000; server { listen 8080; retu
 	connsPerLink = 10
 )
 
-// nginx is a server that does nothing but answer. Several veth pairs lead to its network.
+// nginx is an application that does nothing but answer. Several veth pairs lead to its network.
 type nginx struct {
 	pid     int
 	network *os.File
 	links   []*link
 }
 
-// link is a veth pair with the connections that use it. address and index are those of the server's end.
+// link is a veth pair with the connections that use it. address and index are those of the application's end.
 type link struct {
 	address netip.Addr
 	index   int

@@ -22,7 +22,7 @@ type (
 
 const ms, s = time.Millisecond, time.Second
 
-var ask, answer = client(0, outcomestest.Request), server(0, outcomestest.Answer)
+var ask, answer = client(0, outcomestest.Request), app(0, outcomestest.Answer)
 
 func trace(name string, want result, parts ...steps) outcomestest.Trace {
 	return outcomestest.Trace{Name: name, Steps: slices.Concat(parts...), Want: want}
@@ -49,22 +49,22 @@ func record(kind byte, size int) string {
 
 func TestTLSHidesNoOutcome(t *testing.T) {
 	const changeCipherSpec, alert, handshake, data = 20, 21, 22, 23
-	hello := steps{accept(), client(0, record(handshake, 500)), server(0, record(handshake, 122)+record(data, 900))}
+	hello := steps{accept(), client(0, record(handshake, 500)), app(0, record(handshake, 122)+record(data, 900))}
 	finished, ticket := record(changeCipherSpec, 1)+record(data, 69), record(data, 250)
 	request, response, closeNotify := record(data, 100), record(data, 300), record(data, 19)
 	timeOut := steps{client(3*s, closeNotify), leave(0)}
 	runTraces(t,
 		trace("the handshake is no request", result{}, hello, steps{client(0, finished)}, timeOut),
-		trace("the server doesn't answer the hello", result{Abandoned: 1}, hello[:2], steps{leave(3 * s)}),
-		trace("two tickets are no answer", result{Abandoned: 1}, hello, steps{client(0, finished+request), server(0, ticket+ticket)}, timeOut),
-		trace("two tickets take two packets", result{Abandoned: 1}, hello, steps{client(0, finished), client(0, request), server(0, ticket), server(0, ticket)}, timeOut),
-		trace("the request passes a ticket", result{Abandoned: 1}, hello, steps{client(0, finished), server(0, ticket), client(0, request), server(0, ticket)}, timeOut),
-		trace("the answer follows the tickets", result{Answered: 1}, hello, steps{client(0, finished+request), server(0, ticket), server(0, ticket), server(0, response)}, timeOut),
-		trace("a server sends no ticket", result{Answered: 1}, hello, steps{client(0, finished+request), server(0, response)}, timeOut),
-		trace("two answers have the same size", result{Answered: 2}, hello, steps{client(0, finished+request), server(0, response), client(0, request), server(0, response)}, timeOut),
-		trace("an alert is no answer", result{Dropped: 1}, hello, steps{client(0, finished+request), server(s, closeNotify), drop(0)}),
+		trace("the application doesn't answer the hello", result{Abandoned: 1}, hello[:2], steps{leave(3 * s)}),
+		trace("two tickets are no answer", result{Abandoned: 1}, hello, steps{client(0, finished+request), app(0, ticket+ticket)}, timeOut),
+		trace("two tickets take two packets", result{Abandoned: 1}, hello, steps{client(0, finished), client(0, request), app(0, ticket), app(0, ticket)}, timeOut),
+		trace("the request passes a ticket", result{Abandoned: 1}, hello, steps{client(0, finished), app(0, ticket), client(0, request), app(0, ticket)}, timeOut),
+		trace("the answer follows the tickets", result{Answered: 1}, hello, steps{client(0, finished+request), app(0, ticket), app(0, ticket), app(0, response)}, timeOut),
+		trace("an application sends no ticket", result{Answered: 1}, hello, steps{client(0, finished+request), app(0, response)}, timeOut),
+		trace("two answers have the same size", result{Answered: 2}, hello, steps{client(0, finished+request), app(0, response), client(0, request), app(0, response)}, timeOut),
+		trace("an alert is no answer", result{Dropped: 1}, hello, steps{client(0, finished+request), app(s, closeNotify), drop(0)}),
 		trace("TLS 1.2 has two round trips", result{Abandoned: 1}, hello, steps{
-			client(0, record(handshake, 37)+record(changeCipherSpec, 1)+record(handshake, 40)), server(0, record(changeCipherSpec, 1)+record(handshake, 40)),
+			client(0, record(handshake, 37)+record(changeCipherSpec, 1)+record(handshake, 40)), app(0, record(changeCipherSpec, 1)+record(handshake, 40)),
 			client(0, request), client(3*s, record(alert, 26)), leave(0),
 		}),
 	)
@@ -96,7 +96,7 @@ func reset(stream uint32, code http2.ErrCode) string {
 
 func TestHTTP2CountsByStream(t *testing.T) {
 	ping := frames(func(f *http2.Framer) error { return f.WritePing(false, [8]byte{}) })
-	start := steps{accept(), server(0, settings()), client(0, http2.ClientPreface+settings())}
+	start := steps{accept(), app(0, settings()), client(0, http2.ClientPreface+settings())}
 	cancel := func(stream uint32) outcomestest.Step { return client(5*s, reset(stream, http2.ErrCodeCancel)) }
 	long := data(1, 2000, false) + headers(3)
 	var many string
@@ -104,33 +104,33 @@ func TestHTTP2CountsByStream(t *testing.T) {
 		many += call(stream)
 	}
 	runTraces(t,
-		trace("a packet has 64 frames", result{Answered: 32}, start, steps{client(0, many), server(0, many)}),
-		trace("each call ends by itself", result{Answered: 1, Abandoned: 1}, start, steps{client(0, call(1)+call(3)), server(0, ping+headers(3)+data(3, 5, false)+headers(3)), cancel(1)}),
-		trace("both sides cancel at the deadline", result{Abandoned: 1}, start, steps{client(0, call(1)), server(5*s, reset(1, http2.ErrCodeCancel)), cancel(1)}),
-		trace("gRPC's server notices the deadline first", result{Answered: 2}, start, steps{
-			client(0, call(1)+call(3)+call(5)), server(0, headers(1)+trailers(1)+trailers(3)), server(5*s, trailers(5)),
+		trace("a packet has 64 frames", result{Answered: 32}, start, steps{client(0, many), app(0, many)}),
+		trace("each call ends by itself", result{Answered: 1, Abandoned: 1}, start, steps{client(0, call(1)+call(3)), app(0, ping+headers(3)+data(3, 5, false)+headers(3)), cancel(1)}),
+		trace("both sides cancel at the deadline", result{Abandoned: 1}, start, steps{client(0, call(1)), app(5*s, reset(1, http2.ErrCodeCancel)), cancel(1)}),
+		trace("gRPC's application notices the deadline first", result{Answered: 2}, start, steps{
+			client(0, call(1)+call(3)+call(5)), app(0, headers(1)+trailers(1)+trailers(3)), app(5*s, trailers(5)),
 		}),
-		trace("a long poll has no content", result{Answered: 1}, start, steps{client(0, call(1)), server(20*s, trailers(1))}),
+		trace("a long poll has no content", result{Answered: 1}, start, steps{client(0, call(1)), app(20*s, trailers(1))}),
 		trace("a hedged call is cancelled", result{}, start, steps{client(0, call(1)), client(50*ms, reset(1, http2.ErrCodeCancel))}),
-		trace("a watch is cancelled after its headers", result{Answered: 1}, start, steps{client(0, call(1)), server(0, headers(1)), cancel(1)}),
+		trace("a watch is cancelled after its headers", result{Answered: 1}, start, steps{client(0, call(1)), app(0, headers(1)), cancel(1)}),
 		trace("a client still sends", result{}, start, steps{client(0, headers(1)+data(1, 10, false)), cancel(1)}),
 		trace("a client's pod ends", result{}, start, steps{client(0, call(1)), leave(5 * s)}),
-		trace("the server refuses one call and resets another", result{Shed: 1, Dropped: 1}, start, steps{
-			client(0, call(1)+call(3)), server(0, reset(1, http2.ErrCodeRefusedStream)+reset(3, http2.ErrCodeInternal)),
+		trace("the application refuses one call and resets another", result{Shed: 1, Dropped: 1}, start, steps{
+			client(0, call(1)+call(3)), app(0, reset(1, http2.ErrCodeRefusedStream)+reset(3, http2.ErrCodeInternal)),
 		}),
-		trace("a frame takes two packets", result{Answered: 1}, start, steps{client(0, call(3)), server(0, long[:1000]), server(0, long[1000:]), cancel(3)}),
-		trace("a header takes two packets", result{Answered: 1}, start, steps{client(0, call(1)), server(0, headers(1)[:4]), server(0, headers(1)[4:]), cancel(1)}),
+		trace("a frame takes two packets", result{Answered: 1}, start, steps{client(0, call(3)), app(0, long[:1000]), app(0, long[1000:]), cancel(3)}),
+		trace("a header takes two packets", result{Answered: 1}, start, steps{client(0, call(1)), app(0, headers(1)[:4]), app(0, headers(1)[4:]), cancel(1)}),
 		trace("an answer that is missed on an old connection is no failure", result{Abandoned: 1}, steps{
-			client(0, call(1)), server(100*ms, headers(1)[:4]), server(0, headers(1)[4:]), server(0, ping), cancel(1), client(0, call(3)), cancel(3),
+			client(0, call(1)), app(100*ms, headers(1)[:4]), app(0, headers(1)[4:]), app(0, ping), cancel(1), client(0, call(3)), cancel(3),
 		}),
-		trace("the connection is older than the severer", result{Answered: 1, Abandoned: 1}, steps{client(0, call(901)+call(903)), server(0, ping+headers(901)), cancel(903)}),
+		trace("the connection is older than the severer", result{Answered: 1, Abandoned: 1}, steps{client(0, call(901)+call(903)), app(0, ping+headers(901)), cancel(903)}),
 	)
 }
 
 func TestRetransmissionsCountOnce(t *testing.T) {
 	p := newPod(t, load(t), outcomes.Target{})
 	w := p.connect("10.0.1.1:40000").run(accept())
-	request, response := w.packet(outcomestest.ClientSends, outcomestest.Request), w.packet(outcomestest.ServerSends, outcomestest.Answer)
+	request, response := w.packet(outcomestest.ClientSends, outcomestest.Request), w.packet(outcomestest.AppSends, outcomestest.Answer)
 	for range 2 {
 		must(t, p.counter.Inject(request))
 		must(t, p.counter.Inject(response))
@@ -167,8 +167,8 @@ func TestProbesAreNoClients(t *testing.T) {
 
 func TestWaitsAndGroups(t *testing.T) {
 	p := newPod(t, load(t), outcomes.Target{DoErrorsFail: true})
-	p.connect("10.0.1.1:40000").run(accept(), ask, server(3*s, outcomestest.Answer), ask, server(time.Hour, outcomestest.Answer))
-	p.connect("10.0.1.2:40000").run(accept(), ask, server(300*ms, "HTTP/1.1 500 Oops\r\n"))
+	p.connect("10.0.1.1:40000").run(accept(), ask, app(3*s, outcomestest.Answer), ask, app(time.Hour, outcomestest.Answer))
+	p.connect("10.0.1.2:40000").run(accept(), ask, app(300*ms, "HTTP/1.1 500 Oops\r\n"))
 	p.connect("10.0.1.2:40002").run(accept(), ask, leave(5*s))
 
 	c := p.counts()
@@ -209,7 +209,7 @@ func TestOnlyOpenRequestsWait(t *testing.T) {
 	p.connect("10.0.1.1:2").run(accept(), client(10*time.Minute, outcomestest.Request))
 	p.connect("10.0.1.1:3").run(accept(), ask, answer)
 	p.connect("10.0.1.1:4").run(accept(), ask, client(s, outcomestest.Request))
-	p.connect("10.0.1.1:5").run(client(0, call(1)+call(3)+call(5)), server(0, headers(1)))
+	p.connect("10.0.1.1:5").run(client(0, call(1)+call(3)+call(5)), app(0, headers(1)))
 	p.connect("10.0.1.1:6").run(client(0, call(1)), leave(0))
 
 	if w := p.waits(); len(w.Open) != 3 || w.Open[2] < s {
@@ -220,9 +220,9 @@ func TestOnlyOpenRequestsWait(t *testing.T) {
 func TestWaitsShowOpenRequestsAndWork(t *testing.T) {
 	ping := record(23, 34)
 	traces := append(outcomestest.Waits(),
-		outcomestest.WaitTrace{Name: "a ping inside TLS is no work", Steps: steps{client(0, record(23, 100)), server(0, ping)}},
-		outcomestest.WaitTrace{Name: "a reply within a stream is", Steps: steps{client(0, headers(1)+data(1, 5, false)), server(0, headers(1)+data(1, 5, false))}, Want: outcomestest.WaitResult{HasAnswered: true}},
-		outcomestest.WaitTrace{Name: "an HTTP/2 answer is", Steps: steps{client(0, call(1)), server(0, headers(1))}, Want: outcomestest.WaitResult{HasAnswered: true}},
+		outcomestest.WaitTrace{Name: "a ping inside TLS is no work", Steps: steps{client(0, record(23, 100)), app(0, ping)}},
+		outcomestest.WaitTrace{Name: "a reply within a stream is", Steps: steps{client(0, headers(1)+data(1, 5, false)), app(0, headers(1)+data(1, 5, false))}, Want: outcomestest.WaitResult{HasAnswered: true}},
+		outcomestest.WaitTrace{Name: "an HTTP/2 answer is", Steps: steps{client(0, call(1)), app(0, headers(1))}, Want: outcomestest.WaitResult{HasAnswered: true}},
 	)
 	c := load(t)
 	for _, trace := range traces {
@@ -239,7 +239,7 @@ func TestWaitsShowOpenRequestsAndWork(t *testing.T) {
 func TestAConnectionThatTheSevererHasTakenIsNotCounted(t *testing.T) {
 	p := newPod(t, load(t), outcomes.Target{})
 	w := p.connect("10.0.1.1:40000").run(accept(), ask)
-	p.counter.Ignore(w.server, w.client)
+	p.counter.Ignore(w.app, w.client)
 	w.run(answer, drop(0))
 	if p.expect(result{}); outcomestest.WaitResultOf(p.waits()) != (outcomestest.WaitResult{}) {
 		t.Errorf("got %+v", p.waits())
@@ -285,7 +285,7 @@ func TestNoDataMakesAnAnsweredRequestFail(t *testing.T) {
 	for i := range 500 {
 		w := p.connect(fmt.Sprint("10.0.1.1:", i)).run(accept())
 		for range 4 {
-			w.run(client(s, message()), server(s, message()))
+			w.run(client(s, message()), app(s, message()))
 		}
 		w.run(leave(90 * s))
 	}

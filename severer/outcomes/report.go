@@ -27,7 +27,7 @@ const (
 	driftDivisor, driftStdDevs, driftInterval = 6, 4, 5 * time.Minute
 )
 
-// Report decides when to report new counts for a server. It keeps the old counts until the new ones differ enough,
+// Report decides when to report new counts for a pod. It keeps the old counts until the new ones differ enough,
 // because each report is a write to etcd.
 type Report struct {
 	counts     wire.RequestCounts
@@ -115,7 +115,7 @@ func (r *Report) hasVolumeDrifted(current int) bool {
 	return gap >= max(minVolumeChange, max(reported, current)/driftDivisor) && !mayBeChance
 }
 
-// needsNewTimes reports whether the controller would misjudge the server by the reported answer times. A change takes a
+// needsNewTimes reports whether the controller would misjudge the pod by the reported answer times. A change takes a
 // whole window to show in full, so smaller steps count during that time.
 func (r *Report) needsNewTimes(now time.Time, current wire.AnswerTimes) bool {
 	reported := r.counts.Times

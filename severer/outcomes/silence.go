@@ -21,7 +21,7 @@ const (
 	readingInterval = time.Second
 )
 
-// SilenceState says whether a server answers its clients. Any answer leads back to Answering.
+// SilenceState says whether an application answers its clients. Any answer leads back to Answering.
 type SilenceState uint8
 
 // The states of a Silence.
@@ -30,25 +30,25 @@ const (
 	Answering SilenceState = iota
 	// FewUnanswered means that requests wait, but too few to tell a hang from long requests.
 	FewUnanswered
-	// ManyUnanswered means that policy.MinUnanswered requests in a row have got no answer, and that the server still
+	// ManyUnanswered means that policy.MinUnanswered requests in a row have got no answer, and that the application still
 	// has unanswered requests.
 	ManyUnanswered
-	// Remembered follows ManyUnanswered when the unanswered requests have gone, and the server has still answered
+	// Remembered follows ManyUnanswered when the unanswered requests have gone, and the application has still answered
 	// nothing. It lasts for policy.StallMemory.
 	Remembered
 )
 
-// Silence follows the time in which clients wait, and the server answers none of them. The zero value is ready for a
-// new Tap.
+// Silence follows the time in which clients wait, and the application answers none of them. The zero value is ready for
+// a new Tap.
 type Silence struct {
 	state SilenceState
-	// beganAt is when the first unanswered request arrived. lastWaitingAt is the last reading at which the server still
-	// had an unanswered request.
+	// beganAt is when the first unanswered request arrived. lastWaitingAt is the last reading at which the application
+	// still had an unanswered request.
 	beganAt, lastWaitingAt time.Time
 	// failedReadings counts the readings of this silence that showed newly abandoned or dropped requests. Each of these
 	// readings counts as one more unanswered request.
 	failedReadings int
-	// workedAt is when the server last showed work. That is its last answer, or the time that a caller gave to End.
+	// workedAt is when the application last showed work. That is its last answer, or the time that a caller gave to End.
 	workedAt time.Time
 	// proxyErrorAt is the time of the last answer that AddFailures has seen.
 	proxyErrorAt time.Time
@@ -57,7 +57,7 @@ type Silence struct {
 		at              time.Time
 		answers, failed uint64
 	}
-	// usual is the longest recent silence that the server has ended by working again.
+	// usual is the longest recent silence that the application has ended by working again.
 	usual struct {
 		length  time.Duration
 		endedAt time.Time
@@ -99,7 +99,7 @@ func (s *Silence) lastAnswerAt() time.Time { return timing.Latest(s.workedAt, s.
 func (s *Silence) followWaits(now time.Time, w Waits, hasNewFailures bool) {
 	first, unanswered := s.countUnanswered(now, w)
 	switch {
-	// A request waits, or the server still has a request that its client has abandoned.
+	// A request waits, or the application still has a request that its client has abandoned.
 	case !first.IsZero(), s.state != Answering && w.Unfinished > 0:
 		s.beganAt, s.lastWaitingAt = timing.Earliest(s.beganAt, first), now
 		if s.state >= ManyUnanswered || unanswered+s.failedReadings >= policy.MinUnanswered {
@@ -116,11 +116,11 @@ func (s *Silence) followWaits(now time.Time, w Waits, hasNewFailures bool) {
 	}
 }
 
-// countUnanswered looks at the open requests that have arrived since the server last worked. It returns when the oldest
-// of them arrived, or zero if there is none, and how many requests count as unanswered.
+// countUnanswered looks at the open requests that have arrived since the application last worked. It returns when the
+// oldest of them arrived, or zero if there is none, and how many requests count as unanswered.
 //
-// The count also includes the open requests that arrived within policy.MinWait before the server last worked. In a busy
-// pool, most connections have a request open at that moment, and can't send another until it is answered.
+// The count also includes the open requests that arrived within policy.MinWait before the application last worked. In a
+// busy pool, most connections have a request open at that moment, and can't send another until it is answered.
 //
 // Until the silence has lasted for policy.DefaultRunningLimit, the count is the number of bursts, or the number of
 // requests divided by burstSize if that is higher. After that, every request counts.
@@ -145,7 +145,7 @@ func (s *Silence) countUnanswered(now time.Time, w Waits) (first time.Time, unan
 	return first, max(bursts, requests)
 }
 
-// End ends the silence, because the server has worked on a request.
+// End ends the silence, because the application has worked on a request.
 func (s *Silence) End(at time.Time) {
 	if s.state != Answering {
 		// The silence may have ended long before at: the kernel keeps only the time of the last answer, and the severer
@@ -159,18 +159,19 @@ func (s *Silence) End(at time.Time) {
 	s.workedAt = at
 }
 
-// Forget ends the silence although the server has shown no work. Unlike End, it changes neither Usual nor WorkedAt.
+// Forget ends the silence although the application has shown no work. Unlike End, it changes neither Usual nor
+// WorkedAt.
 func (s *Silence) Forget() { s.state, s.beganAt, s.failedReadings = Answering, time.Time{}, 0 }
 
 // State returns the state at the last reading.
 func (s *Silence) State() SilenceState { return s.state }
 
-// Length returns how long the server has been silent. It is zero in the state Answering.
+// Length returns how long the application has been silent. It is zero in the state Answering.
 func (s *Silence) Length(now time.Time) time.Duration {
 	return now.Sub(timing.Earliest(s.beganAt, now))
 }
 
-// Usual returns the longest recent silence that the server has ended by working again, or zero.
+// Usual returns the longest recent silence that the application has ended by working again, or zero.
 func (s *Silence) Usual(now time.Time) time.Duration {
 	if now.Sub(s.usual.endedAt) > usualSilenceTTL {
 		return 0
@@ -178,5 +179,5 @@ func (s *Silence) Usual(now time.Time) time.Duration {
 	return s.usual.length
 }
 
-// WorkedAt returns when the server last worked on a request, or zero.
+// WorkedAt returns when the application last worked on a request, or zero.
 func (s *Silence) WorkedAt() time.Time { return s.workedAt }

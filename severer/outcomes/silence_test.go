@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
-// silentPod is a server with a Silence. A test sets its requests by hand.
+// silentPod is a pod with a Silence. A test sets its requests by hand.
 type silentPod struct {
 	Silence
 	now, answeredAt time.Time
@@ -121,7 +121,7 @@ func TestASilenceOutlastsItsClients(t *testing.T) {
 	p.abandonAll()
 	p.unfinished = 1
 	p.run(2 * policy.StallMemory)
-	p.expect(t, "while the server keeps a request", ManyUnanswered, 125*time.Second)
+	p.expect(t, "while the application keeps a request", ManyUnanswered, 125*time.Second)
 	p.unfinished = 0
 	p.run(policy.StallMemory - time.Second)
 	p.expect(t, "without connections", Remembered, 184*time.Second)

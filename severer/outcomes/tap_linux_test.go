@@ -33,7 +33,7 @@ func TestTheFiltersFitIntoASocketOfAnOlderKernel(t *testing.T) {
 	}
 }
 
-// Go's client gets an answer and an error from Go's server, and then gives a request up.
+// Go's client gets an answer and an error from Go's application, and then gives a request up.
 func TestRealConnections(t *testing.T) {
 	counter := load(t)
 	for _, c := range []struct {

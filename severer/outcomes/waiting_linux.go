@@ -56,9 +56,8 @@ func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits
 	if o.byServer != nil && age < readingInterval {
 		return o.byServer, age, nil
 	}
-	// lostAt has an entry for each HTTP/2 connection: when the program last missed frames of the server. Its keys have
-	// no stream ID. A stream that has waited since before that time doesn't count, because its answer may have been
-	// missed.
+	// lostAt has an entry for each HTTP/2 connection: when the program last missed frames of the application. Its keys have
+	// no stream ID. A stream that has waited since before that time doesn't count, because its answer may have been missed.
 	byServer, lostAt := map[uint32]Waits{}, map[streamKey]time.Duration{}
 	add := func(serverID uint32, askedAt time.Duration, isAbandoned bool) {
 		w, wait := byServer[serverID], max(0, now-askedAt)

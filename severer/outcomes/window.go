@@ -44,7 +44,7 @@ type step struct {
 func WindowAfter(total *Counts) Window { return Window{total: *total} }
 
 // Add adds a reading. Set ignoreDrops while the severer may reset the pod's connections, because its resets look like
-// requests that the server has dropped.
+// requests that the application has dropped.
 func (w *Window) Add(now time.Time, total *Counts, ignoreDrops bool) {
 	w.readAt = now
 	for len(w.steps) > 0 && now.Sub(w.steps[0].at) >= wire.RequestWindow {

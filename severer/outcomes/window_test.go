@@ -34,7 +34,7 @@ func TestTheWindowHasTheLastTenSeconds(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	if w.Add(start.Add(39*time.Second), &total, false); w.Sum() != (wire.RequestCounts{}) {
-		t.Errorf("an idle server still has %+v", w.Sum())
+		t.Errorf("an idle application still has %+v", w.Sum())
 	}
 }
 
@@ -106,13 +106,13 @@ func TestReportsFollowOnlyChangesThatMatter(t *testing.T) {
 		seconds, reports int
 		counts           func(second int) wire.RequestCounts
 	}{
-		{"an idle server", 60, 0, func(int) wire.RequestCounts { return wire.RequestCounts{} }},
+		{"an idle application", 60, 0, func(int) wire.RequestCounts { return wire.RequestCounts{} }},
 		{"the clients arrive", 5, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
 		{"the load varies, and a few requests fail", 600, 0, func(i int) wire.RequestCounts { return wire.RequestCounts{Ended: 150 + i%100, Errors: i % 3} }},
 		{"a few requests are shed now and then", 60, 3, func(i int) wire.RequestCounts {
 			return wire.RequestCounts{Ended: 200, Shed: (i + 1) % 2 * 2 * min(1, max(0, 40-i))}
 		}},
-		{"the server recovers from that", 60, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
+		{"the application recovers from that", 60, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
 		{"some requests get a 4xx", 600, 0, func(i int) wire.RequestCounts {
 			return wire.RequestCounts{Ended: 200, Rejections: wire.Rejections{Count: i % 30, LastMillis: int64(i)}}
 		}},
@@ -120,7 +120,7 @@ func TestReportsFollowOnlyChangesThatMatter(t *testing.T) {
 		{"they go on failing", 300, 10, func(i int) wire.RequestCounts {
 			return wire.RequestCounts{Ended: 230, Abandoned: 100, LastFailureMillis: int64(i)}
 		}},
-		{"the server recovers", 60, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
+		{"the application recovers", 60, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
 	} {
 		reports := 0
 		for second := range phase.seconds {

@@ -82,15 +82,15 @@ func (p *pod) expect(want outcomestest.Result) {
 
 // wire is a connection to a pod. Its sequence numbers soon wrap around.
 type wire struct {
-	pod                  *pod
-	client, server       netip.AddrPort
-	clientSeq, serverSeq uint32
+	pod               *pod
+	client, app       netip.AddrPort
+	clientSeq, appSeq uint32
 }
 
 func (p *pod) connect(client string) *wire {
-	w := &wire{pod: p, client: netip.MustParseAddrPort(client), server: netip.AddrPortFrom(podAddresses[0], port), clientSeq: 1<<32 - 20, serverSeq: 1<<31 - 20}
+	w := &wire{pod: p, client: netip.MustParseAddrPort(client), app: netip.AddrPortFrom(podAddresses[0], port), clientSeq: 1<<32 - 20, appSeq: 1<<31 - 20}
 	if w.client.Addr().Is6() {
-		w.server = netip.AddrPortFrom(podAddresses[1], port)
+		w.app = netip.AddrPortFrom(podAddresses[1], port)
 	}
 	return w
 }
@@ -105,14 +105,14 @@ func (w *wire) run(steps ...outcomestest.Step) *wire {
 
 // packet returns the next Ethernet frame of the connection.
 func (w *wire) packet(event outcomestest.Event, data string) []byte {
-	from, to, seq, acknowledged := w.server, w.client, &w.serverSeq, w.clientSeq
+	from, to, seq, acknowledged := w.app, w.client, &w.appSeq, w.clientSeq
 	frame := make([]byte, 12)
 	if event == outcomestest.ClientSends || event == outcomestest.ClientCloses {
-		from, to, seq, acknowledged = w.client, w.server, &w.clientSeq, w.serverSeq
+		from, to, seq, acknowledged = w.client, w.app, &w.clientSeq, w.appSeq
 	} else {
 		frame[0] = 2 // the frame isn't for this host
 	}
-	flags := map[outcomestest.Event]byte{outcomestest.Accept: syn, outcomestest.ClientCloses: fin, outcomestest.ServerCloses: fin}[event]
+	flags := map[outcomestest.Event]byte{outcomestest.Accept: syn, outcomestest.ClientCloses: fin, outcomestest.AppCloses: fin}[event]
 
 	be := binary.BigEndian
 	segment := be.AppendUint16(be.AppendUint16(nil, from.Port()), to.Port())
@@ -138,8 +138,8 @@ func client(after time.Duration, data string) outcomestest.Step {
 	return outcomestest.Step{After: after, Event: outcomestest.ClientSends, Data: data}
 }
 
-func server(after time.Duration, data string) outcomestest.Step {
-	return outcomestest.Step{After: after, Event: outcomestest.ServerSends, Data: data}
+func app(after time.Duration, data string) outcomestest.Step {
+	return outcomestest.Step{After: after, Event: outcomestest.AppSends, Data: data}
 }
 
 func leave(after time.Duration) outcomestest.Step {
@@ -147,5 +147,5 @@ func leave(after time.Duration) outcomestest.Step {
 }
 
 func drop(after time.Duration) outcomestest.Step {
-	return outcomestest.Step{After: after, Event: outcomestest.ServerCloses}
+	return outcomestest.Step{After: after, Event: outcomestest.AppCloses}
 }

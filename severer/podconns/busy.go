@@ -18,7 +18,7 @@ const (
 	largeBusyChangeInterval, smallBusyChangeInterval = 4 * time.Second, 30 * time.Second
 )
 
-// BusyCounter counts the busy, long-lived connections of a server: those that stay open from one scan to the
+// BusyCounter counts the busy, long-lived connections of a pod: those that stay open from one scan to the
 // next, and carry requests and answers all the time. Moving such a connection moves load. That isn't so for
 // an idle connection, or for one with a single request, however long the upload or the answer takes.
 //
@@ -67,7 +67,7 @@ func (b *BusyCounter) AddConnection(now time.Time, id uint64, segmentsReceived, 
 }
 
 // FinishScan ends the scan, and returns the number of busy connections to report. If the reported number has changed
-// only recently, FinishScan repeats it, unless isUrgent is true. A server with more than wire.MaxFewConnections counts
+// only recently, FinishScan repeats it, unless isUrgent is true. A pod with more than wire.MaxFewConnections counts
 // as having no busy connections.
 func (b *BusyCounter) FinishScan(now time.Time, isUrgent bool) int {
 	if len(b.current) > wire.MaxFewConnections {
@@ -97,7 +97,7 @@ func (b *BusyCounter) FinishScan(now time.Time, isUrgent bool) int {
 }
 
 // NeedsEarlyScan reports whether the next scan should follow in a few seconds, to tell whether new
-// connections are busy. It is false for a server that gets new connections all the time, to save CPU.
+// connections are busy. It is false for a pod that gets new connections all the time, to save CPU.
 func (b *BusyCounter) NeedsEarlyScan() bool { return b.hasNewConns && !b.hadNewConns }
 
 // IsSettled reports whether another scan of the same connections would probably lead to the same report.

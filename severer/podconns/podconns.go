@@ -32,10 +32,10 @@ type Namespace interface {
 // Pod says which connections of a pod to list.
 type Pod struct {
 	Addresses []netip.Addr
-	// Port is the server's main port. OtherPorts are the other ports that its Services route to.
+	// Port is the pod's main port. OtherPorts are the other ports that its Services route to.
 	Port       uint16
 	OtherPorts []uint16
-	// Observers are the addresses of the pods that probe servers.
+	// Observers are the addresses of the pods that probe other pods.
 	Observers map[netip.Addr]bool
 	// NodeAddress is the address of the pod's node, if it is known.
 	NodeAddress netip.Addr

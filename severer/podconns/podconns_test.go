@@ -77,7 +77,7 @@ func TestClientsAreToldFromOtherPeers(t *testing.T) {
 		{"clients use the ports that Services route to", fakeNamespace{
 			conns: []string{"10.1.0.1:1 10.0.0.1:80", "10.1.0.1:2 10.0.0.1:90", "10.1.0.1:3 10.0.0.1:7946", "10.0.0.99:4 10.0.0.1:80", "10.2.0.1:5432 10.0.0.1:40000"},
 		}, []string{"client 1 80", "client 2 90", "observer 4 80"}},
-		{"an exporter and the server itself aren't clients", fakeNamespace{
+		{"an exporter and the application itself aren't clients", fakeNamespace{
 			conns: []string{"127.0.0.1:1 127.0.0.1:80", "[::1]:2 [::1]:80", "10.0.0.1:3 10.0.0.1:80"},
 		}, []string{"local 1 80", "local 2 80", "local 3 80"}},
 		{"Istio connects from 127.0.0.6", fakeNamespace{

@@ -71,7 +71,7 @@ func secondsOf(hook *corev1.LifecycleHandler) float64 {
 const (
 	beforeProgram = `\s*(?:exec\s+)?(?:[\w/]*/)?`
 	sleepCommand  = beforeProgram + `sleep\s+(\d+(?:\.\d+)?)([smh]?)`
-	// stopCommand sends a signal, or tells a well-known server to stop.
+	// stopCommand sends a signal, or tells a well-known application to stop.
 	stopCommand = beforeProgram + `(?:kill|pkill|killall|(?:nginx|openresty)` + arguments + ` -s (?:quit|stop)|` +
 		`(?:apachectl|apache2ctl|httpd|caddy|catalina\.sh)` + arguments + ` (?:graceful-)?stop)` + arguments + `(?:\s*\|\|\s*true)?`
 	arguments = `(?: [^;&|\n]*)?`

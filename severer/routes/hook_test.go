@@ -16,7 +16,7 @@ const servesPort = "ports: [{containerPort: 80}]"
 
 func hook(handler string) string { return "lifecycle: {preStop: {" + handler + "}}" }
 
-func serverWith(handler string) string {
+func specWithHook(handler string) string {
 	return "containers: [{name: app, " + servesPort + ", " + hook(handler) + "}]"
 }
 
@@ -41,22 +41,22 @@ func TestClientsMoveNearTheEndOfAPodsOwnHook(t *testing.T) {
 		change     func(*corev1.Pod)
 		movesAfter float64
 	}{
-		{"a sleep", serverWith(sleep15), nil, 11},
-		{"a short sleep", serverWith("sleep: {seconds: 3}"), nil, 1},
-		{"the command sleep", serverWith("exec: {command: [/bin/sleep, '20']}"), nil, 16},
-		{"sleep in a shell", serverWith("exec: {command: [/bin/sh, -c, 'sleep 10s']}"), nil, 6},
-		{"minutes", "terminationGracePeriodSeconds: 120, " + serverWith("exec: {command: [bash, -ec, 'exec sleep 1.5m']}"), nil, 86},
-		{"a sleep that outlasts the grace period", serverWith("exec: {command: [sleep, '99999999999999999999']}"), nil, 26},
-		{"a deletion with less grace", serverWith(sleep15), func(p *corev1.Pod) { p.DeletionGracePeriodSeconds = new(int64(8)) }, 4},
-		{"a script that goes on after its sleep", serverWith("exec: {command: [sh, -c, 'sleep 5; wait-for-uploads']}"), nil, 26},
-		{"a signal after the sleep", serverWith("exec: {command: [sh, -c, 'sleep 10; kill -TERM 1']}"), nil, 6},
-		{"a signal to a PID from a file", serverWith(`exec: {command: [sh, -c, "sleep 10\nkill -QUIT $(cat /run/app.pid) || true\n"]}`), nil, 6},
-		{"nginx quits after the sleep", serverWith("exec: {command: [sh, -c, 'sleep 8 && /usr/sbin/nginx -s quit']}"), nil, 4},
-		{"Apache stops after the sleep", serverWith("exec: {command: [sh, -c, 'sleep 8; apachectl -k graceful-stop']}"), nil, 4},
-		{"a script that goes on after its signal", serverWith("exec: {command: [sh, -c, 'sleep 5; kill -USR1 1; wait-for-uploads']}"), nil, 26},
-		{"a script that waits before its signal", serverWith("exec: {command: [sh, -c, 'sleep 5 && wait-for-uploads && kill 1']}"), nil, 26},
-		{"a command whose name begins with kill", serverWith("exec: {command: [sh, -c, 'sleep 5; kill-when-idle']}"), nil, 26},
-		{"a request", "terminationGracePeriodSeconds: 60, " + serverWith("httpGet: {port: 80, path: /drain}"), nil, 56},
+		{"a sleep", specWithHook(sleep15), nil, 11},
+		{"a short sleep", specWithHook("sleep: {seconds: 3}"), nil, 1},
+		{"the command sleep", specWithHook("exec: {command: [/bin/sleep, '20']}"), nil, 16},
+		{"sleep in a shell", specWithHook("exec: {command: [/bin/sh, -c, 'sleep 10s']}"), nil, 6},
+		{"minutes", "terminationGracePeriodSeconds: 120, " + specWithHook("exec: {command: [bash, -ec, 'exec sleep 1.5m']}"), nil, 86},
+		{"a sleep that outlasts the grace period", specWithHook("exec: {command: [sleep, '99999999999999999999']}"), nil, 26},
+		{"a deletion with less grace", specWithHook(sleep15), func(p *corev1.Pod) { p.DeletionGracePeriodSeconds = new(int64(8)) }, 4},
+		{"a script that goes on after its sleep", specWithHook("exec: {command: [sh, -c, 'sleep 5; wait-for-uploads']}"), nil, 26},
+		{"a signal after the sleep", specWithHook("exec: {command: [sh, -c, 'sleep 10; kill -TERM 1']}"), nil, 6},
+		{"a signal to a PID from a file", specWithHook(`exec: {command: [sh, -c, "sleep 10\nkill -QUIT $(cat /run/app.pid) || true\n"]}`), nil, 6},
+		{"nginx quits after the sleep", specWithHook("exec: {command: [sh, -c, 'sleep 8 && /usr/sbin/nginx -s quit']}"), nil, 4},
+		{"Apache stops after the sleep", specWithHook("exec: {command: [sh, -c, 'sleep 8; apachectl -k graceful-stop']}"), nil, 4},
+		{"a script that goes on after its signal", specWithHook("exec: {command: [sh, -c, 'sleep 5; kill -USR1 1; wait-for-uploads']}"), nil, 26},
+		{"a script that waits before its signal", specWithHook("exec: {command: [sh, -c, 'sleep 5 && wait-for-uploads && kill 1']}"), nil, 26},
+		{"a command whose name begins with kill", specWithHook("exec: {command: [sh, -c, 'sleep 5; kill-when-idle']}"), nil, 26},
+		{"a request", "terminationGracePeriodSeconds: 60, " + specWithHook("httpGet: {port: 80, path: /drain}"), nil, 56},
 		{"only a sidecar has a hook", "containers: [{name: app, " + servesPort + "}, {name: proxy, " + hook(sleep15) + "}]", nil, 1},
 		{"no container declares the port", "containers: [{name: logs}, {name: app, " + hook(sleep15) + "}]", nil, 11},
 		{"a native sidecar has the port", "containers: [{name: app, " + hook(sleep15) + "}], initContainers: [{name: proxy, " + servesPort + "}]", nil, 11},
@@ -86,7 +86,7 @@ func TestClientsMoveNearTheEndOfAPodsOwnHook(t *testing.T) {
 func TestCloseAfterHoldsDuringAPodsOwnHook(t *testing.T) {
 	w := newWorld(t)
 	w.settings.CloseAfter = new(3 * time.Second)
-	w.setSpec(serverWith("sleep: {seconds: 25}"), nil)
+	w.setSpec(specWithHook("sleep: {seconds: 25}"), nil)
 	w.terminate("1! 2 3")
 	w.expect(2.5, stays)
 	w.expect(0.5, moves)
@@ -97,7 +97,7 @@ func TestCloseAfterHoldsDuringAPodsOwnHook(t *testing.T) {
 
 func TestAHookDoesNotKeepTheClientsOfARunningPod(t *testing.T) {
 	w := newWorld(t)
-	w.setSpec(serverWith("sleep: {seconds: 25}"), nil)
+	w.setSpec(specWithHook("sleep: {seconds: 25}"), nil)
 	w.deselect("2 3")
 	w.expect(1, moves)
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 )
 
-// followSilence adds the last reading of the requests to their Silence, and looks for a server behind a proxy that
-// causes it. It returns the wait until the next look.
-func (w *serverWatcher) followSilence(ctx context.Context, now time.Time) time.Duration {
+// followSilence adds the last reading of the requests to their Silence, and looks for an application behind a proxy
+// that causes it. It returns the wait until the next look.
+func (w *podWatcher) followSilence(ctx context.Context, now time.Time) time.Duration {
 	r := &w.requests
 	switch {
 	case r.tap == nil:
@@ -49,7 +49,7 @@ func (r *requestState) addReadingBehindProxy(now time.Time, change backend.Chang
 	}
 }
 
-func (w *serverWatcher) lookAtBackends(ctx context.Context, now time.Time) backend.Change {
+func (w *podWatcher) lookAtBackends(ctx context.Context, now time.Time) backend.Change {
 	r := &w.requests
 	reading := backend.Reading{
 		Counts: &r.total, Waits: r.waits, Timeout: w.readTimeout(),
@@ -60,14 +60,15 @@ func (w *serverWatcher) lookAtBackends(ctx context.Context, now time.Time) backe
 	}
 	all, err := backend.List(ctx, w.podSockets, w.pod(), w.connLister.HasSidecar())
 	if err != nil {
-		w.log.Debug("Can't look for a server behind a proxy", "server", w.target.Server, "error", err)
+		w.log.Debug("Can't look for an application behind a proxy", "server", w.target.PodKey, "error", err)
 		r.backends, all = backend.Watch{}, nil // the next scan of the sockets reports a lasting error
 	}
 	return r.backends.Look(now, reading, all)
 }
 
-// isBackendStallOutdated reports whether a server behind a proxy has stalled or recovered since the last full scan.
-func (w *serverWatcher) isBackendStallOutdated() bool {
+// isBackendStallOutdated reports whether an application behind a proxy has stalled or recovered since the last full
+// scan.
+func (w *podWatcher) isBackendStallOutdated() bool {
 	current := w.requests.backends.Stall()
 	return current.Address != w.backendStall.Address || current.IsRemembered != w.backendStall.IsRemembered
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets/namespacetest"
 )
 
-// A client occupies the only worker of a server. Observers have to wait, and would report a hang
-// after 1.4 s. The sampler must report by then that the server works.
-func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
+// A client occupies the only worker of an application. Observers have to wait, and would report a hang
+// after 1.4 s. The sampler must report by then that the application works.
+func TestBusyApplicationWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	t.Parallel()
 	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32", "10.9.0.99/32")
 	dir := t.TempDir()
@@ -30,14 +30,14 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	go func() { _, _ = io.Copy(worker, worker) }() // until the connection is closed
 
 	reported := make(chan wire.Observation, 100)
-	w := &serverWatcher{
+	w := &podWatcher{
 		handover: noHandover,
-		target:   Target{Server: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
+		target:   Target{PodKey: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 		openNamespace: func(ctx context.Context, a []netip.Addr) (podSockets, error) {
 			return uncounted(sever.Enter(ctx, dir, a))
 		},
 		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true} },
-		isMovingClients:   func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
+		isMovingClients:   func() bool { return false }, isPodSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
 		publish: func(o wire.Observation) { reported <- o },
 		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 	}

@@ -89,14 +89,14 @@ func mayBePod(a, own netip.Addr) bool {
 
 // areCallersOutdated asks for a full scan before bad counts are reported, and while a user looks at the map. A stall has
 // its own scans.
-func (w *serverWatcher) areCallersOutdated(now time.Time) bool {
+func (w *podWatcher) areCallersOutdated(now time.Time) bool {
 	return w.callers.requests != w.requests.reported && policy.DoClientsSuffer(&w.requests.reported, 0) ||
 		now.Sub(w.lastFullScanAt) >= shortConnRecountDelay && w.traffic.isViewed(now)
 }
 
 // callersToReport returns wire.Observation.Callers.
-func (w *serverWatcher) callersToReport() wire.Callers {
-	if w.callers.areFew || w.isServerSuspect() || policy.DoClientsSuffer(&w.requests.reported, w.waitReport.count) {
+func (w *podWatcher) callersToReport() wire.Callers {
+	if w.callers.areFew || w.isPodSuspect() || policy.DoClientsSuffer(&w.requests.reported, w.waitReport.count) {
 		return w.callers.current
 	}
 	return ""

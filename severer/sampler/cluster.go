@@ -31,12 +31,12 @@ import (
 // +kubebuilder:rbac:groups="",resources=pods,verbs=list;watch
 
 // KubeCluster implements Cluster with the Kubernetes API. It watches Presences and Failovers, the pods of
-// this node, and the pods that probe servers.
+// this node, and the pods that probe other pods.
 type KubeCluster struct {
 	installation v1alpha1.Installation
 	node         string
 	// nodeLocalCache holds Presences, Failovers and the pods of this node. observerPodCache holds the pods that
-	// probe servers.
+	// probe other pods.
 	nodeLocalCache, observerPodCache cache.Cache
 	cacheChanges                     kube.Changes
 	changed                          chan struct{}
@@ -53,7 +53,7 @@ type KubeCluster struct {
 	neighbourhoods         atomic.Pointer[origin.Neighbourhoods] // nil until the cache has synced
 	localPodsByAddress     atomic.Pointer[map[netip.Addr]*corev1.Pod]
 	presencesMovingClients atomic.Pointer[map[types.NamespacedName]bool]
-	suspectServers         atomic.Pointer[map[string]bool]
+	suspectPods            atomic.Pointer[map[string]bool]
 	isOnlyAgentNode        atomic.Bool // no other node has an agent
 	followed               *followedPods
 }
@@ -94,14 +94,14 @@ func newKubeCluster(installation v1alpha1.Installation, node string) *KubeCluste
 	k.localPresences.Store(&map[types.NamespacedName]bool{})
 	k.observerAddresses.Store(&map[netip.Addr]bool{})
 	k.presencesMovingClients.Store(&map[types.NamespacedName]bool{})
-	k.suspectServers.Store(&map[string]bool{})
+	k.suspectPods.Store(&map[string]bool{})
 	return k
 }
 
-// Targets returns the servers on this node.
+// Targets returns the watched pods on this node.
 func (k *KubeCluster) Targets() []Target { return *k.targets.Load() }
 
-// Observers returns the addresses of the pods that probe servers.
+// Observers returns the addresses of the pods that probe other pods.
 func (k *KubeCluster) Observers() map[netip.Addr]bool { return *k.observerAddresses.Load() }
 
 // Moving reports whether clients of a Presence are being moved.
@@ -109,13 +109,13 @@ func (k *KubeCluster) Moving(presence types.NamespacedName) bool {
 	return (*k.presencesMovingClients.Load())[presence]
 }
 
-// Doubted reports whether the status of a server on this node is Suspect or worse.
-func (k *KubeCluster) Doubted(server string) bool { return (*k.suspectServers.Load())[server] }
+// Doubted reports whether the status of a pod on this node is Suspect or worse.
+func (k *KubeCluster) Doubted(podKey string) bool { return (*k.suspectPods.Load())[podKey] }
 
-// Awaited reports whether the controller needs this sampler's socket scans to decide a server's state,
-// because the server is suspect and no agent on another node can probe it.
-func (k *KubeCluster) Awaited(server string) bool {
-	return k.isOnlyAgentNode.Load() && k.Doubted(server)
+// Awaited reports whether the controller needs this sampler's socket scans to decide a pod's state,
+// because the pod is suspect and no agent on another node can probe it.
+func (k *KubeCluster) Awaited(podKey string) bool {
+	return k.isOnlyAgentNode.Load() && k.Doubted(podKey)
 }
 
 // Changed returns a channel that signals when the results of Targets, Observers, HangRole or Awaited have changed.
@@ -220,7 +220,7 @@ func (k *KubeCluster) refreshObservers(ctx context.Context) error {
 	return nil
 }
 
-// refreshTargets computes the targets and the suspect servers. With mustSelect, it first finds the Presences that
+// refreshTargets computes the targets and the suspect pods. With mustSelect, it first finds the Presences that
 // select a pod of this node.
 func (k *KubeCluster) refreshTargets(ctx context.Context, mustSelect bool) error {
 	var localPods corev1.PodList
@@ -243,8 +243,8 @@ func (k *KubeCluster) refreshTargets(ctx context.Context, mustSelect bool) error
 		}
 		presences = append(presences, *p.Resolved()) // a deleted Presence is empty, and selects nothing
 	}
-	suspects := suspectServers(presences)
-	if last := k.suspectServers.Swap(&suspects); k.isOnlyAgentNode.Load() && !maps.Equal(suspects, *last) {
+	suspects := suspectPods(presences)
+	if last := k.suspectPods.Swap(&suspects); k.isOnlyAgentNode.Load() && !maps.Equal(suspects, *last) {
 		timing.Wake(k.changed)
 	}
 	targets := k.refreshFollowed(findTargets(presences, localPods.Items, k.installation, k.node), presences, localPods.Items)

@@ -18,9 +18,9 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// With a real API server, the sampler must find the servers on its node and the addresses of
+// With a real API server, the sampler must find the watched pods on its node and the addresses of
 // observers.
-func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
+func TestClusterFindsPodsOnNodeAndObservers(t *testing.T) {
 	t.Parallel()
 	cp := controlplane.ForTest(t)
 	shop, installation := cp.CreateNamespace(t, "sampler-shop"), cp.CreateNamespace(t, "sampler")
@@ -88,7 +88,7 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 	t.Cleanup(func() { _ = api.Delete(context.Background(), &p) })
 	waitUntil("the pod of this node is a target", func() bool {
 		all := k.Targets()
-		return len(all) == 1 && all[0].Server == shop+"/web-0" && all[0].UID == pod.UID && all[0].Port == 8080 && all[0].Window == time.Second
+		return len(all) == 1 && all[0].PodKey == shop+"/web-0" && all[0].UID == pod.UID && all[0].Port == 8080 && all[0].Window == time.Second
 	})
 	if o := k.Observers(); len(o) != 1 || !o[netip.MustParseAddr("10.7.0.99")] {
 		t.Errorf("got observers at %v, want 10.7.0.99", o)

@@ -33,7 +33,7 @@ type fakePodSockets struct {
 	refreshedConns           int
 	failCountInUse           bool
 	info                     sockets.TCPInfo
-	// If clock is set, the server has answered all that it has read, most recently at answeredAt.
+	// If clock is set, the application has answered all that it has read, most recently at answeredAt.
 	clock      *time.Time
 	answeredAt time.Time
 	// changeSocket makes a connection differ from the others, if it is set.
@@ -104,11 +104,11 @@ func (p *fakePodSockets) Close() error {
 	return nil
 }
 
-func newTestWatcher(p *fakePodSockets) (w *serverWatcher, reported *[]wire.Observation) {
+func newTestWatcher(p *fakePodSockets) (w *podWatcher, reported *[]wire.Observation) {
 	reported = &[]wire.Observation{}
-	w = &serverWatcher{
+	w = &podWatcher{
 		handover: noHandover,
-		target:   Target{Server: "shop/web-0", UID: "u", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}},
+		target:   Target{PodKey: "shop/web-0", UID: "u", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}},
 		openNamespace: func(context.Context, []netip.Addr) (podSockets, error) {
 			if errors.Is(p.listErr, sockets.ErrNoNamespace) {
 				return nil, p.listErr
@@ -116,7 +116,7 @@ func newTestWatcher(p *fakePodSockets) (w *serverWatcher, reported *[]wire.Obser
 			return p, nil
 		},
 		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.9.9"): true} },
-		isMovingClients:   func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
+		isMovingClients:   func() bool { return false }, isPodSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
 		publish: func(o wire.Observation) { *reported = append(*reported, o) },
 		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 	}

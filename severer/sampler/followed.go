@@ -103,7 +103,7 @@ func (k *KubeCluster) refreshFollowed(targets []Target, presences []v1alpha1.Pre
 	if before := k.followed.current.Swap(&followed); len(*before)+len(followed) > 0 {
 		timing.Wake(k.followed.changed)
 	}
-	slices.SortFunc(targets, func(a, b Target) int { return strings.Compare(a.Server, b.Server) })
+	slices.SortFunc(targets, func(a, b Target) int { return strings.Compare(a.PodKey, b.PodKey) })
 	return targets
 }
 

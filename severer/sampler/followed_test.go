@@ -28,7 +28,7 @@ func TestADeselectedPodStaysATargetUntilTheSevererReleasesIt(t *testing.T) {
 			}
 		}
 		k.Followed()[pod.UID].OnReset()
-		if w := (serverWatcher{followed: k.followed, target: Target{UID: pod.UID}, isMovingClients: func() bool { return false }}); !w.mayGetResets() {
+		if w := (podWatcher{followed: k.followed, target: Target{UID: pod.UID}, isMovingClients: func() bool { return false }}); !w.mayGetResets() {
 			t.Error("the severer's resets count as dropped requests")
 		}
 		k.Followed()[pod.UID].Release()

@@ -10,10 +10,10 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// clientCounts holds the numbers of a server's client connections.
+// clientCounts holds the numbers of a pod's client connections.
 type clientCounts struct{ onMainPort, onOtherPorts int }
 
-func (w *serverWatcher) pod() podconns.Pod {
+func (w *podWatcher) pod() podconns.Pod {
 	return podconns.Pod{
 		Addresses: w.target.Addresses, Port: w.target.Port, OtherPorts: w.target.OtherPorts,
 		Observers: w.observerAddresses(), NodeAddress: w.target.nodeAddress, NodeSources: w.nodeSources,
@@ -21,7 +21,7 @@ func (w *serverWatcher) pod() podconns.Pod {
 }
 
 // isFullScanDue reports whether the next scan must be a full one, whatever a quick scan would find.
-func (w *serverWatcher) isFullScanDue(now time.Time) bool {
+func (w *podWatcher) isFullScanDue(now time.Time) bool {
 	switch {
 	case w.podSockets == nil, w.doesControllerNeedScans(), w.waits.IsUrgent, w.isBackendStallOutdated(), !now.Before(w.nextConnCountAt):
 		return true
@@ -34,14 +34,14 @@ func (w *serverWatcher) isFullScanDue(now time.Time) bool {
 }
 
 // needsContinuousScans reports whether the Meter must compare each full scan with the next. That is so while input
-// waits for the server, or while a suspect server has open requests. Otherwise the watcher calls Meter.Rest after each
+// waits for the pod, or while a suspect pod has open requests. Otherwise the watcher calls Meter.Rest after each
 // full scan, so that the Meter forgets the connections.
-func (w *serverWatcher) needsContinuousScans() bool {
-	return w.waits.IsUrgent || w.waits.Unread > 0 || w.isServerSuspect() && len(w.requests.waits.Open) > 0
+func (w *podWatcher) needsContinuousScans() bool {
+	return w.waits.IsUrgent || w.waits.Unread > 0 || w.isPodSuspect() && len(w.requests.waits.Open) > 0
 }
 
-// enterPod opens the network namespace of the server's pod.
-func (w *serverWatcher) enterPod(ctx context.Context, now time.Time) error {
+// enterPod opens the pod's network namespace.
+func (w *podWatcher) enterPod(ctx context.Context, now time.Time) error {
 	ns, err := w.openNamespace(ctx, w.target.Addresses)
 	if err != nil {
 		return err
@@ -52,16 +52,16 @@ func (w *serverWatcher) enterPod(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	if inode, err := ns.NamespaceInode(); err != nil {
-		w.log.Warn("Can't find the processes of a server, so Rollcall doesn't notice if only one of them hangs", "server", w.target.Server, "error", err)
+		w.log.Warn("Can't find the processes of a server, so Rollcall doesn't notice if only one of them hangs", "server", w.target.PodKey, "error", err)
 	} else {
 		w.stuckFinder.processes = w.findProcesses(inode)
 	}
 	return nil
 }
 
-// runFullScan counts the server's clients, and finds the input that waits on its main port. It opens the network
+// runFullScan counts the pod's clients, and finds the input that waits on its main port. It opens the network
 // namespace if needed.
-func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
+func (w *podWatcher) runFullScan(ctx context.Context, now time.Time) error {
 	if w.podSockets == nil {
 		if err := w.enterPod(ctx, now); err != nil {
 			return err
@@ -82,13 +82,13 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
 	w.busyConns.StartScan()
 	w.callers.startScan(now)
 	w.meter.Begin(now, time.Time{})
-	// A server that has closed its listening socket may still have clients. Scan them only if the server is suspect.
-	if len(listeners.Inodes) > 0 || w.isServerSuspect() {
+	// An application that has closed its listening socket may still have clients. Scan them only if the pod is suspect.
+	if len(listeners.Inodes) > 0 || w.isPodSuspect() {
 		if err := w.scanConns(ctx, now); err != nil {
 			return err
 		}
 	}
-	w.traffic.setCallers(w.target.Server, w.callers.finishScan(w.requests.reported))
+	w.traffic.setCallers(w.target.PodKey, w.callers.finishScan(w.requests.reported))
 	w.waits, w.backendStall = w.endMeasurement(now), w.requests.backends.Stall()
 	if w.waits.HasFreedWorker {
 		w.requests.silence.End(now)
@@ -97,9 +97,9 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// scanConns adds the server's connections to a full scan. The kernel searches its table once for each IP version, so
-// scanConns skips a version that the server doesn't listen on.
-func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
+// scanConns adds the pod's connections to a full scan. The kernel searches its table once for each IP version, so
+// scanConns skips a version that the application doesn't listen on.
+func (w *podWatcher) scanConns(ctx context.Context, now time.Time) error {
 	pod, probePort := w.pod(), w.target.Port
 	if w.target.ProbePort != 0 && w.doesControllerNeedScans() {
 		probePort = w.target.ProbePort
@@ -110,7 +110,7 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 	scanned := scannedCallers{}
 	err := w.connLister.List(ctx, w.podSockets, pod, q, now, func(c podconns.Conn) {
 		isObserver := c.Caller == podconns.Observer
-		// A probe is unanswered if the server has sent nothing since the probe's last data arrived.
+		// A probe is unanswered if the application has sent nothing since the probe's last data arrived.
 		if info := c.TCPInfo; info != nil && isObserver && c.Port == probePort && (info.BytesAcked == 0 || info.TimeSinceLastSend >= info.TimeSinceLastReceive) {
 			w.probeUnansweredFor = max(w.probeUnansweredFor, info.TimeSinceLastReceive)
 		}

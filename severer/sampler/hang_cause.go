@@ -23,15 +23,15 @@ const (
 	// lookRestFactor limits the CPU use of looks. Once there is a result, the time between two looks is at least this
 	// many times as long as a look takes, up to maxLookInterval.
 	lookRestFactor = 20
-	// maxSuspectLookTime ends the looks at a server that stays Suspect, for example because its probe is wrong.
+	// maxSuspectLookTime ends the looks at a pod that stays Suspect, for example because its probe is wrong.
 	maxSuspectLookTime = 15 * time.Second
 	// The sampler reuses the list of the node's processes for usualProcessListAge. If no listed process holds one of
-	// the server's connections, the list may be at most freshProcessListAge old.
+	// the pod's connections, the list may be at most freshProcessListAge old.
 	usualProcessListAge, freshProcessListAge = time.Minute, time.Second
 )
 
-// causeFinder looks for the cause of a server's hang, and lists the server's dependencies. It reads nothing while all
-// servers of the Presence are healthy. The zero value never looks.
+// causeFinder looks for the cause of a pod's hang, and lists its dependencies. It reads nothing while all
+// pods of the Presence are healthy. The zero value never looks.
 type causeFinder struct {
 	role func() HangRole
 	// readThreads and inspectCgroups are nil if the node's processes or cgroups can't be read.
@@ -54,7 +54,7 @@ type causeSearch struct {
 }
 
 func (s *Sampler) newCauseFinder(t Target) causeFinder {
-	f := causeFinder{role: func() HangRole { return s.cfg.Cluster.HangRole(t.Server) }}
+	f := causeFinder{role: func() HangRole { return s.cfg.Cluster.HangRole(t.PodKey) }}
 	if s.nodeProcesses != nil {
 		f.readThreads = s.nodeProcesses.ReadThreads
 	}
@@ -73,7 +73,7 @@ func (f *causeFinder) findings() wire.HangFindings {
 
 // findHangCause looks at the pod if that is needed and due, and reports changes. It returns the wait until the next
 // look.
-func (w *serverWatcher) findHangCause(ctx context.Context, now time.Time) time.Duration {
+func (w *podWatcher) findHangCause(ctx context.Context, now time.Time) time.Duration {
 	f := &w.causeFinder
 	if f.role == nil {
 		return waitForever
@@ -93,7 +93,7 @@ func (w *serverWatcher) findHangCause(ctx context.Context, now time.Time) time.D
 	}
 	if last := w.lastReportedObservation; last.Result != "" && last.Hang != f.findings() {
 		if f.found.Reason != "" && f.found.Reason != last.Hang.Reason {
-			w.log.Info("Looked for the cause of a hang", "server", w.target.Server, "reason", f.found.Reason, "detail", f.found.Message)
+			w.log.Info("Looked for the cause of a hang", "server", w.target.PodKey, "reason", f.found.Reason, "detail", f.found.Message)
 		}
 		w.reportObservation(last, now)
 	}
@@ -116,14 +116,14 @@ func (f *causeFinder) setRole(role HangRole, now time.Time) bool {
 }
 
 // lookAtPod updates the findings, and schedules the next look.
-func (w *serverWatcher) lookAtPod(ctx context.Context, now time.Time, hungProcess int) {
+func (w *podWatcher) lookAtPod(ctx context.Context, now time.Time, hungProcess int) {
 	f, startedAt := &w.causeFinder, w.source.Now()
 	age := now.Sub(f.roleChangedAt)
 	interval := min(max(age/lookBackoffDivisor, minLookInterval), maxLookInterval)
 	f.lastLookAt, f.nextLookAt = now, now.Add(interval)
 	all, err := w.listAllSockets(ctx, f.lastRole.IsSuspect)
 	if err != nil {
-		w.log.Debug("Can't list the peers of a server", "server", w.target.Server, "error", err)
+		w.log.Debug("Can't list the peers of a server", "server", w.target.PodKey, "error", err)
 		return // the next scan of the sockets reports the error
 	}
 	for _, dependency := range all.Dependencies() {
@@ -150,7 +150,7 @@ func (w *serverWatcher) lookAtPod(ctx context.Context, now time.Time, hungProces
 
 // listAllSockets lists the pod's sockets on all ports. It includes closed sockets, because they show the dependencies
 // that the pod uses only for short-lived connections.
-func (w *serverWatcher) listAllSockets(ctx context.Context, withTCPInfo bool) (*hangcause.Sockets, error) {
+func (w *podWatcher) listAllSockets(ctx context.Context, withTCPInfo bool) (*hangcause.Sockets, error) {
 	pod := w.pod()
 	if w.target.ProbePort != 0 {
 		pod.OtherPorts = append(slices.Clip(pod.OtherPorts), w.target.ProbePort)
@@ -168,7 +168,7 @@ func (w *serverWatcher) listAllSockets(ctx context.Context, withTCPInfo bool) (*
 }
 
 // readCgroups returns the usage of the pod's cgroups, or nil if they can't be read. It ignores errors, because
-// serverWatcher.readCgroups logs them.
+// podWatcher.readCgroups logs them.
 func (f *causeFinder) readCgroups() (usage []cgroup.Usage) {
 	if f.cgroups == nil && f.inspectCgroups != nil {
 		f.cgroups, _ = f.inspectCgroups()
@@ -180,7 +180,7 @@ func (f *causeFinder) readCgroups() (usage []cgroup.Usage) {
 }
 
 // addProcesses adds the pod's processes to a look, if they can be read.
-func (w *serverWatcher) addProcesses(look *hangcause.Look) {
+func (w *podWatcher) addProcesses(look *hangcause.Look) {
 	inode, err := w.podSockets.NamespaceInode()
 	if err != nil || w.causeFinder.readThreads == nil {
 		return
@@ -189,6 +189,6 @@ func (w *serverWatcher) addProcesses(look *hangcause.Look) {
 		look.Processes, err = w.causeFinder.readThreads(inode, freshProcessListAge)
 	}
 	if err != nil {
-		w.log.Debug("Can't read the processes of a server", "server", w.target.Server, "error", err)
+		w.log.Debug("Can't read the processes of a server", "server", w.target.PodKey, "error", err)
 	}
 }

@@ -50,7 +50,7 @@ func servePeer(l net.Listener, isSilent bool) {
 	}
 }
 
-// startRealPod starts the server. It has cgroups only if needed, because creating them takes more privileges.
+// startRealPod starts the application. It has cgroups only if needed, because creating them takes more privileges.
 func startRealPod(t *testing.T, args string, needsCgroups bool) *realPod {
 	python, err := exec.LookPath("/usr/bin/python3")
 	if err != nil {
@@ -102,7 +102,7 @@ func (p *realPod) uncachedFile() string {
 	return f.Name()
 }
 
-func (p *realPod) newWatcher() *serverWatcher {
+func (p *realPod) newWatcher() *podWatcher {
 	w, _ := newTestWatcher(&fakePodSockets{})
 	w.target.Addresses = []netip.Addr{netip.MustParseAddr("10.9.0.1")}
 	w.observerAddresses = (&fakeCluster{}).Observers
@@ -146,7 +146,7 @@ func TestKernelShowsWhyARealProcessHangs(t *testing.T) {
 				_, err := fmt.Fprintln(p.observer, line)
 				p.must(err)
 			}
-			// Wait for each answer. Otherwise a slow server reads two lines at once, and takes them for a fault.
+			// Wait for each answer. Otherwise a slow application reads two lines at once, and takes them for a fault.
 			answers := bufio.NewReader(p.observer)
 			p.must(p.observer.SetReadDeadline(time.Now().Add(waitTimeout)))
 			for range healthyProbes {

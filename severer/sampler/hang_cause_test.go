@@ -24,9 +24,9 @@ func rolesInPresence(pods int, state string) map[string]HangRole {
 		Conditions: []metav1.Condition{{Type: v1alpha1.ConditionHealthy, Status: metav1.ConditionFalse, Reason: state}},
 		NotAlive:   []v1alpha1.MemberStatus{{Name: "web-0", State: state, Since: metav1.NewMicroTime(time.Unix(100, 0))}},
 	}}
-	targets := []Target{{Server: "shop/cart-0", Presence: types.NamespacedName{Namespace: "shop", Name: "cart"}}}
+	targets := []Target{{PodKey: "shop/cart-0", Presence: types.NamespacedName{Namespace: "shop", Name: "cart"}}}
 	for i := range pods {
-		targets = append(targets, Target{Server: fmt.Sprint("shop/web-", i), UID: types.UID(fmt.Sprint("uid-", i)), Presence: types.NamespacedName{Namespace: "shop", Name: "web"}})
+		targets = append(targets, Target{PodKey: fmt.Sprint("shop/web-", i), UID: types.UID(fmt.Sprint("uid-", i)), Presence: types.NamespacedName{Namespace: "shop", Name: "web"}})
 	}
 	p.Spec.Servers = &v1alpha1.ServersSpec{}
 	cached, _ := kube.StripPresence(&p) // it never fails
@@ -59,9 +59,9 @@ func TestLooksAreRareAndEndWithTheHang(t *testing.T) {
 		minLooks, maxLooks int
 		hasLooked          bool
 	}{
-		{name: "all servers are healthy"},
-		{name: "the server stays Suspect", role: HangRole{IsSuspect: true}, minLooks: 5, maxLooks: 20},
-		{name: "the server hangs", role: HangRole{IsSuspect: true, IsConfirmed: true}, minLooks: 20, maxLooks: 50, hasLooked: true},
+		{name: "all pods are healthy"},
+		{name: "the pod stays Suspect", role: HangRole{IsSuspect: true}, minLooks: 5, maxLooks: 20},
+		{name: "the pod hangs", role: HangRole{IsSuspect: true, IsConfirmed: true}, minLooks: 20, maxLooks: 50, hasLooked: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			pod, role := &fakePodSockets{}, c.role

@@ -17,10 +17,10 @@ import (
 // the controller whether a dependency is shared. Each list is a write to etcd, so a few pods must do.
 const comparedPods = 10
 
-// HangRole is the part that a server plays while a server of its Presence may hang. The zero value means none.
+// HangRole is the part that a pod plays while a pod of its Presence may hang. The zero value means none.
 type HangRole struct {
-	// IsSuspect is true if the server itself may hang. Otherwise the sampler only lists the server's dependencies, for
-	// comparison with those of the server that may hang.
+	// IsSuspect is true if the pod itself may hang. Otherwise the sampler only lists the pod's dependencies, for
+	// comparison with those of the pod that may hang.
 	IsSuspect bool
 	// IsConfirmed is true if the controller has detected the hang, and doesn't just suspect it.
 	IsConfirmed bool
@@ -28,7 +28,7 @@ type HangRole struct {
 	Since time.Time
 }
 
-// hangRoles returns the roles of the targets that have one, by server.
+// hangRoles returns the roles of the targets that have one, by pod.
 func hangRoles(presences []v1alpha1.Presence, targets []Target) map[string]HangRole {
 	unhealthy := map[types.NamespacedName]*v1alpha1.PresenceStatus{}
 	for i := range presences {
@@ -40,7 +40,7 @@ func hangRoles(presences []v1alpha1.Presence, targets []Target) map[string]HangR
 	for _, t := range targets {
 		if status := unhealthy[t.Presence]; status != nil {
 			if role := hangRoleOf(t, status); role != (HangRole{}) {
-				roles[t.Server] = role
+				roles[t.PodKey] = role
 			}
 		}
 	}
@@ -55,13 +55,13 @@ func hangRoleOf(t Target, status *v1alpha1.PresenceStatus) (role HangRole) {
 		isOverloaded := m.State == stateOverloaded
 		switch {
 		case !isOverloaded && m.State != stateSuspect:
-		case t.Presence.Namespace+"/"+m.Name == t.Server:
+		case t.Presence.Namespace+"/"+m.Name == t.PodKey:
 			return HangRole{IsSuspect: true, IsConfirmed: isOverloaded, Since: m.Since.UTC()}
 		default:
 			role = HangRole{IsConfirmed: role.IsConfirmed || isOverloaded, Since: timing.Latest(role.Since, m.Since.UTC())}
 		}
 	}
-	// This server isn't suspect itself. The hash of its UID decides whether it is among the comparedPods, so the
+	// This pod isn't suspect itself. The hash of its UID decides whether it is among the comparedPods, so the
 	// samplers of all nodes needn't coordinate.
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(t.UID)) // a hash never fails
@@ -71,10 +71,10 @@ func hangRoleOf(t Target, status *v1alpha1.PresenceStatus) (role HangRole) {
 	return role
 }
 
-// HangRole returns the part that a server plays in a possible hang.
-func (k *KubeCluster) HangRole(server string) HangRole {
+// HangRole returns the part that a pod plays in a possible hang.
+func (k *KubeCluster) HangRole(podKey string) HangRole {
 	if roles := k.hangRoles.Load(); roles != nil {
-		return (*roles)[server]
+		return (*roles)[podKey]
 	}
 	return HangRole{}
 }

@@ -24,7 +24,7 @@ type podHistory struct {
 	backendWait           backendWait
 }
 
-// backendWait is zero unless clients wait for a server behind the pod's proxy.
+// backendWait is zero unless clients wait for an application behind the pod's proxy.
 type backendWait struct {
 	port uint16
 	// workedAt is the time of the last good answer among the first judgedAnswers of outcomes.Counts.Answered.
@@ -77,7 +77,7 @@ func (h *history) AnsweredAt(pod types.UID, port uint16, now time.Time) time.Tim
 	}
 	waits, err := tap.Waits(port)
 	if err != nil {
-		// Assume that the server works, which keeps its connections open. The pod's watcher reports the error.
+		// Assume that the pod works, which keeps its connections open. Its watcher reports the error.
 		return now
 	}
 	return waits.AnsweredAt(now)

@@ -41,7 +41,7 @@ func (c movableCounts) areAllMovable() bool { return c.http1+c.http2 > 0 && c.no
 func (c movableCounts) areAllHTTP1() bool { return c.http2 == 0 && c.none == c.fromNode }
 
 // countMovable adds a client connection to the counts of the current full scan.
-func (w *serverWatcher) countMovable(s sockets.Socket, p handover.Protocol, isFromNode bool) {
+func (w *podWatcher) countMovable(s sockets.Socket, p handover.Protocol, isFromNode bool) {
 	c := &w.movableCounts
 	switch p {
 	case handover.HTTP1:
@@ -63,8 +63,8 @@ func (w *serverWatcher) countMovable(s sockets.Socket, p handover.Protocol, isFr
 }
 
 // holdsSuspect returns wire.ClientWaits.HoldsSuspect for the last full scan. A short block isn't worth a report.
-func (w *serverWatcher) holdsSuspect() bool {
-	hangs := w.waits.IsBlocked && (w.waits.IsNotReading || w.isServerSuspect())
+func (w *podWatcher) holdsSuspect() bool {
+	hangs := w.waits.IsBlocked && (w.waits.IsNotReading || w.isPodSuspect())
 	return hangs && w.target.handsOver && w.movableCounts.areAllHTTP1() && w.handover.HasSuspects(w.target.UID)
 }
 
@@ -79,18 +79,18 @@ func unmovableToReport(reported, count int) int {
 
 // publishMovable sets the gauge of movable connections. It shows users before an incident how many clients a handover
 // would save.
-func (w *serverWatcher) publishMovable() {
+func (w *podWatcher) publishMovable() {
 	if w.movable == nil || !w.target.handsOver {
 		return
 	}
 	c := w.movableCounts
 	for way, count := range map[string]int{"http1": c.http1, "http2": c.http2, "none": c.none} {
-		w.movable.WithLabelValues(w.target.Presence.String(), w.target.Server, way).Set(float64(count))
+		w.movable.WithLabelValues(w.target.Presence.String(), w.target.PodKey, way).Set(float64(count))
 	}
 }
 
-func (w *serverWatcher) forgetMovable() {
+func (w *podWatcher) forgetMovable() {
 	if w.movable != nil {
-		w.movable.DeletePartialMatch(prometheus.Labels{"server": w.target.Server})
+		w.movable.DeletePartialMatch(prometheus.Labels{"server": w.target.PodKey})
 	}
 }

@@ -19,7 +19,7 @@ type podTap struct {
 }
 
 // openTap updates the pod's tap, or opens one if the namespace that the watcher has entered has none.
-func (w *serverWatcher) openTap() error {
+func (w *podWatcher) openTap() error {
 	t := outcomes.Target{
 		Addresses: w.target.Addresses, Ports: w.target.followedPorts(), KubeletAddresses: w.pod().KubeletAddresses(), DoErrorsFail: w.target.actsOnErrors,
 	}
@@ -39,12 +39,12 @@ func (w *serverWatcher) openTap() error {
 }
 
 // closeTap closes the pod's tap, which would keep the network namespace alive. The watcher must have stopped counting.
-func (w *serverWatcher) closeTap() {
+func (w *podWatcher) closeTap() {
 	if w.podTap.Tap == nil {
 		return
 	}
 	if err := w.podTap.Close(); err != nil {
-		w.log.Warn("Can't stop counting the requests of a server", "server", w.target.Server, "error", err)
+		w.log.Warn("Can't stop counting the requests of a server", "server", w.target.PodKey, "error", err)
 	}
 	w.podTap = podTap{}
 }

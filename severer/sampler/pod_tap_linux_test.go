@@ -39,21 +39,21 @@ func TestAChangedTargetForgetsNoConnection(t *testing.T) {
 	s := newSampler(Config{Cluster: cluster, Namespaces: dir, Handover: node, Counter: counter, Logger: slog.New(slog.DiscardHandler)})
 	setTargets := func(targets ...Target) {
 		cluster.setTargets(targets...)
-		s.updateWatchers(watchers, func(w *serverWatcher) (stop func()) {
+		s.updateWatchers(watchers, func(w *podWatcher) (stop func()) {
 			w.runDueScans(t.Context(), time.Now())
 			return w.closeNamespace
 		})
 	}
 	type conn struct {
-		client, server net.Conn
+		client, app net.Conn
 		sockets.Socket
 	}
 	connect := func(l net.Listener) conn {
 		client := namespacetest.Dial(t, pod, "10.9.0.2", l.Addr().String())
-		server, err := l.Accept()
+		app, err := l.Accept()
 		must(err)
-		t.Cleanup(func() { server.Close() })
-		return conn{client, server, sockets.Socket{Local: netip.MustParseAddrPort(l.Addr().String()), Remote: netip.MustParseAddrPort(client.LocalAddr().String())}}
+		t.Cleanup(func() { app.Close() })
+		return conn{client, app, sockets.Socket{Local: netip.MustParseAddrPort(l.Addr().String()), Remote: netip.MustParseAddrPort(client.LocalAddr().String())}}
 	}
 	send := func(from, to net.Conn, text string) {
 		_, err := io.WriteString(from, text)
@@ -61,7 +61,7 @@ func TestAChangedTargetForgetsNoConnection(t *testing.T) {
 		_, err = io.CopyN(io.Discard, to, int64(len(text)))
 		must(err)
 	}
-	target := Target{Server: "shop/web-0", UID: "u", Port: 8080, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}, handsOver: true}
+	target := Target{PodKey: "shop/web-0", UID: "u", Port: 8080, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}, handsOver: true}
 	// awaitCapture returns once the node, which applies targets in the background, follows a listener's port.
 	awaitCapture := func(l net.Listener) {
 		for again, end := time.Tick(20*time.Millisecond), time.Now().Add(waitTimeout); node.Protocol(target.UID, connect(l).Socket) != handover.Undecided; <-again {
@@ -76,7 +76,7 @@ func TestAChangedTargetForgetsNoConnection(t *testing.T) {
 	awaitCapture(l)
 	h1, h2 := connect(l), connect(l)
 	const settings = "\x00\x00\x06\x04\x00\x00\x00\x00\x00" + "\x00\x03\x00\x00\x00\x64"
-	send(h2.client, h2.server, http2.ClientPreface+settings)
+	send(h2.client, h2.app, http2.ClientPreface+settings)
 
 	for _, step := range []struct {
 		what       string
@@ -97,15 +97,15 @@ func TestAChangedTargetForgetsNoConnection(t *testing.T) {
 			awaitCapture(namespacetest.Listen(t, pod, "tcp", step.newAddress))
 		}
 		for _, c := range []conn{old, h1} {
-			send(c.client, c.server, "GET / HTTP/1.1\r\nHost: web\r\n\r\n")
-			send(c.server, c.client, "HTTP/1.1 204 No Content\r\n\r\n")
+			send(c.client, c.app, "GET / HTTP/1.1\r\nHost: web\r\n\r\n")
+			send(c.app, c.client, "HTTP/1.1 204 No Content\r\n\r\n")
 		}
-		send(h2.server, h2.client, settings)
+		send(h2.app, h2.client, settings)
 		if a, b := node.Protocol(target.UID, h1.Socket), node.Protocol(target.UID, h2.Socket); a != handover.HTTP1 || b != handover.HTTP2 {
 			t.Errorf("after %s: got the protocols %v and %v", step.what, a, b)
 		}
 	}
-	if o := s.lastObservations[target.Server]; o.UnmovableConnections != 1 {
+	if o := s.lastObservations[target.PodKey]; o.UnmovableConnections != 1 {
 		t.Errorf("got %+v, want one unmovable connection", o)
 	}
 	setTargets()

@@ -38,7 +38,7 @@ func (p *tappedPod) CountRequests(outcomes.Target) (outcomes.Tap, error) {
 	return &p.tap, nil
 }
 
-func newTappedPod() (*tappedPod, *serverWatcher) {
+func newTappedPod() (*tappedPod, *podWatcher) {
 	p := &tappedPod{podSocketsFunc: func(sockets.Query) error { return nil }}
 	w, _ := newTestWatcher(nil)
 	w.openNamespace = func(context.Context, []netip.Addr) (podSockets, error) { return p, p.err }

@@ -18,7 +18,7 @@ type cgroupReader interface {
 	Close()
 }
 
-// cgroupState has the open cgroups of a server and their last reading.
+// cgroupState has the open cgroups of a pod and their last reading.
 type cgroupState struct {
 	reader             cgroupReader // nil if the cgroups aren't open
 	nextOpenAttemptAt  time.Time
@@ -27,9 +27,9 @@ type cgroupState struct {
 	cpuLoadPercent     int
 }
 
-// readCgroups reads the server's cgroups, and returns the wait until the next reading. It returns waitForever
+// readCgroups reads the pod's cgroups, and returns the wait until the next reading. It returns waitForever
 // if they can't be read now.
-func (w *serverWatcher) readCgroups(now time.Time) time.Duration {
+func (w *podWatcher) readCgroups(now time.Time) time.Duration {
 	s := &w.cgroups
 	if w.openCgroups == nil {
 		return waitForever
@@ -41,7 +41,7 @@ func (w *serverWatcher) readCgroups(now time.Time) time.Duration {
 			s.reader, s.hasLoggedOpenError = pod, false
 		} else if !s.hasLoggedOpenError {
 			s.hasLoggedOpenError = true
-			w.log.Info("Can't read the cgroups of a server", "server", w.target.Server, "error", err)
+			w.log.Info("Can't read the cgroups of a server", "server", w.target.PodKey, "error", err)
 		}
 	}
 	if s.reader == nil {
@@ -49,7 +49,7 @@ func (w *serverWatcher) readCgroups(now time.Time) time.Duration {
 	}
 	var err error
 	if s.pressure, err = s.reader.ReadPressure(now, max(w.target.Window, minPressureWindow)+minPressureWindow); err != nil {
-		w.log.Debug("The cgroups of a server are gone", "server", w.target.Server, "error", err)
+		w.log.Debug("The cgroups of a server are gone", "server", w.target.PodKey, "error", err)
 		s.closeReader()
 		return waitForever
 	}

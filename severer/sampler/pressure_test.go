@@ -39,7 +39,7 @@ var (
 )
 
 // newTestWatcherWithCgroups returns a watcher whose cgroups and sockets can be read, and its reports.
-func newTestWatcherWithCgroups(p *fakePodSockets, c *fakeCgroupReader) (w *serverWatcher, reported *[]wire.Observation, opened *int) {
+func newTestWatcherWithCgroups(p *fakePodSockets, c *fakeCgroupReader) (w *podWatcher, reported *[]wire.Observation, opened *int) {
 	w, reported = newTestWatcher(p)
 	opened = new(int)
 	w.openCgroups = func(Target) (cgroupReader, error) { *opened++; return c, nil }
@@ -147,7 +147,7 @@ func TestReadingCgroupsDoesNotAddSocketReads(t *testing.T) {
 	}
 }
 
-func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
+func TestConnectionsOfSuspectPodAreCountedAtOnce(t *testing.T) {
 	p, c := &fakePodSockets{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1"}}, &fakeCgroupReader{}
 	w, reported, _ := newTestWatcherWithCgroups(p, c)
 	now := time.Unix(1, 0)
@@ -173,7 +173,7 @@ func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
 	if n := *(*reported)[len(*reported)-1].Connections; n != 31 {
 		t.Errorf("%v after the strain began, %d connections are reported, want 31", quickScanInterval+minConnCountInterval, n)
 	}
-	// The same happens half a minute later, when the server becomes Suspect.
+	// The same happens half a minute later, when the pod becomes Suspect.
 	c.pressure = cgroup.Pressure{}
 	simulate(maxConnCountInterval + shortConnRecountDelay)
 	for w.nextConnCountAt.Sub(now) < maxConnCountInterval-5*time.Second {
@@ -181,10 +181,10 @@ func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
 	}
 	p.clients = p.clients[:11]
 	simulate(2 * time.Second)
-	w.isServerSuspect = func() bool { return true }
+	w.isPodSuspect = func() bool { return true }
 	simulate(quickScanInterval + minConnCountInterval)
 	if n := *(*reported)[len(*reported)-1].Connections; n != 11 {
-		t.Errorf("%v after the server became Suspect, %d connections are reported, want 11", quickScanInterval+minConnCountInterval, n)
+		t.Errorf("%v after the pod became Suspect, %d connections are reported, want 11", quickScanInterval+minConnCountInterval, n)
 	}
 }
 

@@ -43,8 +43,8 @@ func (q *queueShare) add(now time.Time, hasQueue bool) {
 	}
 }
 
-// noteQueue skips a queue while the server answers no client. That is a stall, and says nothing about its load.
-func (w *serverWatcher) noteQueue(now time.Time, hasQueue bool) {
+// noteQueue skips a queue while the pod answers no client. That is a stall, and says nothing about its load.
+func (w *podWatcher) noteQueue(now time.Time, hasQueue bool) {
 	if !hasQueue || now.Sub(w.requests.silence.WorkedAt()) < policy.MinWait {
 		w.queueShare.add(now, hasQueue)
 	}

@@ -18,21 +18,21 @@ import (
 // maxSpareConns of the other connections. One scan reads up to spareConnsPerScan of them, spareConnsPerLook at a time.
 const activeConns, spareConnsPerLook, spareConnsPerScan, maxSpareConns = 8, 4, 16, 96
 
-// maxRecentAnswerAge is how old an answer may be to show that the server works. A quick scan that finds such an answer
-// skips the spare connections. A higher limit would delay the report of a stall.
+// maxRecentAnswerAge is how old an answer may be to show that the application works. A quick scan that finds such an
+// answer skips the spare connections. A higher limit would delay the report of a stall.
 const maxRecentAnswerAge = 1500 * time.Millisecond
 
-// connSample is a sample of a server's connections, from the last full scan.
+// connSample is a sample of an application's connections, from the last full scan.
 type connSample struct {
 	active, spare []sockets.Socket
 	// offered counts the connections that the sample was drawn from. nextSpare is an index into spare.
 	offered, nextSpare int
 	// hasShrunk is true if a sampled connection has ended.
 	hasShrunk bool
-	// hadInput is true if the last quick scan found a connection that the server had yet to accept, or unread data.
+	// hadInput is true if the last quick scan found a connection that the application had yet to accept, or unread data.
 	hadInput bool
-	// lastSendAt is when the server last sent anything on a sampled connection. lastAnswerAt is when it last answered a
-	// request. Data that it sends later, as on a stream, doesn't count as an answer.
+	// lastSendAt is when the application last sent anything on a sampled connection. lastAnswerAt is when it last answered
+	// a request. Data that it sends later, as on a stream, doesn't count as an answer.
 	lastSendAt, lastAnswerAt time.Time
 }
 
@@ -67,8 +67,8 @@ func (s *connSample) nextSpares() []sockets.Socket {
 }
 
 // runQuickScan looks at the accept queue and the sampled connections. It asks for a full scan if nothing listens, if
-// input waits for the server, or if an outdated sample may hide clients that wait.
-func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFullScan bool, err error) {
+// input waits for the application, or if an outdated sample may hide clients that wait.
+func (w *podWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFullScan bool, err error) {
 	listeners, err := w.refreshListeners(ctx)
 	if err != nil || len(listeners.Inodes) == 0 {
 		return true, err
@@ -112,22 +112,22 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsF
 }
 
 // isSampleOutdated reports whether the connections have changed since the last full scan.
-func (w *serverWatcher) isSampleOutdated(age time.Duration) bool {
+func (w *podWatcher) isSampleOutdated(age time.Duration) bool {
 	return age >= minConnCountInterval && w.hasMoreSockets() || age >= shortConnRecountDelay && w.sample.hasShrunk
 }
 
 // refreshListeners returns the current state of the listening sockets. It first looks up the known ones, which is much
 // cheaper than a listing. If a socket is missing, it lists them all. That also happens if several sockets share the
 // port, because a lookup finds only one of them.
-func (w *serverWatcher) refreshListeners(ctx context.Context) (l podconns.Listeners, err error) {
+func (w *podWatcher) refreshListeners(ctx context.Context) (l podconns.Listeners, err error) {
 	if err = w.podSockets.Refresh(ctx, w.listeners.Sockets, l.Add); err == nil && len(l.Sockets) == max(len(w.listeners.Sockets), 1) {
 		return l, nil
 	}
 	return podconns.ListListeners(ctx, w.podSockets, w.target.Port, w.listeners.Families)
 }
 
-// hasMoreSockets reports whether the pod has clearly more sockets than at the last full scan. If the server answers
-// nothing, the new connections of its clients pile up in this way.
-func (w *serverWatcher) hasMoreSockets() bool {
+// hasMoreSockets reports whether the pod has clearly more sockets than at the last full scan. If the application
+// answers nothing, the new connections of its clients pile up in this way.
+func (w *podWatcher) hasMoreSockets() bool {
 	return w.lastSocketCount >= 0 && (w.socketCount()-w.lastSocketCount)*largeCountChangeDivisor > w.lastSocketCount
 }

@@ -74,10 +74,10 @@ func (m *requestMetrics) Collect(to chan<- prometheus.Metric) {
 			var counts outcomes.Counts
 			waits, err := tap.Waits(port)
 			if err := errors.Join(err, tap.Read(port, &counts)); err != nil {
-				m.log.Warn("Can't read the requests of a server", "server", t.Server, "error", err)
+				m.log.Warn("Can't read the requests of a server", "server", t.PodKey, "error", err)
 				continue
 			}
-			m.collectPort(to, []string{t.Presence.String(), t.Server, strconv.Itoa(int(port))}, &counts, len(waits.Open))
+			m.collectPort(to, []string{t.Presence.String(), t.PodKey, strconv.Itoa(int(port))}, &counts, len(waits.Open))
 		}
 	}
 }

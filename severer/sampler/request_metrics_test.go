@@ -29,7 +29,7 @@ func (*fixedTap) Close() error                 { return nil }
 func TestMetricsShowTheRequestsOfEachWatchedPod(t *testing.T) {
 	m := newRequestMetrics(slog.New(slog.DiscardHandler))
 	tap := &fixedTap{outcomes.Counts{Answered: 5, Abandoned: 4, Dropped: 3, Errors: 2, Shed: 1, Rejected: 2, AnswerWaitMicros: 90e6, AnswerWaits: [...]uint64{0: 3, 1: 4, 17: 1}}}
-	m.add(&Target{Server: "shop/web-0", Presence: types.NamespacedName{Namespace: "shop", Name: "web"}, Port: 80}, tap)
+	m.add(&Target{PodKey: "shop/web-0", Presence: types.NamespacedName{Namespace: "shop", Name: "web"}, Port: 80}, tap)
 
 	want := strings.ReplaceAll(`
 # HELP rollcall_requests_rejected_total Requests that a watched pod has answered with a 4xx status. They also count as answered.

@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 )
 
-// requestState follows the requests of one server.
+// requestState follows the requests of one pod.
 type requestState struct {
 	// tap reads the counts from the kernel. It is nil if the requests aren't counted. problem then says why, or is
 	// empty before the first attempt.
@@ -22,17 +22,17 @@ type requestState struct {
 	waits   outcomes.Waits
 	silence outcomes.Silence
 	long    outcomes.LongRequests
-	// backends follows the servers behind a proxy in the pod.
+	// backends follows the applications behind a proxy in the pod.
 	backends backend.Watch
 	// isSilenceScanned is true once a full scan has run during the current unusual silence. A silence is a time in
-	// which requests wait, and the server answers none.
+	// which requests wait, and the pod answers none.
 	isSilenceScanned bool
 	// reported is the result of the last reading.
 	reported wire.RequestCounts
 }
 
 // startCounting begins to read the requests of the pod that the watcher has just entered.
-func (w *serverWatcher) startCounting(ctx context.Context) {
+func (w *podWatcher) startCounting(ctx context.Context) {
 	var earlier outcomes.Counts
 	err := w.openTap()
 	if err == nil {
@@ -49,17 +49,17 @@ func (w *serverWatcher) startCounting(ctx context.Context) {
 }
 
 // stopCounting leaves the tap open: see podTap.
-func (w *serverWatcher) stopCounting() {
+func (w *podWatcher) stopCounting() {
 	if tap := w.requests.tap; tap != nil {
 		w.requestMetrics.remove(tap)
-		w.traffic.forget(w.target.Server)
+		w.traffic.forget(w.target.PodKey)
 		w.history.set(w.target.UID, podHistory{})
 	}
 	w.requests = requestState{}
 }
 
 // readRequests reads the counts of the main port.
-func (w *serverWatcher) readRequests(now time.Time) {
+func (w *podWatcher) readRequests(now time.Time) {
 	r := &w.requests
 	if r.tap == nil {
 		return
@@ -80,24 +80,24 @@ func (w *serverWatcher) readRequests(now time.Time) {
 	if count, _ := r.waits.AtLeast(minNeglectTime); count > 0 {
 		w.stuckFinder.hasLongRequest = true
 	}
-	w.traffic.record(w.target.Server, now, &r.total, len(r.waits.Open))
+	w.traffic.record(w.target.PodKey, now, &r.total, len(r.waits.Open))
 }
 
-// hasUnusualSilence reports whether the server has answered none of its waiting clients for longer than in any recent
+// hasUnusualSilence reports whether the pod has answered none of its waiting clients for longer than in any recent
 // silence that ended by itself, and for longer than policy.MinWait.
 func (r *requestState) hasUnusualSilence(now time.Time) bool {
 	return r.silence.Length(now) > max(r.silence.Usual(now), policy.MinWait)
 }
 
-// coversCurrentClients reports whether the counts include the server's current clients: they show an open request or a
-// recent answer. The counts would then also show a stall of the server.
+// coversCurrentClients reports whether the counts include the pod's current clients: they show an open request or a
+// recent answer. The counts would then also show a stall of the pod.
 func (r *requestState) coversCurrentClients(now time.Time) bool {
 	return len(r.waits.Open) > 0 || now.Sub(r.silence.WorkedAt()) < maxRecentAnswerAge
 }
 
-// mayGetResets reports whether the severer may close the connections of this server now. Its resets look like
-// requests that the server has dropped, so drops don't count in that time.
-func (w *serverWatcher) mayGetResets() bool {
+// mayGetResets reports whether the severer may close the connections of this pod now. Its resets look like
+// requests that the pod has dropped, so drops don't count in that time.
+func (w *podWatcher) mayGetResets() bool {
 	return w.followed.hasRecentResets(w.target.UID) ||
-		w.isMovingClients() && (w.isServerSuspect() || w.target.rebalances || w.stuckFinder.found.Process != "")
+		w.isMovingClients() && (w.isPodSuspect() || w.target.rebalances || w.stuckFinder.found.Process != "")
 }

@@ -1,15 +1,15 @@
-// Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers:
+// Package sampler reads what the kernel of this node knows about the watched pods on it, except heartbeat servers:
 //
 //   - It enters the network namespaces of their pods, counts their connections, and finds input that they don't read
 //     (severer/meter).
 //   - It reads which requests wait, and how the others have ended (severer/outcomes).
-//   - If unusually many requests wait, it looks for a hung server behind a proxy in the pod (severer/backend).
+//   - If unusually many requests wait, it looks for a hung application behind a proxy in the pod (severer/backend).
 //   - It reads from the pods' cgroups what keeps them from running, such as a CPU limit, and how much of that limit
 //     they use (severer/cgroup).
 //   - If connections wait in a pod with several processes, it checks whether one of the processes hangs
 //     (severer/hungprocess).
 //   - It finds out whether callers send their users to a pod's own address (severer/origin).
-//   - While a server may hang, it looks for the cause (severer/hangcause).
+//   - While a pod may hang, it looks for the cause (severer/hangcause).
 //
 // The sampler reports changes to the heartbeat servers, as agents do, under a separate observer name for the
 // node's kernel. It changes nothing in any pod. It runs in the process of the severer, which has the
@@ -50,7 +50,7 @@ import (
 type Config struct {
 	// Node is the node on which the sampler runs, and Zone its failure domain.
 	Node, Zone string
-	// Cluster knows the servers on the node.
+	// Cluster knows the watched pods on the node.
 	Cluster Cluster
 	// Namespaces is the directory where the container runtime mounts the network namespaces of
 	// pods. Its default is /run/netns.
@@ -59,7 +59,7 @@ type Config struct {
 	// doesn't read cgroups.
 	Cgroups string
 	// ProcDir is the directory where the node's /proc is mounted. If it is empty, the sampler doesn't notice
-	// that a single process of a server hangs.
+	// that a single process of a pod hangs.
 	ProcDir string
 	// CannotClose means that the severer can't close connections on this node. CannotCloseDetail gives the cause.
 	// It is empty if the kernel lacks the feature.
@@ -67,7 +67,7 @@ type Config struct {
 	CannotCloseDetail string
 	// Handover may be nil. The sampler tells it which pods to follow.
 	Handover *handover.Node
-	// Origins and Witness tell how clients have reached the servers. If Origins is nil, the sampler doesn't report that.
+	// Origins and Witness tell how clients have reached the pods. If Origins is nil, the sampler doesn't report that.
 	Origins sever.Origins
 	Witness *origin.Witness
 	// Counter counts requests in the kernel. If it is nil, the sampler counts none.
@@ -109,47 +109,47 @@ func (c *Config) validate() error {
 // Cluster provides the state that the sampler needs from the Kubernetes API. It keeps the last known state
 // while the API is down. Its methods don't block, and callers must not modify the results.
 type Cluster interface {
-	// Targets returns the servers on this node, sorted by name.
+	// Targets returns the watched pods on this node, sorted by name.
 	Targets() []Target
-	// Observers returns the addresses of the pods that probe servers. Their connections don't count
+	// Observers returns the addresses of the pods that probe other pods. Their connections don't count
 	// as clients.
 	Observers() map[netip.Addr]bool
-	// HangRole returns the part that a server plays in a possible hang. Changed signals when it changes.
-	HangRole(server string) HangRole
-	// Moving reports whether clients are currently being moved off any server of a Presence.
+	// HangRole returns the part that a pod plays in a possible hang. Changed signals when it changes.
+	HangRole(podKey string) HangRole
+	// Moving reports whether clients are currently being moved off any pod of a Presence.
 	Moving(presence types.NamespacedName) bool
-	// Doubted reports whether the status of a server is Suspect or worse.
-	Doubted(server string) bool
-	// Awaited reports whether the controller needs this sampler's evidence to judge a server: the server is
+	// Doubted reports whether the status of a pod is Suspect or worse.
+	Doubted(podKey string) bool
+	// Awaited reports whether the controller needs this sampler's evidence to judge a pod: the pod is
 	// Suspect or worse, and no agent on another node can probe it.
-	Awaited(server string) bool
+	Awaited(podKey string) bool
 	// Changed returns a channel that signals when the results of Targets, Observers, HangRole or Awaited have changed.
 	// Several changes may cause one signal. Only one goroutine may read the channel.
 	Changed() <-chan struct{}
 }
 
-// Sampler observes the servers on one node.
+// Sampler observes the watched pods on one node.
 type Sampler struct {
 	*history
 
-	cfg                  Config
-	collector            *report.Collector
-	reporter             *reporter.Reporter
-	openNamespace        func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
-	cgroupFS             fs.FS          // nil if the cgroups can't be read
-	nodeProcesses        processReader  // nil if they can't be read
-	source               *timing.Source // nil, except in the simulator
-	stallDetector        report.StallDetector
-	traceBudget          *traceBudget
-	fullScansTotal       prometheus.Counter
-	serversByProbeResult *prometheus.GaugeVec
-	serversByPressure    *prometheus.GaugeVec
-	movable              *prometheus.GaugeVec // nil in the simulator
-	traffic              *nodeTraffic         // nil in the simulator
-	requestMetrics       *requestMetrics      // nil in the simulator
+	cfg               Config
+	collector         *report.Collector
+	reporter          *reporter.Reporter
+	openNamespace     func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
+	cgroupFS          fs.FS          // nil if the cgroups can't be read
+	nodeProcesses     processReader  // nil if they can't be read
+	source            *timing.Source // nil, except in the simulator
+	stallDetector     report.StallDetector
+	traceBudget       *traceBudget
+	fullScansTotal    prometheus.Counter
+	podsByProbeResult *prometheus.GaugeVec
+	podsByPressure    *prometheus.GaugeVec
+	movable           *prometheus.GaugeVec // nil in the simulator
+	traffic           *nodeTraffic         // nil in the simulator
+	requestMetrics    *requestMetrics      // nil in the simulator
 
 	mu               sync.Mutex
-	lastObservations map[string]wire.Observation // keyed by server name
+	lastObservations map[string]wire.Observation // keyed by pod name
 }
 
 // processReader reads the processes of the node: see hungprocess.NodeProcesses.
@@ -168,17 +168,17 @@ func New(cfg Config) (*Sampler, error) {
 	}
 	s := newSampler(cfg)
 	for _, result := range probeResultLabelValues {
-		s.serversByProbeResult.WithLabelValues(string(result))
+		s.podsByProbeResult.WithLabelValues(string(result))
 	}
 	for _, kind := range cgroup.PressureKinds {
-		s.serversByPressure.WithLabelValues(string(kind))
+		s.podsByPressure.WithLabelValues(string(kind))
 	}
 	stallsTotal := prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
 	}, func() float64 { return float64(s.stallDetector.PauseCount()) })
 	s.requestMetrics, s.traffic, s.movable = newRequestMetrics(cfg.Logger), newNodeTraffic(), newMovableGauge()
-	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, stallsTotal, s.requestMetrics, s.movable} {
+	for _, c := range []prometheus.Collector{s.fullScansTotal, s.podsByProbeResult, s.podsByPressure, stallsTotal, s.requestMetrics, s.movable} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
 		}
@@ -216,10 +216,10 @@ func newSampler(cfg Config) *Sampler {
 		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_kernel_looks_total", Help: "How often the severer has looked at the connections of servers on its node.",
 		}),
-		serversByProbeResult: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		podsByProbeResult: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_kernel_servers", Help: "Servers on this node, by what the kernel reports.",
 		}, []string{"word"}),
-		serversByPressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		podsByPressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_kernel_strained_servers", Help: "Servers on this node that are kept from running, by cause.",
 		}, []string{"kind"}),
 	}
@@ -264,14 +264,14 @@ func (s *Sampler) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// runningWatcher is a serverWatcher that has started. stop returns when it has ended. Until then, use only its
+// runningWatcher is a podWatcher that has started. stop returns when it has ended. Until then, use only its
 // fields target and wake.
 type runningWatcher struct {
-	*serverWatcher
+	*podWatcher
 	stop func()
 }
 
-// syncWatchers keeps one serverWatcher running for each target, until ctx ends.
+// syncWatchers keeps one podWatcher running for each target, until ctx ends.
 func (s *Sampler) syncWatchers(ctx context.Context) error {
 	watchers := map[string]runningWatcher{}
 	defer func() {
@@ -280,7 +280,7 @@ func (s *Sampler) syncWatchers(ctx context.Context) error {
 			r.closeTap()
 		}
 	}()
-	start := func(w *serverWatcher) (stop func()) {
+	start := func(w *podWatcher) (stop func()) {
 		watchCtx, cancel := context.WithCancel(ctx)
 		var done sync.WaitGroup
 		done.Go(func() { w.run(watchCtx) })
@@ -299,11 +299,11 @@ func (s *Sampler) syncWatchers(ctx context.Context) error {
 	}
 }
 
-// updateWatchers starts, wakes and stops watchers, so that each target has one. watchers is keyed by server.
-func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(*serverWatcher) (stop func())) {
+// updateWatchers starts, wakes and stops watchers, so that each target has one. watchers is keyed by pod.
+func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(*podWatcher) (stop func())) {
 	targets := slices.Clone(s.cfg.Cluster.Targets())
 	for i, t := range targets {
-		if r, ok := watchers[t.Server]; ok && r.target.UID == t.UID {
+		if r, ok := watchers[t.PodKey]; ok && r.target.UID == t.UID {
 			targets[i] = t.withFormerPorts(r.target)
 		}
 	}
@@ -313,12 +313,12 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 	}
 	wanted := map[string]bool{}
 	for _, t := range targets {
-		wanted[t.Server] = true
+		wanted[t.PodKey] = true
 		var tap podTap
 		pinned := s.newPinnedCallers()
-		if r, ok := watchers[t.Server]; ok {
+		if r, ok := watchers[t.PodKey]; ok {
 			if r.target.equal(t) {
-				if s.cfg.Cluster.Awaited(t.Server) || s.cfg.Cluster.HangRole(t.Server) != (HangRole{}) {
+				if s.cfg.Cluster.Awaited(t.PodKey) || s.cfg.Cluster.HangRole(t.PodKey) != (HangRole{}) {
 					timing.Wake(r.wake)
 				}
 				continue
@@ -333,14 +333,14 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 		}
 		w := s.newWatcher(t)
 		w.podTap, w.pinnedCallers = tap, pinned
-		watchers[t.Server] = runningWatcher{w, start(w)}
+		watchers[t.PodKey] = runningWatcher{w, start(w)}
 	}
-	for server, r := range watchers {
-		if !wanted[server] {
+	for podKey, r := range watchers {
+		if !wanted[podKey] {
 			r.stop()
 			r.closeTap()
-			delete(watchers, server)
-			s.removeServer(server)
+			delete(watchers, podKey)
+			s.removePod(podKey)
 		}
 	}
 }
@@ -356,15 +356,15 @@ func (s *Sampler) newPinnedCallers() *pinnedCallers {
 	}
 }
 
-func (s *Sampler) newWatcher(t Target) *serverWatcher {
-	w := &serverWatcher{
+func (s *Sampler) newWatcher(t Target) *podWatcher {
+	w := &podWatcher{
 		target: t, source: s.source, handover: s.cfg.Handover, requestMetrics: s.requestMetrics, traffic: s.traffic, movable: s.movable,
 		openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers, nodeSources: s.cfg.NodeSources, hasMissedStart: s.cfg.Counter.HasMissedStart,
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
-		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
-		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
+		isPodSuspect:            func() bool { return s.cfg.Cluster.Doubted(t.PodKey) },
+		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.PodKey) }, wake: make(chan struct{}, 1),
 		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForOwnStall, history: s.history,
-		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
+		publish: func(o wire.Observation) { s.publishObservation(t.PodKey, o) },
 	}
 	if k, ok := s.cfg.Cluster.(*KubeCluster); ok {
 		w.followed = k.followed
@@ -395,32 +395,32 @@ func (s *Sampler) checkForOwnStall(due, now time.Time) {
 	s.collector.SetObserverHealthScore(s.stallDetector.RecentPausePenalty(now))
 }
 
-func (s *Sampler) publishObservation(server string, o wire.Observation) {
+func (s *Sampler) publishObservation(podKey string, o wire.Observation) {
 	o.CannotCloseConnections, o.CannotCloseDetail = s.cfg.CannotClose, s.cfg.CannotCloseDetail
-	s.collector.SetObservation(server, 0, o)
+	s.collector.SetObservation(podKey, 0, o)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if previous, known := s.lastObservations[server]; known {
-		s.addToServerGauges(previous, -1)
+	if previous, known := s.lastObservations[podKey]; known {
+		s.addToPodGauges(previous, -1)
 	}
-	s.addToServerGauges(o, 1)
-	s.lastObservations[server] = o
+	s.addToPodGauges(o, 1)
+	s.lastObservations[podKey] = o
 }
 
-func (s *Sampler) removeServer(server string) {
-	s.collector.RemoveServer(server)
+func (s *Sampler) removePod(podKey string) {
+	s.collector.RemoveServer(podKey)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if previous, known := s.lastObservations[server]; known {
-		s.addToServerGauges(previous, -1)
-		delete(s.lastObservations, server)
+	if previous, known := s.lastObservations[podKey]; known {
+		s.addToPodGauges(previous, -1)
+		delete(s.lastObservations, podKey)
 	}
 }
 
-// addToServerGauges adds delta to the gauges that count servers with this observation.
-func (s *Sampler) addToServerGauges(o wire.Observation, delta float64) {
-	s.serversByProbeResult.WithLabelValues(string(o.Result)).Add(delta)
+// addToPodGauges adds delta to the gauges that count pods with this observation.
+func (s *Sampler) addToPodGauges(o wire.Observation, delta float64) {
+	s.podsByProbeResult.WithLabelValues(string(o.Result)).Add(delta)
 	if o.Pressure.Kind != "" {
-		s.serversByPressure.WithLabelValues(o.Pressure.Kind).Add(delta)
+		s.podsByPressure.WithLabelValues(o.Pressure.Kind).Add(delta)
 	}
 }

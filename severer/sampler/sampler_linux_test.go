@@ -33,7 +33,7 @@ func TestMain(m *testing.M) { namespacetest.Main(m) }
 // waitTimeout limits each wait.
 const waitTimeout = time.Minute
 
-// fakeCluster is a Cluster with servers that the test sets.
+// fakeCluster is a Cluster with pods that the test sets.
 type fakeCluster struct {
 	mu      sync.Mutex
 	targets []Target
@@ -107,9 +107,9 @@ func (r *stallingApp) serve(l net.Listener) {
 	}
 }
 
-// This test uses real sockets in a network namespace. A server stops reading and continues, and
+// This test uses real sockets in a network namespace. An application stops reading and continues, and
 // later disappears. The sampler must report all of this to a heartbeat server.
-func TestServerThatStopsReadingIsReported(t *testing.T) {
+func TestPodThatStopsReadingIsReported(t *testing.T) {
 	t.Parallel()
 	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32", "10.9.0.99/32")
 	dir := t.TempDir()
@@ -127,7 +127,7 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 	defer requestTicker.Stop()
 
 	server := agenttest.NewServer(t, "rollcall/server-0")
-	target := Target{Server: "shop/web-0", UID: "u", Port: 8080, Window: 200 * time.Millisecond, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}}
+	target := Target{PodKey: "shop/web-0", UID: "u", Port: 8080, Window: 200 * time.Millisecond, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}}
 	cluster := &fakeCluster{changed: make(chan struct{}, 1)}
 	cluster.setTargets(target)
 	s, err := New(Config{
@@ -177,10 +177,10 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 			}
 		}
 	}
-	waitUntil("the server is OK with three clients", func(o wire.Observation, _ bool) bool {
+	waitUntil("the pod is OK with three clients", func(o wire.Observation, _ bool) bool {
 		return o.Result == wire.ProbeOK && o.Connections != nil && *o.Connections == 3 && o.Incarnation == "u"
 	})
-	// The sampler must have seen the server read before it can notice that the server stops.
+	// The sampler must have seen the application read before it can notice that it stops.
 	for seen := testutil.ToFloat64(s.fullScansTotal) + 3; testutil.ToFloat64(s.fullScansTotal) < seen; {
 		<-requestTicker.C
 		sendRequests()
@@ -188,7 +188,7 @@ func TestServerThatStopsReadingIsReported(t *testing.T) {
 	r.setStalled(true)
 	waitUntil("bytes are unread", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeInputUnread && o.Detail != "" })
 	r.setStalled(false)
-	waitUntil("the server reads again", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeOK })
+	waitUntil("the pod reads again", func(o wire.Observation, _ bool) bool { return o.Result == wire.ProbeOK })
 	elsewhere := target
 	elsewhere.Addresses = []netip.Addr{netip.MustParseAddr("10.9.0.77")}
 	cluster.setTargets(elsewhere)
@@ -258,7 +258,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 func BenchmarkNode(b *testing.B) {
 	const pods, connections = 100, 90 // needs nearly 20,000 open files
 	dir := b.TempDir()
-	var watches []*serverWatcher
+	var watches []*podWatcher
 	for n := range pods {
 		pod := namespacetest.New(b, "10.9.0.1/32", "10.9.0.2/32")
 		l := namespacetest.Listen(b, pod, "tcp", "[::]:8080")
@@ -275,13 +275,13 @@ func BenchmarkNode(b *testing.B) {
 			b.Fatal(err)
 		}
 		namespacetest.BindMount(b, pod, sub, "cni")
-		w := &serverWatcher{
+		w := &podWatcher{
 			handover: noHandover,
-			target:   Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
+			target:   Target{PodKey: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 			openNamespace: func(ctx context.Context, a []netip.Addr) (podSockets, error) {
 				return uncounted(sever.Enter(ctx, sub, a))
 			},
-			observerAddresses: func() map[netip.Addr]bool { return nil }, isMovingClients: func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false }, publish: func(wire.Observation) {},
+			observerAddresses: func() map[netip.Addr]bool { return nil }, isMovingClients: func() bool { return false }, isPodSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false }, publish: func(wire.Observation) {},
 			log: slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 		}
 		defer w.closeNamespace()

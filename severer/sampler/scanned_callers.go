@@ -74,7 +74,7 @@ func mayBringUsers(c podconns.Conn, isFromNode bool) bool {
 	return true
 }
 
-func (w *serverWatcher) dialectOf(s sockets.Socket, p handover.Protocol) dialect {
+func (w *podWatcher) dialectOf(s sockets.Socket, p handover.Protocol) dialect {
 	switch {
 	case p.IsHTTP2(), p == handover.UnprovenHTTP2:
 		return cleartextHTTP2

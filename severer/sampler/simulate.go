@@ -14,7 +14,7 @@ import (
 )
 
 // Simulate returns a sampler for the simulator. localObjects has the
-// Presences, the Failovers and the node's pods. observerPods has the pods that probe servers.
+// Presences, the Failovers and the node's pods. observerPods has the pods that probe other pods.
 func Simulate(host simhost.Host, localObjects, observerPods client.Reader) simhost.Sampler {
 	k := newKubeCluster(host.Installation, host.Node)
 	k.nodeLocalCache, k.observerPodCache = readerCache{reader: localObjects}, readerCache{reader: observerPods}
@@ -36,7 +36,7 @@ type simulatedSampler struct {
 }
 
 type simulatedWatcher struct {
-	*serverWatcher
+	*podWatcher
 	due time.Time // zero if the watcher has ended
 }
 
@@ -59,11 +59,11 @@ func (s *simulatedSampler) Step(ctx context.Context) (next time.Time) {
 	return next
 }
 
-func (s *simulatedSampler) startWatcher(w *serverWatcher) (stop func()) {
+func (s *simulatedSampler) startWatcher(w *podWatcher) (stop func()) {
 	w.handover = s.handover
 	s.watchers = append(s.watchers, &simulatedWatcher{w, w.start()})
 	return func() {
-		s.watchers = slices.DeleteFunc(s.watchers, func(o *simulatedWatcher) bool { return o.serverWatcher == w })
+		s.watchers = slices.DeleteFunc(s.watchers, func(o *simulatedWatcher) bool { return o.podWatcher == w })
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // This test uses real sockets, and counts no requests.
-func TestRealServerWithShortConnectionsHangsAndRecovers(t *testing.T) {
+func TestRealApplicationWithShortConnectionsHangsAndRecovers(t *testing.T) {
 	t.Parallel()
 	pod := namespacetest.New(t, "10.0.0.1/32", "10.0.0.2/32")
 	listener := namespacetest.Listen(t, pod, "tcp", "[::]:8080")
@@ -48,11 +48,11 @@ func TestRealServerWithShortConnectionsHangsAndRecovers(t *testing.T) {
 	}
 	isOK := func(o wire.Observation) bool { return o.Result == wire.ProbeOK }
 
-	scanUntil("the server listens", isOK)
+	scanUntil("the application listens", isOK)
 	request()
 	scanUntil("a client has connected", func(wire.Observation) bool { return w.clients.onMainPort == 1 })
 	serve()
-	scanUntil("the server has shown that it has started", func(wire.Observation) bool { return w.clients.onMainPort == 0 })
+	scanUntil("the application has shown that it has started", func(wire.Observation) bool { return w.clients.onMainPort == 0 })
 	began := time.Now()
 	request()
 	request()
@@ -62,5 +62,5 @@ func TestRealServerWithShortConnectionsHangsAndRecovers(t *testing.T) {
 	}
 	serve()
 	serve()
-	scanUntil("the server has recovered", isOK)
+	scanUntil("the application has recovered", isOK)
 }

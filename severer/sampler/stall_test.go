@@ -22,13 +22,13 @@ type modelConn struct {
 	id, received, unread, sent uint32
 	receivedAt, sentAt         time.Time
 	isQueued, isShort          bool
-	// isIgnored is true if the server leaves the connection alone, although it works.
+	// isIgnored is true if the application leaves the connection alone, although it works.
 	isIgnored bool
-	// isPolling is true if the server reads the request, and answers it after pollTime.
+	// isPolling is true if the application reads the request, and answers it after pollTime.
 	isPolling bool
 }
 
-// modelPod is a server, its kernel and its processes, with a watcher. A working server answers at once.
+// modelPod is an application, its kernel and its processes, with a watcher. A working application answers at once.
 type modelPod struct {
 	now, nextScanAt   time.Time
 	conns             []*modelConn
@@ -40,7 +40,7 @@ type modelPod struct {
 	answeredAt        time.Time
 	processCount      int
 	fullScans         int
-	watcher           *serverWatcher
+	watcher           *podWatcher
 	reported          *[]wire.Observation
 }
 
@@ -212,22 +212,22 @@ func TestStallIsReportedWithinThreeSeconds(t *testing.T) {
 		isStopped bool
 		processes int
 	}{
-		{"a stopped server with one client", pool(1), true, 2},
-		{"a stopped server with a pool that is larger than the sample", pool(16), true, 2},
-		{"a stopped server with a process for each connection", allSend, true, 10},
-		{"a stopped server with a connection for each request", short, true, 4},
-		{"a deadlocked server with long-lived connections", allSend, false, 2},
-		{"a deadlocked server with a connection for each request", short, false, 4},
+		{"a stopped application with one client", pool(1), true, 2},
+		{"a stopped application with a pool that is larger than the sample", pool(16), true, 2},
+		{"a stopped application with a process for each connection", allSend, true, 10},
+		{"a stopped application with a connection for each request", short, true, 4},
+		{"a deadlocked application with long-lived connections", allSend, false, 2},
+		{"a deadlocked application with a connection for each request", short, false, 4},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for round := range 34 {
 				healthyFor := 7*time.Second + time.Duration(round)*3350*time.Millisecond
 				p := newModelPod(kernelOnly)
 				p.processCount, p.isUncounted = tt.processes, round%2 == 0
-				p.run(t, 70*time.Second, nil) // the server has had its time to start, and the clients come between two counts
+				p.run(t, 70*time.Second, nil) // the application has had its time to start, and the clients come between two counts
 				clients := tt.clients(p)
 				if after := p.run(t, healthyFor, clients); after > 0 {
-					t.Fatalf("the healthy server hangs after %v", after)
+					t.Fatalf("the healthy application hangs after %v", after)
 				}
 				p.isHung, p.isStopped = true, tt.isStopped
 				if after := p.run(t, 10*time.Second, clients); after < 2*time.Second || after > 3*time.Second || !p.showsHang() {
@@ -242,7 +242,7 @@ func TestStallIsReportedWithinThreeSeconds(t *testing.T) {
 	}
 }
 
-func TestWaitingThatHealthyServersCauseIsNoHangWithoutProbes(t *testing.T) {
+func TestWaitingThatHealthyApplicationsCauseIsNoHangWithoutProbes(t *testing.T) {
 	ignore := func(p *modelPod, size uint32, conns ...*modelConn) {
 		for _, c := range conns {
 			c.isIgnored = true
@@ -253,7 +253,7 @@ func TestWaitingThatHealthyServersCauseIsNoHangWithoutProbes(t *testing.T) {
 		name  string
 		start func(p *modelPod, conns []*modelConn) (clients func())
 	}{
-		{"an idle server", func(*modelPod, []*modelConn) func() { return nil }},
+		{"an idle application", func(*modelPod, []*modelConn) func() { return nil }},
 		{"one pipelined request", func(p *modelPod, conns []*modelConn) func() { ignore(p, 100, conns[0]); return nil }},
 		{"back-pressure on uploads", func(p *modelPod, conns []*modelConn) func() { ignore(p, 1<<17, conns...); return nil }},
 		{"pipelined queries behind a lock, in their own processes", func(p *modelPod, conns []*modelConn) func() {
@@ -281,7 +281,7 @@ func TestWaitingThatHealthyServersCauseIsNoHangWithoutProbes(t *testing.T) {
 	}
 }
 
-func TestServerThatListensBeforeItServesDoesNotHang(t *testing.T) {
+func TestApplicationThatListensBeforeItServesDoesNotHang(t *testing.T) {
 	p := newModelPod(kernelOnly)
 	p.isHung = true
 	p.run(t, 3*time.Second, nil)
@@ -296,10 +296,10 @@ func TestHangOutlastsSeveredConnections(t *testing.T) {
 		isStopped, hasQueue, restarts bool
 		wantBackAfterMemory           bool
 	}{
-		{name: "a stopped server stays out", isStopped: true},
-		{name: "a stopped server stays out if the severer restarts", isStopped: true, restarts: true},
-		{name: "a server that doesn't empty its accept queue stays out", hasQueue: true},
-		{name: "a server that may be idle comes back", wantBackAfterMemory: true},
+		{name: "a stopped application stays out", isStopped: true},
+		{name: "a stopped application stays out if the severer restarts", isStopped: true, restarts: true},
+		{name: "an application that doesn't empty its accept queue stays out", hasQueue: true},
+		{name: "an application that may be idle comes back", wantBackAfterMemory: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newModelPod(kernelOnly)
@@ -313,24 +313,24 @@ func TestHangOutlastsSeveredConnections(t *testing.T) {
 			if p.sever(); tt.restarts {
 				p.restartWatcher(kernelOnly)
 			}
-			p.watcher.isServerSuspect = func() bool { return true }
+			p.watcher.isPodSuspect = func() bool { return true }
 			before := len(*p.reported)
 			p.run(t, policy.StallMemory-time.Second, nil)
 			if slices.ContainsFunc((*p.reported)[before:], func(o wire.Observation) bool { return o.Result != wire.ProbeInputUnread }) {
 				t.Fatal("the hang has ended with its connections")
 			}
 			if p.run(t, time.Minute, nil); p.showsHang() == tt.wantBackAfterMemory {
-				t.Errorf("after two minutes, the server hangs: %v", p.showsHang())
+				t.Errorf("after two minutes, the application hangs: %v", p.showsHang())
 			}
 			p.isHung, p.isStopped = false, false
 			if p.run(t, time.Second, nil); p.showsHang() {
-				t.Error("the healthy server without clients still hangs")
+				t.Error("the healthy application without clients still hangs")
 			}
 		})
 	}
 }
 
-func TestHealthyServerWithoutProbesNeedsFewFullScans(t *testing.T) {
+func TestHealthyApplicationWithoutProbesNeedsFewFullScans(t *testing.T) {
 	for name, clients := range map[string]func(*modelPod) func(){
 		"no clients":        func(*modelPod) func() { return nil },
 		"short connections": func(p *modelPod) func() { return p.requestOnNewConn },

@@ -18,7 +18,7 @@ const (
 	// minNeglectTime is how long a connection must have waited before the sampler looks at
 	// the pod's processes.
 	minNeglectTime = time.Second
-	// A working server rarely leaves data unread for maxPromptReadTime, or lets minBacklogBytes pile up.
+	// A working application rarely leaves data unread for maxPromptReadTime, or lets minBacklogBytes pile up.
 	maxPromptReadTime, minBacklogBytes = 100 * time.Millisecond, 4096
 	// minPodProcesses is how many processes a pod needs for one to hang while another works. It counts these two, and
 	// the pod's sandbox (the pause process).
@@ -45,13 +45,13 @@ type stuckConnFinder struct {
 	hungProcess                            int // the ID of the process that found describes
 }
 
-// noteIfNeglected sets needsCheck or hasLongRequest if a connection seems to wait for the server.
+// noteIfNeglected sets needsCheck or hasLongRequest if a connection seems to wait for the application.
 func (f *stuckConnFinder) noteIfNeglected(s sockets.Socket) {
 	switch {
 	case s.TCPInfo == nil:
 	case s.ReadQueue > 0:
 		// The kernel records only when the newest data arrived, so the unread data of a client that keeps sending never
-		// looks old. Such a connection counts if the server has sent nothing for minNeglectTime, and doesn't read
+		// looks old. Such a connection counts if the application has sent nothing for minNeglectTime, and doesn't read
 		// promptly.
 		keepsSending := s.TCPInfo.TimeSinceLastSend >= minNeglectTime && (s.TCPInfo.TimeSinceLastReceive >= maxPromptReadTime || s.ReadQueue >= minBacklogBytes)
 		f.needsCheck = f.needsCheck || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime || keepsSending
@@ -97,14 +97,14 @@ func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod
 }
 
 // findStuckConns checks the pod's processes if that is due, and returns the wait until the next check.
-func (w *serverWatcher) findStuckConns(ctx context.Context, now time.Time) time.Duration {
+func (w *podWatcher) findStuckConns(ctx context.Context, now time.Time) time.Duration {
 	if w.podSockets == nil {
 		return waitForever
 	}
 	wait, err := w.stuckFinder.checkProcesses(ctx, w.podSockets, w.pod(), w.sample.offered, now)
 	if err != nil && ctx.Err() == nil && !w.stuckFinder.hasWarned {
 		w.stuckFinder.hasWarned = true
-		w.log.Warn("Can't check whether a process of a server hangs", "server", w.target.Server, "error", err)
+		w.log.Warn("Can't check whether a process of a server hangs", "server", w.target.PodKey, "error", err)
 	}
 	return wait
 }

@@ -32,7 +32,7 @@ func (p *fakeProcesses) List() ([]hungprocess.Process, error) {
 type workerPod struct {
 	fakePodSockets
 	processes   fakeProcesses
-	watcher     *serverWatcher
+	watcher     *podWatcher
 	reported    *[]wire.Observation
 	now         time.Time
 	unreadSince time.Time // when the first worker stopped reading; zero if it reads
@@ -104,7 +104,7 @@ func TestUnreadDataOfHealthyPodsCostsFewChecks(t *testing.T) {
 		name                   string
 		processes, maxListings int
 	}{
-		{"a pod with one server process", minPodProcesses - 1, 0},
+		{"a pod with one application process", minPodProcesses - 1, 0},
 		{"a worker that postpones reading", minPodProcesses, int(time.Minute / idleCheckInterval)},
 	} {
 		p := newWorkerPod(c.processes)

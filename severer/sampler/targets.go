@@ -22,12 +22,12 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/handover"
 )
 
-// maxProbeArrivalDelay is how much later than scheduled an observer's probe request may reach the server.
+// maxProbeArrivalDelay is how much later than scheduled an observer's probe request may reach the pod.
 const maxProbeArrivalDelay = 200 * time.Millisecond
 
-// Target is a server on this node.
+// Target is a watched pod on this node.
 type Target struct {
-	Server    string // "namespace/pod"
+	PodKey    string // "namespace/pod"
 	Presence  types.NamespacedName
 	UID       types.UID
 	Addresses []netip.Addr
@@ -42,9 +42,9 @@ type Target struct {
 	Window time.Duration
 	// Silence is how long an observer's probe request must stay unanswered before the sampler reports it.
 	Silence time.Duration
-	// Stall is set if the server gets few probes or none, so that the sampler must notice a hang first.
+	// Stall is set if the pod gets few probes or none, so that the sampler must notice a hang first.
 	Stall StallConfig
-	// Refused explains why the sampler can't read this server's sockets, and how to fix that. It is empty if
+	// Refused explains why the sampler can't read this pod's sockets, and how to fix that. It is empty if
 	// the sampler can read them.
 	Refused string
 	// formerPorts is set by the Sampler, and not by its Cluster: see followedPorts.
@@ -58,12 +58,12 @@ type Target struct {
 	isInterchangeable, hasRoutedService, hasIdentity bool
 }
 
-// StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
+// StallConfig is the zero value if the agents probe a pod often enough to notice a hang themselves.
 type StallConfig struct {
-	// Timeout is how long requests may stay unread, while the server does nothing, before the sampler reports that the
-	// server doesn't read.
+	// Timeout is how long requests may stay unread, while the pod does nothing, before the sampler reports that the
+	// pod doesn't read.
 	Timeout time.Duration
-	// IsOnlyEvidence is true if the server gets no probes at all.
+	// IsOnlyEvidence is true if the pod gets no probes at all.
 	IsOnlyEvidence bool
 }
 
@@ -78,7 +78,7 @@ func stallConfigFor(spec *v1alpha1.ServersSpec, window time.Duration) StallConfi
 }
 
 func (t Target) equal(o Target) bool {
-	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
+	return t.PodKey == o.PodKey && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
 		t.Stall == o.Stall && t.handsOver == o.handsOver && t.actsOnErrors == o.actsOnErrors && t.rebalances == o.rebalances && t.ProbePort == o.ProbePort &&
 		t.isInterchangeable == o.isInterchangeable && t.hasRoutedService == o.hasRoutedService && t.hasIdentity == o.hasIdentity &&
 		slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
@@ -86,7 +86,7 @@ func (t Target) equal(o Target) bool {
 
 func (t Target) ports() []uint16 { return append([]uint16{t.Port}, t.OtherPorts...) }
 
-// findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest wins.
+// findTargets finds the watched pods of a node. If several Presences select a pod, the oldest wins.
 // Heartbeat servers are left out, because they report their connections and their load themselves.
 func findTargets(presences []v1alpha1.Presence, localPods []corev1.Pod, installation v1alpha1.Installation, node string) []Target {
 	presences = slices.Clone(presences)
@@ -110,14 +110,14 @@ func findTargets(presences []v1alpha1.Presence, localPods []corev1.Pod, installa
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b Target) int { return strings.Compare(a.Server, b.Server) })
+	slices.SortFunc(all, func(a, b Target) int { return strings.Compare(a.PodKey, b.PodKey) })
 	return all
 }
 
 // targetForPod returns the Target for a pod, or false if the pod can't be reached now.
 func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	t := Target{
-		Server: pods.NamespacedName(pod), Presence: client.ObjectKeyFromObject(p), UID: pod.UID, Addresses: pods.AddressesOf(pod),
+		PodKey: pods.NamespacedName(pod), Presence: client.ObjectKeyFromObject(p), UID: pod.UID, Addresses: pods.AddressesOf(pod),
 		Window: cmp.Or(p.Spec.Servers.Overload.Window.Duration, kube.DefaultWindow),
 		// Wait at least as long as an observer waits for a response, and longer than the time between two
 		// probe requests on a persistent connection.
@@ -160,9 +160,9 @@ func handoverTargets(all []Target) map[types.UID]handover.Target {
 	return targets
 }
 
-// suspectServers returns the servers with the status Suspect or worse. A Presence's status may not list all such
-// servers. For an unlisted server, the sampler only starts its frequent counts of connections a little later.
-func suspectServers(presences []v1alpha1.Presence) map[string]bool {
+// suspectPods returns the pods with the status Suspect or worse. A Presence's status may not list all such
+// pods. For an unlisted pod, the sampler only starts its frequent counts of connections a little later.
+func suspectPods(presences []v1alpha1.Presence) map[string]bool {
 	all := map[string]bool{}
 	for i := range presences {
 		p := presences[i].Resolved()

@@ -75,7 +75,7 @@ func TestSamplerSelectsPodsOfPresencesOnNode(t *testing.T) {
 				t.Errorf("got the refusal %q, want %q in it", got, tt.refused)
 			}
 			want := Target{
-				Server: "shop/web-0", Presence: types.NamespacedName{Namespace: "shop", Name: "web"}, UID: "uid-web-0", Port: 8080, hasIdentity: true, Window: time.Second, Silence: 1400 * time.Millisecond, Refused: all[0].Refused,
+				PodKey: "shop/web-0", Presence: types.NamespacedName{Namespace: "shop", Name: "web"}, UID: "uid-web-0", Port: 8080, hasIdentity: true, Window: time.Second, Silence: 1400 * time.Millisecond, Refused: all[0].Refused,
 				Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")},
 			}
 			if all[0].Port == 0 {
@@ -88,13 +88,13 @@ func TestSamplerSelectsPodsOfPresencesOnNode(t *testing.T) {
 	}
 }
 
-func TestDoubtedServersAreSuspectOrOverloaded(t *testing.T) {
+func TestDoubtedPodsAreSuspectOrOverloaded(t *testing.T) {
 	web, servers := newTestPresence("web", 1), newTestPresence("servers", 2)
 	servers.Spec.Servers.Probe = v1alpha1.ProbeSpec{}
 	for _, p := range []*v1alpha1.Presence{&web, &servers} {
 		p.Status.NotAlive = []v1alpha1.MemberStatus{{Name: p.Name + "-0", State: "Suspect"}, {Name: p.Name + "-1", State: "Overloaded"}, {Name: p.Name + "-2", State: "Unknown"}}
 	}
-	got := suspectServers([]v1alpha1.Presence{web, servers, {}})
+	got := suspectPods([]v1alpha1.Presence{web, servers, {}})
 	if len(got) != 2 || !got["shop/web-0"] || !got["shop/web-1"] {
 		t.Errorf("got %v, want the Suspect and the Overloaded pod of web", got)
 	}
@@ -106,7 +106,7 @@ func TestOldestPresenceGetsSharedPods(t *testing.T) {
 	old.Spec.Servers.Overload.Window = metav1.Duration{Duration: 3 * time.Second}
 	pods := []corev1.Pod{newTestPod("web-1"), newTestPod("web-0")}
 	all := findTargets([]v1alpha1.Presence{young, old}, pods, v1alpha1.Installation{}, "here")
-	if len(all) != 2 || all[0].Server != "shop/web-0" || all[1].Server != "shop/web-1" || all[0].Port != 8080 || all[0].Window != 3*time.Second {
+	if len(all) != 2 || all[0].PodKey != "shop/web-0" || all[1].PodKey != "shop/web-1" || all[0].Port != 8080 || all[0].Window != 3*time.Second {
 		t.Errorf("got targets %+v", all)
 	}
 	// An older Presence of heartbeat servers takes the pod away from the younger one.

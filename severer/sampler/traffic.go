@@ -24,24 +24,24 @@ func (s *Sampler) ServeTraffic(w http.ResponseWriter, _ *http.Request) {
 
 // nodeTraffic collects the watchers' readings. The watchers' methods do nothing on a nil nodeTraffic.
 type nodeTraffic struct {
-	mu      sync.Mutex
-	servers map[string]recentReadings
-	callers map[string][]netip.Addr
+	mu       sync.Mutex
+	readings map[string]recentReadings
+	callers  map[string][]netip.Addr
 	// viewedAt is when a user last asked for a report.
 	viewedAt time.Time
 }
 
 func newNodeTraffic() *nodeTraffic {
-	return &nodeTraffic{servers: map[string]recentReadings{}, callers: map[string][]netip.Addr{}}
+	return &nodeTraffic{readings: map[string]recentReadings{}, callers: map[string][]netip.Addr{}}
 }
 
 // setCallers keeps the slice.
-func (t *nodeTraffic) setCallers(server string, callers []netip.Addr) {
+func (t *nodeTraffic) setCallers(podKey string, callers []netip.Addr) {
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if _, isCounted := t.servers[server]; isCounted {
-			t.callers[server] = callers
+		if _, isCounted := t.readings[podKey]; isCounted {
+			t.callers[podKey] = callers
 		}
 	}
 }
@@ -56,21 +56,21 @@ func (t *nodeTraffic) isViewed(now time.Time) bool {
 	return now.Sub(t.viewedAt) < wire.RequestWindow
 }
 
-func (t *nodeTraffic) record(server string, now time.Time, total *outcomes.Counts, waiting int) {
+func (t *nodeTraffic) record(podKey string, now time.Time, total *outcomes.Counts, waiting int) {
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.servers[server] = t.servers[server].add(now, total, waiting)
+		t.readings[podKey] = t.readings[podKey].add(now, total, waiting)
 	}
 }
 
-// forget must be called when a server's tap closes, because the totals of the next one start at zero.
-func (t *nodeTraffic) forget(server string) {
+// forget must be called when a pod's tap closes, because the totals of the next one start at zero.
+func (t *nodeTraffic) forget(podKey string) {
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		delete(t.servers, server)
-		delete(t.callers, server)
+		delete(t.readings, podKey)
+		delete(t.callers, podKey)
 	}
 }
 
@@ -79,12 +79,12 @@ func (t *nodeTraffic) report(now time.Time) wire.TrafficReport {
 	defer t.mu.Unlock()
 	t.viewedAt = now
 	report := wire.TrafficReport{Servers: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
-	for server, readings := range t.servers {
+	for podKey, readings := range t.readings {
 		if summary, ok := readings.summarize(now); ok {
-			report.Servers[server] = summary
+			report.Servers[podKey] = summary
 		}
-		if callers := t.callers[server]; len(callers) > 0 {
-			report.Callers[server] = callers
+		if callers := t.callers[podKey]; len(callers) > 0 {
+			report.Callers[podKey] = callers
 		}
 	}
 	return report

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// readGracePeriod is added to the Presence's window to get the time that a server may leave requests unread.
+	// readGracePeriod is added to the Presence's window to get the time that a pod may leave requests unread.
 	readGracePeriod = time.Second
 	// Each report is a write to etcd. So a large change in the number of waiting clients is reported at most every
 	// largeWaitingChangeInterval, and a smaller one at most every smallWaitingChangeInterval. A change is large from
@@ -21,16 +21,16 @@ const (
 	// The length of a silence is reported in steps of silenceStep, up to maxReportedSilence. That also limits the
 	// longest wait.
 	silenceStep, maxReportedSilence = 4 * time.Second, 132 * time.Second
-	// A server counts as having traffic for trafficMemory after it has worked on a request.
+	// A pod counts as having traffic for trafficMemory after it has worked on a request.
 	trafficMemory = 2 * time.Minute
 	// sandboxAndListener is the number of extra processes in a pod that runs one process for each connection, as
 	// PostgreSQL does: the pod's sandbox, and the process that listens.
 	sandboxAndListener = 2
 )
 
-// endMeasurement ends the scan of the meter, and returns what waits for the server.
-func (w *serverWatcher) endMeasurement(now time.Time) meter.Waits {
-	t, isSuspect := &w.target, w.isServerSuspect()
+// endMeasurement ends the scan of the meter, and returns what waits for the pod.
+func (w *podWatcher) endMeasurement(now time.Time) meter.Waits {
+	t, isSuspect := &w.target, w.isPodSuspect()
 	port := meter.Port{
 		QueueLength: w.listeners.Queued, DequeuedAt: w.handover.DequeuedAt(t.UID),
 		AnsweredAt: w.requests.waits.AnsweredAt(now), HasProxy: w.connLister.HasSidecar(),
@@ -48,13 +48,13 @@ func (w *serverWatcher) endMeasurement(now time.Time) meter.Waits {
 	return w.meter.Waits(reading)
 }
 
-// readTimeout returns how long the server may leave requests unread.
-func (w *serverWatcher) readTimeout() time.Duration {
+// readTimeout returns how long the pod may leave requests unread.
+func (w *podWatcher) readTimeout() time.Duration {
 	return max(w.target.Stall.Timeout, w.target.Window+readGracePeriod)
 }
 
 // describeScan returns the result of the last full scan, and its explanation.
-func (w *serverWatcher) describeScan() (wire.ProbeResult, string) {
+func (w *podWatcher) describeScan() (wire.ProbeResult, string) {
 	switch waits := w.waits; {
 	case len(w.listeners.Inodes) == 0:
 		return wire.ProbePortClosed, "nothing listens on the port"
@@ -74,7 +74,7 @@ func (w *serverWatcher) describeScan() (wire.ProbeResult, string) {
 	return wire.ProbeOK, "it reads what arrives"
 }
 
-// waitReport is what the sampler reports about the clients that wait for a server. Its values are rounded and held
+// waitReport is what the sampler reports about the clients that wait for a pod. Its values are rounded and held
 // back, so that they rarely change. count is the number of waiting clients.
 type waitReport struct {
 	count int
@@ -85,8 +85,8 @@ type waitReport struct {
 
 // updateWaitReport combines the kernel's counts of requests with the last full scan. The scan adds what the counts
 // miss: the unread requests of a pod whose requests aren't counted, and the clients in the accept queue that wait for
-// the server to send first.
-func (w *serverWatcher) updateWaitReport(now time.Time) {
+// the application to send first.
+func (w *podWatcher) updateWaitReport(now time.Time) {
 	r, silence := &w.waitReport, &w.requests.silence
 	isProven := silence.State() >= outcomes.ManyUnanswered && silence.Length(now) > silence.Usual(now)
 	count, longest := w.requests.waits.AtLeast(policy.MinWait)
@@ -126,7 +126,7 @@ func (r *waitReport) setWaiting(now time.Time, count int, longest time.Duration,
 }
 
 // shareHistory stores what package sever needs to know about the pod's past, in case the pod fails.
-func (w *serverWatcher) shareHistory(now time.Time) {
+func (w *podWatcher) shareHistory(now time.Time) {
 	known := podHistory{tap: w.requests.tap, servedAt: w.meter.ServedAt()}
 	if silence := &w.requests.silence; silence.State() >= outcomes.ManyUnanswered {
 		known.silentSince = now.Add(-silence.Length(now))

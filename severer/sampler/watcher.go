@@ -24,19 +24,19 @@ import (
 
 const (
 	// A quick scan checks the accept queue and a few connections, which is cheap. A full scan lists all
-	// connections of the server. It is expensive, because the kernel searches a table of the whole node. Full
+	// connections of the pod. It is expensive, because the kernel searches a table of the whole node. Full
 	// scans run at the start, when a quick scan finds waiting connections or data, once in an unusual silence,
 	// and now and then to count connections.
 	//
-	// quickScanInterval is the time between two quick scans. While input waits for the server, full scans run every
+	// quickScanInterval is the time between two quick scans. While input waits for the pod, full scans run every
 	// minConnCountInterval. They run every backlogFullScanInterval if the next scan may change a decision.
 	quickScanInterval, backlogFullScanInterval = time.Second, 500 * time.Millisecond
-	// The sampler counts a server's connections with full scans. The interval between them starts at
+	// The sampler counts a pod's connections with full scans. The interval between them starts at
 	// minConnCountInterval and doubles up to maxConnCountInterval. If the quick scan's sample shows no work
 	// and has lost connections, the next full scan runs after shortConnRecountDelay.
 	minConnCountInterval, shortConnRecountDelay, maxConnCountInterval = 2 * time.Second, 5 * time.Second, 30 * time.Second
-	// The next count of a server's connections is postponed if the number of sockets in its namespace has
-	// changed by less than a tenth, and the server has sent data within recentWorkWindow. Each
+	// The next count of a pod's connections is postponed if the number of sockets in its namespace has
+	// changed by less than a tenth, and the pod has sent data within recentWorkWindow. Each
 	// postponement lasts shortConnRecountDelay, until the last count is maxConnCountAge old.
 	maxConnCountAge, recentWorkWindow = 5 * time.Minute, 15 * time.Second
 	// Watchers wake up only at multiples of wakeupGranularity, because waking several at the same time costs
@@ -47,7 +47,7 @@ const (
 	namespaceReopenDelay = 10 * time.Second
 	// kernelRefusalRetryDelay is the wait after the kernel has refused a request.
 	kernelRefusalRetryDelay = time.Minute
-	// A change in a server's connection count is large if it is at least minLargeConnCountChange and at least
+	// A change in a pod's connection count is large if it is at least minLargeConnCountChange and at least
 	// 1/largeCountChangeDivisor of the reported count. Large changes are reported at most every
 	// largeConnChangeReportInterval, and others at most every smallConnChangeReportInterval.
 	largeCountChangeDivisor, minLargeConnCountChange             = wire.LargeCountChangeDivisor, 10
@@ -66,8 +66,8 @@ type podSockets interface {
 	Close() error
 }
 
-// serverWatcher observes the sockets and cgroups of one server. Only one goroutine uses it.
-type serverWatcher struct {
+// podWatcher observes the sockets and cgroups of one pod. Only one goroutine uses it.
+type podWatcher struct {
 	target            Target
 	source            *timing.Source // nil, except in the simulator
 	handover          handoverReader
@@ -83,10 +83,10 @@ type serverWatcher struct {
 	// isMovingClients reports whether clients of the Presence are being moved. Then all connections are
 	// counted every minConnCountInterval, and each change is reported.
 	isMovingClients func() bool
-	// isServerSuspect reports whether the status of the server is Suspect or worse.
-	isServerSuspect func() bool
+	// isPodSuspect reports whether the status of the pod is Suspect or worse.
+	isPodSuspect func() bool
 	// doesControllerNeedScans reports whether the controller needs this watcher's scans to decide the
-	// server's state. When that becomes true, a signal on wake makes the watcher scan at once.
+	// pod's state. When that becomes true, a signal on wake makes the watcher scan at once.
 	doesControllerNeedScans func() bool
 	wake                    chan struct{}
 	// openCgroups opens the cgroups of the pod. It is nil if this node's cgroups can't be read.
@@ -101,7 +101,7 @@ type serverWatcher struct {
 	onWakeup func(due, now time.Time)
 
 	cgroups             cgroupState
-	failoverLikelySince time.Time // when a failover of the server first seemed likely; zero if none is likely
+	failoverLikelySince time.Time // when a failover of the pod first seemed likely; zero if none is likely
 	nextSocketScanAt    time.Time
 	podSockets          podSockets // nil if the namespace isn't open
 	namespaceOpenedAt   time.Time
@@ -138,8 +138,8 @@ type serverWatcher struct {
 	pinnedCallers           *pinnedCallers
 }
 
-// run observes the server until ctx ends. The caller then closes the tap, or passes it on.
-func (w *serverWatcher) run(ctx context.Context) {
+// run observes the pod until ctx ends. The caller then closes the tap, or passes it on.
+func (w *podWatcher) run(ctx context.Context) {
 	defer w.closeNamespace()
 	defer w.cgroups.closeReader()
 	if w.target.handsOver && w.target.Refused == "" {
@@ -167,14 +167,14 @@ func (w *serverWatcher) run(ctx context.Context) {
 	}
 }
 
-// start returns when the first step is due. That time is random, to spread the scans of the servers.
-func (w *serverWatcher) start() time.Time {
+// start returns when the first step is due. That time is random, to spread the scans of the pods.
+func (w *podWatcher) start() time.Time {
 	return roundDownWakeupTime(w.source.Now().Add(wakeupGranularity + w.source.DurationN(quickScanInterval)))
 }
 
 // step runs the scans that are due, and returns when the next step is due. Zero means never. isWoken is true
 // after a signal on wake.
-func (w *serverWatcher) step(ctx context.Context, due time.Time, isWoken bool) time.Time {
+func (w *podWatcher) step(ctx context.Context, due time.Time, isWoken bool) time.Time {
 	if isWoken {
 		w.nextSocketScanAt = time.Time{}
 	}
@@ -194,11 +194,11 @@ func roundDownWakeupTime(t time.Time) time.Time {
 
 // runDueScans reads the cgroups and sockets as needed, reports changes, and returns the wait until the next
 // call.
-func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Duration {
+func (w *podWatcher) runDueScans(ctx context.Context, now time.Time) time.Duration {
 	cgroupWait := w.readCgroups(now)
 	w.readRequests(now)
 	backendWait := w.followSilence(ctx, now)
-	w.setFailoverLikely(now, w.cgroups.pressure.NeedsRecheck || w.isServerSuspect())
+	w.setFailoverLikely(now, w.cgroups.pressure.NeedsRecheck || w.isPodSuspect())
 	// The watcher may have woken up only for the cgroups, the processes or the backends, which can need more frequent
 	// readings than the sockets. In that case, skip the sockets until they are nearly due.
 	if wait := w.nextSocketScanAt.Sub(now); min(cgroupWait, backendWait) == waitForever && !w.stuckFinder.hasSuspect || wait < quickScanInterval/4 {
@@ -217,7 +217,7 @@ func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Dur
 }
 
 // haveReadingsChangedSince reports whether the readings of cgroups, processes or requests differ from an observation.
-func (w *serverWatcher) haveReadingsChangedSince(o *wire.Observation) bool {
+func (w *podWatcher) haveReadingsChangedSince(o *wire.Observation) bool {
 	current := *o
 	w.copyReadingsTo(&current)
 	return wire.FindingsDiffer(*o, current)
@@ -225,7 +225,7 @@ func (w *serverWatcher) haveReadingsChangedSince(o *wire.Observation) bool {
 
 // copyReadingsTo sets the readings of cgroups, processes and requests in an observation. It runs at every wake-up, so
 // it leaves out Pressure.Detail, which would allocate.
-func (w *serverWatcher) copyReadingsTo(o *wire.Observation) {
+func (w *podWatcher) copyReadingsTo(o *wire.Observation) {
 	o.Pressure, o.Load = wire.ResourcePressure{Kind: string(w.cgroups.pressure.Kind)}, w.cgroups.cpuLoadPercent
 	o.Stuck, o.Hang = w.stuckFinder.found, w.causeFinder.findings()
 	o.WaitingConnections, o.Waits = w.waitReport.count, w.waitReport.ClientWaits
@@ -235,7 +235,7 @@ func (w *serverWatcher) copyReadingsTo(o *wire.Observation) {
 }
 
 // scanSockets runs a quick or a full scan, and returns the wait until the next one.
-func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Duration {
+func (w *podWatcher) scanSockets(ctx context.Context, now time.Time) time.Duration {
 	if w.target.Refused != "" {
 		w.reportSocketsUnreadable(w.target.Refused, now)
 		return waitForever
@@ -278,7 +278,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 }
 
 // canSkipConnCount reports whether counting the connections again would probably give nearly the same number.
-func (w *serverWatcher) canSkipConnCount(now time.Time) bool {
+func (w *podWatcher) canSkipConnCount(now time.Time) bool {
 	if w.connCountInterval < maxConnCountInterval || now.Sub(w.lastFullScanAt) >= maxConnCountAge || now.Sub(w.sample.lastSendAt) > recentWorkWindow || w.lastSocketCount < 0 || !w.busyConns.IsSettled() {
 		return false
 	}
@@ -293,7 +293,7 @@ func (w *serverWatcher) canSkipConnCount(now time.Time) bool {
 }
 
 // socketCount returns the number of sockets in the namespace, or -1 if it isn't known.
-func (w *serverWatcher) socketCount() int {
+func (w *podWatcher) socketCount() int {
 	n, err := w.podSockets.InUse()
 	if err != nil {
 		return -1 // without a socket count, connection counts are never skipped
@@ -301,9 +301,9 @@ func (w *serverWatcher) socketCount() int {
 	return n
 }
 
-// handleScanError reports why the sampler can't observe the server, and returns the wait until the next
+// handleScanError reports why the sampler can't observe the pod, and returns the wait until the next
 // attempt.
-func (w *serverWatcher) handleScanError(ctx context.Context, err error, now time.Time) time.Duration {
+func (w *podWatcher) handleScanError(ctx context.Context, err error, now time.Time) time.Duration {
 	if ctx.Err() != nil {
 		return waitForever
 	}
@@ -318,7 +318,7 @@ func (w *serverWatcher) handleScanError(ctx context.Context, err error, now time
 	return namespaceReopenDelay
 }
 
-func (w *serverWatcher) closeNamespace() {
+func (w *podWatcher) closeNamespace() {
 	w.stopCounting()
 	w.forgetMovable()
 	if w.podSockets != nil {
@@ -331,7 +331,7 @@ func (w *serverWatcher) closeNamespace() {
 	w.history.set(w.target.UID, podHistory{})
 }
 
-func (w *serverWatcher) reportScanResult(now time.Time) {
+func (w *podWatcher) reportScanResult(now time.Time) {
 	o := w.newObservation(w.describeScan())
 	counts := w.clientCountsToReport(now)
 	o.Connections, o.OtherPortConnections = &counts.onMainPort, counts.onOtherPorts
@@ -347,7 +347,7 @@ func (w *serverWatcher) reportScanResult(now time.Time) {
 }
 
 // handoverProblem says why failover.handover wouldn't work. It is empty if that works, or is off.
-func (w *serverWatcher) handoverProblem() string {
+func (w *podWatcher) handoverProblem() string {
 	switch err := w.handover.Problem(w.target.UID); {
 	case !w.target.handsOver:
 	case err != nil:
@@ -359,7 +359,7 @@ func (w *serverWatcher) handoverProblem() string {
 }
 
 // clientCountsToReport returns the counts of the last full scan, or the reported ones if the change can wait.
-func (w *serverWatcher) clientCountsToReport(now time.Time) clientCounts {
+func (w *podWatcher) clientCountsToReport(now time.Time) clientCounts {
 	if last := w.lastReportedObservation; last.Connections != nil {
 		reported, since := clientCounts{*last.Connections, last.OtherPortConnections}, now.Sub(w.connCountChangedAt)
 		isDue := w.isMovingClients() || shouldReportConnCount(reported.onMainPort, w.clients.onMainPort, since) || shouldReportConnCount(reported.onOtherPorts, w.clients.onOtherPorts, since)
@@ -373,7 +373,7 @@ func (w *serverWatcher) clientCountsToReport(now time.Time) clientCounts {
 
 // isConnCountOutdated reports whether the last full scan found a large change in the number of connections that isn't
 // reported yet.
-func (w *serverWatcher) isConnCountOutdated() bool {
+func (w *podWatcher) isConnCountOutdated() bool {
 	reported := w.lastReportedObservation.Connections
 	return reported != nil && shouldReportConnCount(*reported, w.clients.onMainPort, largeConnChangeReportInterval)
 }
@@ -385,8 +385,8 @@ func shouldReportConnCount(reported, count int, since time.Duration) bool {
 	return since >= smallConnChangeReportInterval || since >= largeConnChangeReportInterval && change >= minLargeConnCountChange && change*largeCountChangeDivisor >= reported
 }
 
-// setFailoverLikely records whether the server's clients may have to be moved soon.
-func (w *serverWatcher) setFailoverLikely(now time.Time, isLikely bool) {
+// setFailoverLikely records whether the pod's clients may have to be moved soon.
+func (w *podWatcher) setFailoverLikely(now time.Time, isLikely bool) {
 	if isLikely && w.failoverLikelySince.IsZero() {
 		w.failoverLikelySince = now
 	} else if !isLikely && now.Sub(w.failoverLikelySince) >= maxConnCountInterval {
@@ -397,15 +397,15 @@ func (w *serverWatcher) setFailoverLikely(now time.Time, isLikely bool) {
 // needsFrequentConnCounts reports whether to count all connections every minConnCountInterval. That applies while
 // clients are being moved, and briefly after a move first seems likely, so that a Failover starts with a
 // correct count.
-func (w *serverWatcher) needsFrequentConnCounts(now time.Time) bool {
+func (w *podWatcher) needsFrequentConnCounts(now time.Time) bool {
 	return w.isMovingClients() || !w.failoverLikelySince.IsZero() && now.Sub(w.failoverLikelySince) < shortConnRecountDelay
 }
 
-func (w *serverWatcher) reportSocketsUnreadable(why string, now time.Time) {
+func (w *podWatcher) reportSocketsUnreadable(why string, now time.Time) {
 	w.reportObservation(w.newObservation(wire.ProbeSocketsUnreadable, why), now)
 }
 
-func (w *serverWatcher) newObservation(result wire.ProbeResult, detail string) wire.Observation {
+func (w *podWatcher) newObservation(result wire.ProbeResult, detail string) wire.Observation {
 	o := wire.Observation{Result: result, Detail: detail, Incarnation: string(w.target.UID)}
 	if len(w.target.Addresses) > 0 {
 		o.Address = net.JoinHostPort(w.target.Addresses[0].String(), strconv.Itoa(int(w.target.Port)))
@@ -415,17 +415,17 @@ func (w *serverWatcher) newObservation(result wire.ProbeResult, detail string) w
 
 // reportObservation adds the readings of cgroups, processes and requests to an observation, publishes it, and logs
 // changes.
-func (w *serverWatcher) reportObservation(o wire.Observation, now time.Time) {
+func (w *podWatcher) reportObservation(o wire.Observation, now time.Time) {
 	w.copyReadingsTo(&o)
 	o.Callers = w.callersToReport()
 	if o.Stuck.Process != "" && o.Stuck.Process != w.lastReportedObservation.Stuck.Process {
-		w.log.Info("Connections wait for a hung process", "server", w.target.Server, "connections", o.Stuck.Count, "detail", o.Stuck.Process)
+		w.log.Info("Connections wait for a hung process", "server", w.target.PodKey, "connections", o.Stuck.Count, "detail", o.Stuck.Process)
 	}
 	if o.Pressure.Kind != "" {
 		o.Pressure.Detail = w.cgroups.pressure.String()
 	}
 	if o.Pressure.Kind != w.lastReportedObservation.Pressure.Kind {
-		w.log.Info("What keeps a server from running changed", "server", w.target.Server, "kind", o.Pressure.Kind, "detail", o.Pressure.Detail)
+		w.log.Info("What keeps a server from running changed", "server", w.target.PodKey, "kind", o.Pressure.Kind, "detail", o.Pressure.Detail)
 	}
 	changed := o.Result != w.lastReportedObservation.Result
 	o.Since = w.lastReportedObservation.Since
@@ -433,7 +433,7 @@ func (w *serverWatcher) reportObservation(o wire.Observation, now time.Time) {
 		o.Since = now
 	}
 	if changed && (o.Result != wire.ProbeOK || w.lastReportedObservation.Result != "") {
-		w.log.Info("What the kernel reports on a server changed", "server", w.target.Server, "word", o.Result, "detail", o.Detail)
+		w.log.Info("What the kernel reports on a server changed", "server", w.target.PodKey, "word", o.Result, "detail", o.Detail)
 	}
 	w.lastReportedObservation = o
 	w.publish(o)

@@ -29,7 +29,7 @@ func TestOnlyClientsAreCounted(t *testing.T) {
 		t.Errorf("got report %+v", o)
 	}
 	// Listening sockets are listed for both IP versions, and connections only for the version on
-	// which the server listens.
+	// which the application listens.
 	if len(p.queries) != 2 || p.queries[0].Families != nil || len(p.queries[1].Families) != 1 || !p.queries[1].WithTCPInfo || p.queries[1].LocalPort != 8080 {
 		t.Errorf("got queries %+v, want one for listening sockets and one for connections to port 8080", p.queries)
 	}
@@ -190,7 +190,7 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	if p.refreshedConns < 2*500 {
 		t.Errorf("single connections were checked %d times, want at least 1000", p.refreshedConns)
 	}
-	// There is unread data for a moment, but the server reads it before the next scan.
+	// There is unread data for a moment, but the application reads it before the next scan.
 	before := p.fullScanCount()
 	simulate(60, func() {
 		p.bytesReceived += 5
@@ -202,7 +202,7 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	if o := (*reported)[len(*reported)-1]; o.Result != wire.ProbeOK {
 		t.Errorf("got report %+v, want OK", o)
 	}
-	// The server stops reading.
+	// The application stops reading.
 	simulate(5, readAll)
 	began := now
 	for now.Sub(began) < 5*time.Second && (*reported)[len(*reported)-1].Result != wire.ProbeInputUnread {
@@ -216,7 +216,7 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	}
 	simulate(3, readAll)
 	if o, wait := (*reported)[len(*reported)-1], simulate(1, readAll); o.Result != wire.ProbeOK || wait != quickScanInterval {
-		t.Errorf("after the server reads again: got report %+v and the next check in %v, want OK and calm", o, wait)
+		t.Errorf("after the pod reads again: got report %+v and the next check in %v, want OK and calm", o, wait)
 	}
 }
 
@@ -342,7 +342,7 @@ func TestConnectionCountIsReportedAfterLargeChange(t *testing.T) {
 	}
 }
 
-// If only the agent on the server's own node can probe the server, the sampler reports whether that agent's
+// If only the agent on the pod's own node can probe the pod, the sampler reports whether that agent's
 // request was answered.
 func TestUnansweredAgentProbeIsReported(t *testing.T) {
 	const client, observer = "10.0.0.7:1", "10.0.9.9:1"
@@ -357,9 +357,9 @@ func TestUnansweredAgentProbeIsReported(t *testing.T) {
 		{"the agent's request is unanswered for too long", observer, -1, 1500 * time.Millisecond, true, wire.ProbeUnanswered},
 		{"the agent's request is unanswered, on a connection with earlier answers", observer, 3 * time.Second, 1500 * time.Millisecond, true, wire.ProbeUnanswered},
 		{"the agent's request is unanswered for a short time", observer, -1, 900 * time.Millisecond, true, wire.ProbeOK},
-		{"the server has answered the agent's request", observer, time.Second, 1500 * time.Millisecond, true, wire.ProbeOK},
+		{"the pod has answered the agent's request", observer, time.Second, 1500 * time.Millisecond, true, wire.ProbeOK},
 		{"a client's request doesn't count", client, -1, 1500 * time.Millisecond, true, wire.ProbeOK},
-		{"agents on other nodes observe the server too", observer, -1, 1500 * time.Millisecond, false, wire.ProbeOK},
+		{"agents on other nodes observe the pod too", observer, -1, 1500 * time.Millisecond, false, wire.ProbeOK},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &fakePodSockets{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{tt.from}, bytesReceived: 10, bytesRead: 10}

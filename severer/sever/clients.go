@@ -45,7 +45,7 @@ func (k keptConns) total() int {
 	return n
 }
 
-// listClients lists the client connections of the pod. Unless the order asks for a check of the server's
+// listClients lists the client connections of the pod. Unless the order asks for a check of the pod's
 // progress, it reuses the previous list until that list is empty or too old.
 func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
 	checksProgress := order.After != nil
@@ -60,7 +60,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	j.keptConns = keptConns{withObstacle: map[string]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
 	j.resetter.beginListing(j.target.Pod)
 	j.forwarded = map[uint16]*forwardedRequests{}
-	// undecided are the clients whose fate depends on their origin, or on the server's progress. Both are known only
+	// undecided are the clients whose fate depends on their origin, or on the pod's progress. Both are known only
 	// after the whole scan.
 	var undecided []podconns.Conn
 	observerConns := 0

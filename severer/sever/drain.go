@@ -66,7 +66,7 @@ func (j *severJob) drainTerms(ctx context.Context, order *v1alpha1.SeverOrder, c
 	return t
 }
 
-// findSilentPorts returns the ports on which clients have waited while the server has answered none. On its other ports,
+// findSilentPorts returns the ports on which clients have waited while the pod has answered none. On its other ports,
 // even a failed pod gets the last request of each connection. That request may fail, as it would without Rollcall.
 func (j *severJob) findSilentPorts(clients []podconns.Conn) map[uint16]bool {
 	silent := map[uint16]bool{}

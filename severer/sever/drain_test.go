@@ -105,7 +105,7 @@ func TestARefusalBeforeTheDeadlineNeedsWhatAHandoverNeeds(t *testing.T) {
 	}
 }
 
-func TestHTTP1IsDrainedOnlyFromAServerThatReads(t *testing.T) {
+func TestHTTP1IsDrainedOnlyFromAPodThatReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, d := newDrainFixture(t, 4, handover.HTTP1)
 		order := v1alpha1.SeverOrder{Handover: v1alpha1.HandoverOrder{RequestsPerSecond: 100}}

@@ -49,7 +49,7 @@ type drainTerms struct {
 // hangTerms apply to a failed pod that may hang.
 type hangTerms struct {
 	maxSilence time.Duration
-	// stillReads reports whether the server reads requests on a port. If it doesn't, the severer drains no HTTP/1.x:
+	// stillReads reports whether the application reads requests on a port. If it doesn't, the severer drains no HTTP/1.x:
 	// the next request stays unread and can be handed over then, unless the stall has ended.
 	stillReads func(port uint16) bool
 	// refuse ends an HTTP/2 connection with a GOAWAY for its unread calls, if that fails none. It is nil if the calls
@@ -70,7 +70,7 @@ func newDrainer(s *Severer) *drainer { return &drainer{severer: s, leaving: map[
 
 // moveClients runs one round for clients that no Service routes to the pod any more. On a hung pod, an HTTP/2
 // connection needs two rounds. The first sends a GOAWAY that only tells the client to reconnect. A later round refuses
-// the calls that the server hasn't read, so that the client repeats them elsewhere.
+// the calls that the application hasn't read, so that the client repeats them elsewhere.
 func (d *drainer) moveClients(ctx context.Context, t drainTerms, clients []podconns.Conn, now time.Time) error {
 	rate := float64(t.perSecond)
 	limit, undrainable := d.limiter.refill(now, rate, int(rate*initialBurstShare)), map[uint64]handover.Protocol{}
@@ -134,8 +134,8 @@ func (d *drainer) endRelay(err error) {
 	}
 }
 
-// forgetDeparted returns how many drained connections have left the server since its last call. A drained connection
-// that is still among clients doesn't count yet, because it may still get a reset.
+// forgetDeparted returns how many drained connections have left the application since its last call. A drained
+// connection that is still among clients doesn't count yet, because it may still get a reset.
 func (d *drainer) forgetDeparted(clients []podconns.Conn) int {
 	before := d.leaving
 	d.leaving = map[uint64]bool{}

@@ -28,7 +28,7 @@ const (
 	unusedWithRequest
 )
 
-// fewConnPicker chooses which surplus connections to close on a server that has few. The zero value is
+// fewConnPicker chooses which surplus connections to close on an application that has few. The zero value is
 // ready to use.
 type fewConnPicker struct {
 	firstCheckAt      time.Time
@@ -89,8 +89,8 @@ func (p *fewConnPicker) priority(s sockets.Socket) closePriority {
 	return unusedWithRequest
 }
 
-// isAnswered reports whether the last data came from the server. Equal times count as answered, because a fast server
-// answers within the same tick of the kernel's clock.
+// isAnswered reports whether the last data came from the application. Equal times count as answered, because a fast
+// application answers within the same tick of the kernel's clock.
 func isAnswered(s sockets.Socket) bool {
 	info := s.TCPInfo
 	return info != nil && s.ReadQueue == 0 && hasSentAll(s) && info.BytesAcked > 0 && info.TimeSinceLastSend <= info.TimeSinceLastReceive
@@ -102,7 +102,7 @@ func hasSentAll(s sockets.Socket) bool {
 	return s.WriteQueue == 0 || s.TCPInfo.UnackedSegments == 1 && s.WriteQueue <= maxShortSegment
 }
 
-// isConnectionIdle reports whether a connection is between two requests: the last data came from the server,
+// isConnectionIdle reports whether a connection is between two requests: the last data came from the application,
 // and the connection has been quiet since. If both sides sent data within the same tick of the kernel's
 // clock, it returns false, because the order is unknown.
 func isConnectionIdle(s sockets.Socket) bool {

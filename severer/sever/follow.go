@@ -35,7 +35,7 @@ type FollowedPods interface {
 	Followed() map[types.UID]FollowedPod
 	// FollowedChanged signals when the result of Followed may have changed.
 	FollowedChanged() <-chan struct{}
-	// Observers returns the addresses of the pods that probe servers. Don't change the map.
+	// Observers returns the addresses of the pods that probe other pods. Don't change the map.
 	Observers() map[netip.Addr]bool
 	// HasSyncedObservers reports whether the result of Observers is complete.
 	HasSyncedObservers() bool

@@ -238,7 +238,7 @@ func (f *podFollower) scan(ctx context.Context, mayAct bool, now time.Time) (fou
 			return found, err
 		}
 	}
-	// A server that has closed its port is shutting down, and ends its connections itself.
+	// An application that has closed its port is shutting down, and ends its connections itself.
 	isListening := map[uint16]bool{}
 	err = f.podSockets.List(ctx, f.Conns.Narrow(sockets.Query{States: []sockets.State{sockets.Listen}}), func(s sockets.Socket) error {
 		isListening[s.Local.Port()] = true

@@ -52,10 +52,10 @@ func (f *podFollower) reportStaying(staying map[stayReason]int) {
 		return
 	}
 	s.counts = counts
-	gauge, server := f.severer.metrics.stayingConns, pods.NamespacedName(f.Pod)
-	gauge.DeletePartialMatch(prometheus.Labels{"server": server})
+	gauge, podKey := f.severer.metrics.stayingConns, pods.NamespacedName(f.Pod)
+	gauge.DeletePartialMatch(prometheus.Labels{"server": podKey})
 	for obstacle, conns := range counts {
-		gauge.WithLabelValues(client.ObjectKeyFromObject(f.Presence).String(), server, string(obstacle)).Set(float64(conns))
+		gauge.WithLabelValues(client.ObjectKeyFromObject(f.Presence).String(), podKey, string(obstacle)).Set(float64(conns))
 	}
 }
 

@@ -118,7 +118,7 @@ func (j *severJob) reportHandoverProblem(err error) {
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.HandoverProblem = fmt.Sprintf("%.*s", maxProblemLength, err) })
 }
 
-// countHandover counts a request that the severer has taken from the server. Any goroutine may call it.
+// countHandover counts a request that the severer has taken from the application. Any goroutine may call it.
 func (j *severJob) countHandover() {
 	j.drain.relays.Add(1)
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
@@ -134,16 +134,16 @@ func (j *severJob) awaitsAnswers(order *v1alpha1.SeverOrder, now time.Time) bool
 }
 
 // keepsOpenForHandover reports whether a connection that is due for a reset stays open, so that its request can be
-// handed over. Connections stay open for at most as long as a request that the server has begun
-// (policy.Limits.Running). If serverStillReads, an idle connection doesn't stay open: the server would read its next
+// handed over. Connections stay open for at most as long as a request that the application has begun
+// (policy.Limits.Running). If appStillReads, an idle connection doesn't stay open: the application would read its next
 // request, and only unread requests can be handed over.
-func (j *severJob) keepsOpenForHandover(s sockets.Socket, w way, order *v1alpha1.SeverOrder, serverStillReads bool) bool {
+func (j *severJob) keepsOpenForHandover(s sockets.Socket, w way, order *v1alpha1.SeverOrder, appStillReads bool) bool {
 	h, now := &j.handover, j.severer.source.Now()
 	if !h.works || !w.hasReceiver {
 		return false
 	}
 	switch prospect := j.severer.taker.Prospect(order.PodUID, s); {
-	case prospect == handover.None, prospect == handover.Idle && serverStillReads:
+	case prospect == handover.None, prospect == handover.Idle && appStillReads:
 		return false
 	case prospect == handover.Waiting:
 		if now.Sub(h.lastOverdueAt) > maxResetDelay {

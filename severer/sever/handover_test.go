@@ -130,12 +130,12 @@ func TestAReceiverIsReadyInTheClientsService(t *testing.T) {
 	}
 }
 
-func TestIdleConnectionsOfAServerThatReadsOnGetTheirReset(t *testing.T) {
+func TestIdleConnectionsOfAnApplicationThatReadsOnGetTheirReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 10)
 		s.severer.taker, s.receivers, s.handoversPerSecond = fakeTaker{prospect: handover.Idle}, map[uint16]netip.AddrPort{1883: netip.MustParseAddrPort("10.0.0.2:1883")}, 100
 		s.updateConns(func(i int, c *sockets.Socket) {
-			if c.ReadQueue = 0; i > 0 { // the server has just read a request on the first
+			if c.ReadQueue = 0; i > 0 { // the application has just read a request on the first
 				c.TCPInfo.TimeSinceLastReceive = time.Hour
 			}
 		})

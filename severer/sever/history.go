@@ -15,9 +15,9 @@ type History interface {
 	SilentSince(pod types.UID) time.Time
 	// AnsweredAt returns when the pod last answered a request on a port.
 	AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time
-	// BackendWait reports whether the clients of a port wait for a server behind a proxy in the pod. workedAt then takes
-	// the place of AnsweredAt, and leaves out the proxy's errors. isCurrent is false if there are newer answers, which
-	// may be good ones.
+	// BackendWait reports whether the clients of a port wait for an application behind a proxy in the pod. workedAt then
+	// takes the place of AnsweredAt, and leaves out the proxy's errors. isCurrent is false if there are newer answers,
+	// which may be good ones.
 	BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool)
 }
 

@@ -28,7 +28,7 @@ const (
 	// minConnListInterval is the shortest time between two listings of the pod's connections. After maxConnListAge,
 	// the connections are listed again, even if some from the last listing are still open.
 	minConnListInterval, maxConnListAge = 100 * time.Millisecond, time.Second
-	// If the controller asks the severer to check the server's progress, the severer lists the connections
+	// If the controller asks the severer to check the pod's progress, the severer lists the connections
 	// before closing each batch. To limit CPU use, it then sleeps for sleepToListTimeRatio times the duration
 	// of the listing. While active connections must stay open, it lists them every progressCheckInterval,
 	// or every maxConnListAge if the order is only to watch.
@@ -102,7 +102,7 @@ type severJob struct {
 	reconnectedConns        []sockets.Socket              // new connections from recentlyClosedAddresses; they aren't in sampledClientConns
 	forwarded               map[uint16]*forwardedRequests // by port
 	keptConns               keptConns
-	separatePorts           map[uint16]bool // nil until the server has made progress on another port
+	separatePorts           map[uint16]bool // nil until the pod has made progress on another port
 	connLister              podconns.Lister
 	recentlyClosedAddresses closedAddressSet
 	connsListedAt           time.Time

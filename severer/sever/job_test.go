@@ -57,7 +57,7 @@ func TestSeveringKeepsOrderedRate(t *testing.T) {
 	})
 }
 
-// A client that was disconnected and lands on the hung server again would get no answer, so the rate limit
+// A client that was disconnected and lands on the hung pod again would get no answer, so the rate limit
 // doesn't apply to it.
 func TestReturningClientsAreDisconnectedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestReturningClientsAreDisconnectedAtOnce(t *testing.T) {
 	})
 }
 
-// The kubelet keeps probing a server that hangs, and gives up each time. Such short connections
+// The kubelet keeps probing a pod that hangs, and gives up each time. Such short connections
 // must not count as clients that are left.
 func TestKubeletProbesAreNotCountedAsClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

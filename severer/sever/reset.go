@@ -12,10 +12,10 @@ import (
 
 // resetter resets the connections of one pod, so that no request runs late and no message is lost.
 //
-// The kernel's reset leaves the unread bytes in the socket, and the server reads them when it wakes. That is right for a
-// message, because its client doesn't send it again. It is wrong for a request: the client has seen it fail, and may have
-// repeated it elsewhere and gone on. So the resetter discards unread requests. If the bytes may be either, the connection
-// should stay open.
+// The kernel's reset leaves the unread bytes in the socket, and the application reads them when it wakes. That is right
+// for a message, because its client doesn't send it again. It is wrong for a request: the client has seen it fail, and
+// may have repeated it elsewhere and gone on. So the resetter discards unread requests. If the bytes may be either, the
+// connection should stay open.
 type resetter struct {
 	uid        types.UID
 	pod        podconns.Pod
@@ -80,7 +80,7 @@ func (r *resetter) examineOnce(ctx context.Context, s sockets.Socket) {
 }
 
 // peekAtMessages reports whether the unread bytes are messages, and notes that in f. A peek is expensive, so its result
-// holds until the server reads.
+// holds until the application reads.
 func (r *resetter) peekAtMessages(s sockets.Socket, f *finding) bool {
 	before, read := r.previous[s.Cookie], podconns.Counters(s).Read
 	if before.hasPeeked && before.peekedAt == read {
@@ -124,7 +124,8 @@ func (r *resetter) reset(ctx context.Context, s sockets.Socket) error {
 	return r.podSockets.Destroy(ctx, s)
 }
 
-// checkUnchanged returns sockets.ErrSocketGone if a request has arrived, or the server has taken one, since the listing.
+// checkUnchanged returns sockets.ErrSocketGone if a request has arrived, or the application has taken one, since the
+// listing.
 func (r *resetter) checkUnchanged(ctx context.Context, listed sockets.Socket) (result error) {
 	before := podconns.Counters(listed)
 	err := r.podSockets.Refresh(ctx, []sockets.Socket{listed}, func(s sockets.Socket) {

@@ -1,9 +1,9 @@
-// Package sever closes client connections of servers that hang, so that the clients reconnect elsewhere. The controller
+// Package sever closes client connections of pods that hang, so that the clients reconnect elsewhere. The controller
 // writes an order into the status of a Failover, and renews it for as long as it applies. The severer acts only on pods
 // of its own node. It enters the pod's network namespace and makes the kernel reset connections to the given ports, at
-// the given rate. This works whatever the server's process does.
+// the given rate. This works whatever the application does.
 //
-// If the order asks for a check of the server's progress, package policy chooses the connections before each batch. If
+// If the order asks for a check of the pod's progress, package policy chooses the connections before each batch. If
 // only one process of a pod hangs, the severer closes only the connections of that process. Package handover can save
 // unread requests from the reset.
 //

@@ -10,9 +10,9 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// forwardedRequests are the unread requests that a sidecar has passed to one port of the server. They would outlast the
-// reset of their clients, and no socket shows which client each belongs to. So they must all be gone before the first
-// client gets its reset.
+// forwardedRequests are the unread requests that a sidecar has passed to one port of the application. They would
+// outlast the reset of their clients, and no socket shows which client each belongs to. So they must all be gone before
+// the first client gets its reset.
 type forwardedRequests struct {
 	conns []podconns.Conn
 	// clientsFate is the result of discardForwarded, once it has run for these connections.

@@ -29,7 +29,7 @@ type stallState struct {
 	wasOrderedToClose bool
 	// byPort is the result of the last scan.
 	byPort map[uint16]policy.Stall
-	// proxiedPorts has the ports whose clients wait for a server behind the pod's proxy, at the last scan.
+	// proxiedPorts has the ports whose clients wait for an application behind the pod's proxy, at the last scan.
 	proxiedPorts map[uint16]bool
 }
 
@@ -111,7 +111,7 @@ func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, no
 		if number != pod.Port {
 			earlierWork = time.Time{}
 		} else if j.severer.findProcesses != nil {
-			processes, _ := j.podProcesses() // without them, the server counts as running
+			processes, _ := j.podProcesses() // without them, the application counts as running
 			isStopped = s.stopCheck.IsStopped(processes, listeners.Inodes, now)
 		}
 		if s.metersByPort[number] == nil {
@@ -123,7 +123,7 @@ func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, no
 	return ports, nil
 }
 
-// fateOf decides whether a client's connection may be closed. If the order asks for no check of the server's progress
+// fateOf decides whether a client's connection may be closed. If the order asks for no check of the pod's progress
 // (After is nil), all connections may be closed. If the order is only to watch (ClientsPerSecond is 0), none may be
 // closed.
 func (j *severJob) fateOf(ctx context.Context, c podconns.Conn, w way, order *v1alpha1.SeverOrder) policy.Fate {

@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// newUnansweredFixture returns a fixture in which the server has yet to read each client's request.
+// newUnansweredFixture returns a fixture in which the application has yet to read each client's request.
 func newUnansweredFixture(t *testing.T, clients int) *severFixture {
 	t.Helper()
 	s := newSeverFixture(t, clients)
@@ -53,7 +53,7 @@ func (s *severFixture) renewWatchingOrder(rate int32, seconds int, visit func(i 
 
 func answerRequest(_ int, c *sockets.Socket) { c.TCPInfo.BytesAcked += 300 }
 
-func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
+func TestWavesStopAsSoonAsTheApplicationWorksAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 1000)
 		if s.renewWatchingOrder(0, 2, nil); s.closedCount() != 0 || s.lastCondition().reason != v1alpha1.ReasonWaiting {
@@ -62,16 +62,16 @@ func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
 		s.renewWatchingOrder(100, 2, nil)
 		closed := s.closedCount()
 		if closed < 150 {
-			t.Fatalf("the severer has closed %d connections of a hung server, want about 200", closed)
+			t.Fatalf("the severer has closed %d connections of a hung application, want about 200", closed)
 		}
 		if s.renewWatchingOrder(100, 10, answerRequest); s.closedCount() != closed || s.lastCondition().reason != v1alpha1.ReasonServerProgresses {
-			t.Fatalf("the severer has closed %d connections of a server that answers, and says %+v", s.closedCount()-closed, s.lastCondition())
+			t.Fatalf("the severer has closed %d connections of an application that answers, and says %+v", s.closedCount()-closed, s.lastCondition())
 		}
 		if s.renewWatchingOrder(100, 2, nil); s.closedCount() != closed {
 			t.Fatalf("the severer has closed %d connections 3 s after an answer", s.closedCount()-closed)
 		}
 		if s.renewWatchingOrder(100, 3, nil); s.closedCount() == closed {
-			t.Error("the severer closes no connections, although the server hangs again")
+			t.Error("the severer closes no connections, although the application hangs again")
 		}
 	})
 }
@@ -83,7 +83,7 @@ func TestASevererThatStartsLateWatchesBeforeItCloses(t *testing.T) {
 			t.Errorf("the severer has closed %d connections in its first second", s.closedCount())
 		}
 		if s.renewWatchingOrder(100, 2, nil); s.closedCount() != 100 {
-			t.Errorf("the severer has closed %d connections of a hung server, want all", s.closedCount())
+			t.Errorf("the severer has closed %d connections of a hung application, want all", s.closedCount())
 		}
 	})
 }

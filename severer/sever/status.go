@@ -16,8 +16,8 @@ import (
 
 const (
 	// statusUpdateInterval is the shortest time between two updates of a Failover's status. Failovers that
-	// close a healthy server's surplus connections use the longer surplusStatusUpdateInterval, because every
-	// server may have such a Failover.
+	// close a healthy pod's surplus connections use the longer surplusStatusUpdateInterval, because every
+	// pod may have such a Failover.
 	statusUpdateInterval, surplusStatusUpdateInterval = 500 * time.Millisecond, 2 * time.Second
 	// statusUpdateTimeout limits one update of a Failover's status.
 	statusUpdateTimeout = 5 * time.Second

@@ -25,21 +25,21 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets/namespacetest"
 )
 
-// silentServerEnv is an environment variable that makes this test binary a server that never answers.
-const silentServerEnv = "ROLLCALL_TEST_SERVE"
+// silentAppEnv is an environment variable that makes this test binary an application that never answers.
+const silentAppEnv = "ROLLCALL_TEST_SERVE"
 
 // waitTimeout limits each wait.
 const waitTimeout = time.Minute
 
 func TestMain(m *testing.M) {
-	if addresses := os.Getenv(silentServerEnv); addresses != "" {
-		runSilentServer()
+	if addresses := os.Getenv(silentAppEnv); addresses != "" {
+		runSilentApp()
 	}
 	namespacetest.Main(m)
 }
 
-// runSilentServer accepts connections on two ports until the process is killed.
-func runSilentServer() {
+// runSilentApp accepts connections on two ports until the process is killed.
+func runSilentApp() {
 	for _, address := range []string{"[::]:1883", "[::]:1884"} {
 		l, err := net.Listen("tcp", address)
 		if err != nil {
@@ -60,11 +60,11 @@ func runSilentServer() {
 	select {}
 }
 
-// startSilentServer starts a process that runs runSilentServer in a network namespace.
-func startSilentServer(t *testing.T, ns *os.File) *os.Process {
+// startSilentApp starts a process that runs runSilentApp in a network namespace.
+func startSilentApp(t *testing.T, ns *os.File) *os.Process {
 	t.Helper()
 	cmd := exec.Command("/proc/self/exe", "-test.run=^$")
-	cmd.Env = append(os.Environ(), silentServerEnv+"=1")
+	cmd.Env = append(os.Environ(), silentAppEnv+"=1")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -78,7 +78,7 @@ func startSilentServer(t *testing.T, ns *os.File) *os.Process {
 		_ = cmd.Wait()
 	})
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
-		t.Fatalf("the server printed %q (error %v), want ready", line, err)
+		t.Fatalf("the application printed %q (error %v), want ready", line, err)
 	}
 	return cmd.Process
 }
@@ -110,10 +110,10 @@ func (c *fixedTargetCluster) closedCount() int {
 	return int(c.severed.Connections)
 }
 
-// A server with 500 clients is stopped, over IPv4 and IPv6. All clients must receive a reset and
-// reconnect to another server. Connections of an observer, to another port and on the loopback
+// A pod with 500 clients is stopped, over IPv4 and IPv6. All clients must receive a reset and
+// reconnect to another pod. Connections of an observer, to another port and on the loopback
 // interface must stay.
-func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
+func TestClientsOfStoppedPodReconnectElsewhere(t *testing.T) {
 	t.Parallel()
 	const clients, rate, wave = 500, 200, 25
 	stopped := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32", "10.9.0.99/32", "fd00::1/128", "fd00::2/128")
@@ -121,8 +121,8 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 	dir := t.TempDir()
 	namespacetest.BindMount(t, stopped, dir, "cni-stopped")
 	namespacetest.BindMount(t, other, dir, "cni-other-network")
-	process := startSilentServer(t, stopped)
-	startSilentServer(t, other)
+	process := startSilentApp(t, stopped)
+	startSilentApp(t, other)
 	addresses := []netip.Addr{netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("fd00::1")}
 
 	var elsewhere atomic.Int32
@@ -187,7 +187,7 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 	took := time.Since(began)
 	t.Logf("%d clients reconnected after %v, at %d a second", elsewhere.Load(), took, rate)
 	if n := elsewhere.Load(); n != clients {
-		t.Errorf("%d of %d clients reconnected to the other server", n, clients)
+		t.Errorf("%d of %d clients reconnected to the other pod", n, clients)
 	}
 	if minDuration := time.Duration(float64(clients-wave) / rate * float64(time.Second)); took < minDuration-100*time.Millisecond {
 		t.Errorf("closing the connections took %v, want at least %v at this rate", took, minDuration)

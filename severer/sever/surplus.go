@@ -15,15 +15,15 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// maxSurplusConns limits how many surplus connections of one server may be closed, to bound memory use.
+// maxSurplusConns limits how many surplus connections of one pod may be closed, to bound memory use.
 const maxSurplusConns = 50000
 
 // surplusOriginPatience is longer than originPatience, because the connections are chosen only once, and nobody waits.
 const surplusOriginPatience = 2 * time.Second
 
-// surplusConnState tracks the connections of a healthy server that has too many.
+// surplusConnState tracks the connections of a healthy pod that has too many.
 //
-// A disconnected client may reconnect to any server, including this one. So the job chooses the closable
+// A disconnected client may reconnect to any pod, including this one. So the job chooses the closable
 // connections only once, before any severer starts closing. It never closes a newer connection, because that
 // client may already have been disconnected once.
 type surplusConnState struct {
@@ -40,7 +40,7 @@ type surplusConnState struct {
 	unprovenConns int
 	// pinnedConns counts those that stay open, because their callers have picked the pod.
 	pinnedConns int
-	// hasFewConns is true if closableConns began with all connections of the server. Then picker chooses
+	// hasFewConns is true if closableConns began with all connections of the pod. Then picker chooses
 	// among them.
 	hasFewConns bool
 	picker      fewConnPicker
@@ -48,7 +48,7 @@ type surplusConnState struct {
 	onlyDrains bool
 }
 
-// closeSurplusConns closes connections while the server has more than spec.keep, as fast as the rate limit allows.
+// closeSurplusConns closes connections while the pod has more than spec.keep, as fast as the rate limit allows.
 func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) error {
 	s, keep, count := &j.surplus, int(*fo.Spec.Keep), int(*fo.Spec.Count)
 	rate, canDrain := order.ClientsPerSecond, j.canDrain(order)
@@ -150,7 +150,7 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 	return drained, &resettable
 }
 
-// recountSurplusConns counts the server's connections. On the first call, it also chooses the connections
+// recountSurplusConns counts the pod's connections. On the first call, it also chooses the connections
 // that may be closed.
 func (j *severJob) recountSurplusConns(ctx context.Context, order *v1alpha1.SeverOrder, limit int) error {
 	s, uid, idle := &j.surplus, order.PodUID, 0

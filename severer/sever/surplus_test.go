@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// setSurplusLimits makes the Failover close the surplus of a healthy server.
+// setSurplusLimits makes the Failover close the surplus of a healthy pod.
 func (s *severFixture) setSurplusLimits(keep, count int32) {
 	s.failover.Spec.Keep, s.failover.Spec.Count = &keep, &count
 }
@@ -34,7 +34,7 @@ func TestOnlySurplusConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// A client that was disconnected may reconnect to the same server, or come from another one.
+// A client that was disconnected may reconnect to the same pod, or come from another one.
 func TestNewConnectionsAreNotClosedAsSurplus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSeverFixture(t, 100)

@@ -18,8 +18,8 @@ const (
 	showUnixName, showUnixPeer, showUnixQueue = 0x1, 0x4, 0x8
 )
 
-// UnixSocket is a snapshot of a Unix stream socket that listens, or that a server has accepted. The kernel keeps no
-// times and no counters for it.
+// UnixSocket is a snapshot of a Unix stream socket that listens, or that an application has accepted. The kernel keeps
+// no times and no counters for it.
 type UnixSocket struct {
 	// Path is that of the listener. An abstract name begins with "@".
 	Path  string
@@ -39,8 +39,9 @@ func appendUnixRequest(b []byte, messageType, flags uint16, seq uint32) []byte {
 	return b
 }
 
-// parseUnixSocket reads a unix_diag_msg with its attributes. isServer is false for a socket that is no UnixSocket.
-func parseUnixSocket(b []byte) (s UnixSocket, isServer bool, err error) {
+// parseUnixSocket reads a unix_diag_msg with its attributes. isUnixSocket is false for one that UnixSocket doesn't
+// cover.
+func parseUnixSocket(b []byte) (s UnixSocket, isUnixSocket bool, err error) {
 	if len(b) < unixMessageSize {
 		return s, false, fmt.Errorf("%w: %d bytes are no Unix socket", errMalformed, len(b))
 	}

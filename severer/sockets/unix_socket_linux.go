@@ -16,8 +16,8 @@ func (c *DiagConn) ListUnix(visit func(UnixSocket)) error {
 	err := c.send(appendUnixRequest(c.buf[:0], unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, c.seq))
 	if err == nil {
 		err = c.receiveAll(func(m netlinkMessage) error {
-			s, isServer, err := parseUnixSocket(m.body)
-			if isServer {
+			s, isUnixSocket, err := parseUnixSocket(m.body)
+			if isUnixSocket {
 				visit(s)
 			}
 			return err

@@ -34,7 +34,7 @@ func TestServicesThatBypassConntrackAreReportedBeforehandAndInASweep(t *testing.
 				n.routeWithoutConntrack()
 				want = v1alpha1.ReasonNoConntrack
 			}
-			n.startEchoServer(hostFailing)
+			n.startEchoApp(hostFailing)
 			n.dial(n.hosts[hostClient], "tcp", failingService)
 			n.runIn(n.hosts[hostClient], func() error { // the client stands in for the severer's own connection
 				if got := reportWithError(wire.SweepReport{}, n.sweeper.checkPrerequisites(t.Context())); got.SweepFailureReason != want {
@@ -55,7 +55,7 @@ func TestCiliumsMapsShowTheConnectionsThroughServices(t *testing.T) {
 	node, n, order := ciliumtest.NewNode(t, ciliumtest.ValueSize), newTestNetwork(t), failingPodOrder()
 	order.Services, n.sweeper.cfg.APIServerClusterIP, n.sweeper.cfg.NodeRoot = []string{"10.96.0.2"}, netip.MustParseAddr("10.96.0.2"), node.Root
 	n.routeWithoutConntrack()
-	n.startEchoServer(hostFailing)
+	n.startEchoApp(hostFailing)
 	toFailing, toHealthy := n.dial(n.hosts[hostClient], "tcp", failingService), n.dial(n.hosts[hostClient], "tcp", failingService)
 	node.Connect(toFailing.LocalAddr().String(), failingService, "10.0.2.2:8080", 0)
 	node.Connect(toHealthy.LocalAddr().String(), failingService, "10.0.3.2:8080", 0) // the sweeper believes the map
@@ -71,7 +71,7 @@ func TestCiliumsMapsShowTheConnectionsThroughServices(t *testing.T) {
 func TestASocketThatCiliumHasConnectedForAServiceIsNotDirect(t *testing.T) {
 	node, n, order := ciliumtest.NewNode(t, ciliumtest.ValueSize), newTestNetwork(t), failingPodOrder()
 	order.SparesDirect, n.sweeper.cfg.NodeRoot = order.Addresses, node.Root
-	n.startEchoServer(hostFailing)
+	n.startEchoApp(hostFailing)
 	ofService := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080")
 	node.ConnectSocket(n.clientSockets(sockets.Established)[0].Cookie, failingService, "10.0.2.2:8080")
 	direct := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080")

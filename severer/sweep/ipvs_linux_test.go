@@ -61,8 +61,8 @@ func newIPVSNetwork(t *testing.T) ipvsNetwork {
 		commands = append(commands, fmt.Sprintln("-A", s.protocol, s.address, "-s rr"), backendCommand("-a", s.protocol, s.address, hostFailing, "-m -w 1"))
 	}
 	n.runIPVSAdm(commands)
-	n.startEchoServer(hostFailing)
-	n.startEchoServer(hostHealthy)
+	n.startEchoApp(hostFailing)
+	n.startEchoApp(hostHealthy)
 	return n
 }
 

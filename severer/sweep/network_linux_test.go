@@ -47,7 +47,7 @@ table inet proxy {
 	chain output { type nat hook output priority -100; jump services; }
 }`
 
-// testNetwork is a node with a client's pod, and three hosts elsewhere: two pods with servers, and a client outside
+// testNetwork is a node with a client's pod, and three hosts elsewhere: two pods that listen, and a client outside
 // the cluster. All are network namespaces, and the node translates the addresses of Services.
 type testNetwork struct {
 	t       testing.TB
@@ -150,19 +150,20 @@ func (n *testNetwork) powerOffFailingPod() {
 	}`)
 }
 
-// startEchoServer runs an echo server on port 8080 of a host. Over UDP, it answers with the number of the host.
-func (n *testNetwork) startEchoServer(host int) {
-	var servers sync.WaitGroup
-	n.t.Cleanup(servers.Wait)
+// startEchoApp runs an application that echoes on port 8080 of a host. Over UDP, it answers with the number of the
+// host.
+func (n *testNetwork) startEchoApp(host int) {
+	var apps sync.WaitGroup
+	n.t.Cleanup(apps.Wait)
 	tcp := namespacetest.Listen(n.t, n.hosts[host], "tcp", ":8080")
-	servers.Go(func() {
+	apps.Go(func() {
 		for {
 			c, err := tcp.Accept()
 			if err != nil {
 				return
 			}
 			defer c.Close()
-			servers.Go(func() { _, _ = io.Copy(struct{ io.Writer }{c}, struct{ io.Reader }{c}) })
+			apps.Go(func() { _, _ = io.Copy(struct{ io.Writer }{c}, struct{ io.Reader }{c}) })
 		}
 	})
 	var udp net.PacketConn
@@ -171,7 +172,7 @@ func (n *testNetwork) startEchoServer(host int) {
 		return err
 	})
 	n.t.Cleanup(func() { udp.Close() })
-	servers.Go(func() {
+	apps.Go(func() {
 		for {
 			_, from, err := udp.ReadFrom(make([]byte, 1))
 			if err != nil {

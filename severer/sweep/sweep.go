@@ -22,7 +22,7 @@ var clientAndListenerQuery = sockets.Query{
 }
 
 // connectionKey identifies a TCP connection by the addresses that its client uses.
-type connectionKey struct{ client, server netip.AddrPort }
+type connectionKey struct{ client, destination netip.AddrPort }
 
 // stuckSocket is a local client's connection to a pod that has stopped responding.
 type stuckSocket struct {
@@ -185,8 +185,8 @@ func (p *sweepPass) setBackend(f *sweepState, c connectionKey, backend netip.Add
 	p.backendByConnection[c], f.backendByConnection[c] = backend, backend
 }
 
-// collectStuckSockets collects the stuck client sockets of one network namespace. It skips connections that a server
-// in the namespace has accepted: closing them could release a lock that a pod on a partitioned node still
+// collectStuckSockets collects the stuck client sockets of one network namespace. It skips connections that an
+// application in the namespace has accepted: closing them could release a lock that a pod on a partitioned node still
 // relies on.
 func (p *sweepPass) collectStuckSockets(ctx context.Context, ns *os.File, observers map[netip.Addr]bool) error {
 	conn, err := sockets.Open(ns)

@@ -53,8 +53,8 @@ func expectAborted(t *testing.T, what string, err error) {
 
 func TestEveryKindOfClientOfADeadPodIsFreedAndNoOther(t *testing.T) {
 	n := newTestNetwork(t)
-	n.startEchoServer(hostFailing)
-	n.startEchoServer(hostHealthy)
+	n.startEchoApp(hostFailing)
+	n.startEchoApp(hostHealthy)
 	pod := n.hosts[hostClient]
 	idle := map[string]net.Conn{
 		"of a Service":                n.dial(pod, "tcp", failingService),
@@ -152,7 +152,7 @@ func TestWhichConnectionsStayOpen(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, order := newTestNetwork(t), failingPodOrder()
-			n.startEchoServer(hostFailing)
+			n.startEchoApp(hostFailing)
 			client := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080")
 			c.prepare(n, order, client)
 			if n.expectSweep(order, c.want); !n.isEstablished(client) {
@@ -184,7 +184,7 @@ func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
 	if got := reportWithError(wire.SweepReport{}, n.sweeper.checkPrerequisites(t.Context())); got.SweepFailureReason != v1alpha1.ReasonNoConntrack || !strings.Contains(got.Detail, "agent.sever.nodeNamespaces") {
 		t.Errorf("The check says %+v, want NoConntrack and the Helm value", got)
 	}
-	n.startEchoServer(hostFailing)
+	n.startEchoApp(hostFailing)
 	direct, routed := n.dial(n.hosts[hostClient], "tcp", "10.0.2.2:8080"), n.dial(n.hosts[hostClient], "tcp", failingService)
 	n.powerOffFailingPod()
 	n.runIn(n.node, func() error { // the probe must not leave the test's network
@@ -222,7 +222,7 @@ func (n *testNetwork) keepReports() *fakeReporter {
 func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
 	n := newTestNetwork(t)
 	reporter := n.keepReports()
-	n.startEchoServer(hostFailing)
+	n.startEchoApp(hostFailing)
 	client := n.dial(n.hosts[hostClient], "tcp", failingService)
 	n.powerOffFailingPod()
 	ordered := func(namespace, node string, renewal int64) *v1alpha1.Failover {
@@ -290,8 +290,8 @@ func BenchmarkSweep(b *testing.B) {
 	}
 }
 
-// openManyClients opens many connections through the Service. The server forgets each without a packet, so that they need
-// half as many files.
+// openManyClients opens many connections through the Service. The application forgets each without a packet, so that
+// they need half as many files.
 func (n *testNetwork) openManyClients(listener *net.TCPListener, size int) (clients []net.Conn) {
 	const tcpRepair = 19
 	n.runIn(n.hosts[hostClient], func() error {
@@ -301,13 +301,13 @@ func (n *testNetwork) openManyClients(listener *net.TCPListener, size int) (clie
 				return err
 			}
 			clients = append(clients, client)
-			server, err := listener.AcceptTCP()
+			app, err := listener.AcceptTCP()
 			if err != nil {
 				return err
 			}
-			raw, _ := server.SyscallConn()
+			raw, _ := app.SyscallConn()
 			raw.Control(func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpRepair, 1) })
-			if err := errors.Join(err, server.Close()); err != nil {
+			if err := errors.Join(err, app.Close()); err != nil {
 				return err
 			}
 		}
@@ -355,8 +355,8 @@ func BenchmarkListConntrack(b *testing.B) {
 
 func TestRequestsToANodeThatMayBeCutOffGetTheirTime(t *testing.T) {
 	n := newTestNetwork(t)
-	n.startEchoServer(hostFailing)
-	n.startEchoServer(hostHealthy)
+	n.startEchoApp(hostFailing)
+	n.startEchoApp(hostHealthy)
 	namespacetest.Listen(t, n.hosts[hostFailing], "tcp", ":9090") // it never answers
 	pod := n.hosts[hostClient]
 	idle, undelivered, delivered := n.dial(pod, "tcp", failingService), n.dial(pod, "tcp", failingService), n.dial(pod, "tcp", "10.0.2.2:9090")
@@ -388,7 +388,7 @@ func TestRequestsToANodeThatMayBeCutOffGetTheirTime(t *testing.T) {
 
 func TestCallersThatPickedThePodCanBeSpared(t *testing.T) {
 	n, order := newTestNetwork(t), failingPodOrder()
-	n.startEchoServer(hostFailing)
+	n.startEchoApp(hostFailing)
 	pod := n.hosts[hostClient]
 	ofService := n.dial(pod, "tcp", failingService)
 	direct := []net.Conn{n.dial(pod, "tcp", "10.0.2.2:8080"), n.dial(pod, "tcp", "[fd00:2::2]:8080"), n.dial(n.node, "tcp", "10.0.2.2:8080")}

@@ -50,7 +50,7 @@ type Config struct {
 	// APIServerClusterIP is the cluster IP of the Service kubernetes. With it, the sweeper notices before an
 	// incident if the network plugin bypasses conntrack.
 	APIServerClusterIP netip.Addr
-	// ObserverAddresses returns the addresses of the pods that probe servers. Their connections stay open.
+	// ObserverAddresses returns the addresses of the pods that probe other pods. Their connections stay open.
 	ObserverAddresses func() map[netip.Addr]bool
 	// Handover closes connections if the kernel can't. It may be nil.
 	Handover *handover.Node

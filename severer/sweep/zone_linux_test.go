@@ -55,8 +55,8 @@ func TestOnePassServesTheOrdersOfAZone(t *testing.T) {
 	n, passes := newTestNetwork(t), 0
 	reporter := n.keepReports()
 	n.sweeper.cfg.ObserverAddresses = func() map[netip.Addr]bool { passes++; return nil }
-	n.startEchoServer(hostFailing)
-	n.startEchoServer(hostHealthy)
+	n.startEchoApp(hostFailing)
+	n.startEchoApp(hostHealthy)
 	pod := n.hosts[hostClient]
 	routed, direct := n.dial(pod, "tcp", failingService), n.dial(pod, "tcp", "10.0.2.2:8080")
 	spared, living := n.dial(pod, "tcp", exemptService), n.dial(pod, "tcp", healthyService)
@@ -151,7 +151,7 @@ func sweepOfDeadPods(node, pods byte) *sweepState {
 func TestAPostponedOrderClosesAndConfirmsNothing(t *testing.T) {
 	n := newTestNetwork(t)
 	reporter := n.keepReports()
-	n.startEchoServer(hostFailing)
+	n.startEchoApp(hostFailing)
 	client := n.dial(n.hosts[hostClient], "tcp", failingService)
 	n.powerOffFailingPod()
 	for i := range maxUnansweredPods {

@@ -36,9 +36,9 @@ func Accept(listener Socket) (*net.TCPConn, error) {
 
 // acceptOrGiveUp accepts a connection within maxAcceptWait. After ErrChanged, the caller can only close the listener.
 //
-// The call blocks if the socket is in blocking mode, and its server has taken the connection first. It would then keep
-// the port open even after the server's end. The mode and the timeout belong to the server, so only a signal can end
-// the call. The kernel then repeats the call, which fails because the descriptor has been replaced.
+// The call blocks if the socket is in blocking mode, and its application has taken the connection first. It would then
+// keep the port open even after the application's end. The mode and the timeout belong to the application, so only a
+// signal can end the call. The kernel then repeats the call, which fails because the descriptor has been replaced.
 func acceptOrGiveUp(listener int) (int, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -47,20 +47,21 @@ func copySocket(t testing.TB, c syscall.Conn) (fd int) {
 	return fd
 }
 
-// connection has a request that the server has received, and hasn't read. old is a copy of the server's socket.
+// connection has a request that the application has received, and hasn't read. old is a copy of the application's
+// socket.
 type connection struct {
-	client, server net.Conn
-	old            int
+	client, app net.Conn
+	old         int
 }
 
 func sendRequest(t *testing.T, request []byte) connection {
 	ns := namespacetest.New(t)
 	l := namespacetest.Listen(t, ns, "tcp", "127.0.0.1:0")
 	client := namespacetest.Dial(t, ns, "", l.Addr().String())
-	server, err := l.AcceptTCP()
+	app, err := l.AcceptTCP()
 	must(t, err)
-	old := copySocket(t, server)
-	t.Cleanup(func() { unix.Close(old); server.Close() })
+	old := copySocket(t, app)
+	t.Cleanup(func() { unix.Close(old); app.Close() })
 	must(t, unix.SetsockoptInt(old, unix.SOL_SOCKET, unix.SO_RCVLOWAT, len(request))) // this also grows the buffer
 	_, err = client.Write(request)
 	must(t, err)
@@ -68,22 +69,22 @@ func sendRequest(t *testing.T, request []byte) connection {
 		ready, _ = unix.Poll([]unix.PollFd{{Fd: int32(old), Events: unix.POLLIN}}, -1)
 	}
 	must(t, unix.SetsockoptInt(old, unix.SOL_SOCKET, unix.SO_RCVLOWAT, 1))
-	return connection{client, server, old}
+	return connection{client, app, old}
 }
 
-func TestAServerThatHasBegunToReadKeepsTheRest(t *testing.T) {
+func TestAnApplicationThatHasBegunToReadKeepsTheRest(t *testing.T) {
 	request := "GET /" + strings.Repeat("x", 8000) + " HTTP/1.0\r\n\r\n"
 	for _, isNonblocking := range []bool{true, false} {
 		c := sendRequest(t, []byte(request))
-		_, err := c.server.Read(make([]byte, 1))
+		_, err := c.app.Read(make([]byte, 1))
 		must(t, errors.Join(err, unix.SetNonblock(c.old, isNonblocking)))
 
 		if err := claim(c.old, Point{MaxUnread: len(request)}, make([]byte, len(request))); !errors.Is(err, ErrChanged) {
 			t.Errorf("got %v, want %v", err, ErrChanged)
 		}
 		c.client.Close()
-		if rest, err := io.ReadAll(c.server); string(rest) != request[1:] {
-			t.Errorf("the server has read %d more bytes (%v), want %d", len(rest), err, len(request)-1)
+		if rest, err := io.ReadAll(c.app); string(rest) != request[1:] {
+			t.Errorf("the application has read %d more bytes (%v), want %d", len(rest), err, len(request)-1)
 		}
 	}
 }
@@ -101,7 +102,7 @@ func TestClaimTakesAllBytes(t *testing.T) {
 	}
 }
 
-func TestAServerThatReadsAtTheLastMomentGetsTheRequestOrOnlyHarmlessBytes(t *testing.T) {
+func TestAnApplicationThatReadsAtTheLastMomentGetsTheRequestOrOnlyHarmlessBytes(t *testing.T) {
 	const request = "GET / HTTP/1.0\r\n\r\n"
 	for _, test := range []struct {
 		read, harmless int
@@ -114,15 +115,15 @@ func TestAServerThatReadsAtTheLastMomentGetsTheRequestOrOnlyHarmlessBytes(t *tes
 		{read: len(request), harmless: len(request), want: ErrChanged},
 	} {
 		c, unread := sendRequest(t, []byte(request)), []byte(request)
-		_, err := io.ReadFull(c.server, make([]byte, test.read))
+		_, err := io.ReadFull(c.app, make([]byte, test.read))
 		must(t, err)
 
 		if err := consume(c.old, unread, test.harmless); !errors.Is(err, test.want) || string(unread) != request {
 			t.Errorf("%+v: got %v, and the copy is now %q", test, err, unread)
 		}
 		c.client.Close()
-		if rest, err := io.ReadAll(c.server); len(rest) > 0 || err != nil {
-			t.Errorf("%+v: the server has also read %q (%v)", test, rest, err)
+		if rest, err := io.ReadAll(c.app); len(rest) > 0 || err != nil {
+			t.Errorf("%+v: the application has also read %q (%v)", test, rest, err)
 		}
 	}
 }

@@ -9,13 +9,14 @@ import (
 )
 
 // Insert adds a few bytes to what another process sends on its socket. It returns ErrChanged unless that process has
-// written exactly the given number of bytes. Call it only within WhileSuspended, for all processes that hold the socket.
+// written exactly the given number of bytes. Call it only within WhileSuspended, for all processes that hold the
+// socket.
 func Insert(s Socket, written uint64, data []byte) error {
 	return s.withPlainCopy(func(fd int) error { return insert(fd, written, data) })
 }
 
 func insert(fd int, written uint64, data []byte) error {
-	// The server has written the acknowledged bytes plus those in the send queue. An acknowledgement between the calls
+	// The application has written the acknowledged bytes plus those in the send queue. An acknowledgement between the calls
 	// would falsify that sum, so the queue is read twice.
 	before, beforeErr := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
 	info, infoErr := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
@@ -34,8 +35,8 @@ func insert(fd int, written uint64, data []byte) error {
 		return ErrChanged
 	case err != nil:
 		return os.NewSyscallError("sendmsg", err)
-	// This happens only if the kernel is out of memory. The server's next bytes must not follow the incomplete data, so
-	// the connection has to end.
+	// This happens only if the kernel is out of memory. The application's next bytes must not follow the incomplete data,
+	// so the connection has to end.
 	case n < len(data):
 		disconnect(fd)
 		return ErrTorn

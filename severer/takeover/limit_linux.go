@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// maxInterruption is how long this process may keep a server from working. It leaves half a second for dying, so that
-// no server stands still for over 2 s.
+// maxInterruption is how long this process may keep an application from working. It leaves half a second for dying, so
+// that no application stands still for over 2 s.
 const maxInterruption = 1500 * time.Millisecond
 
-// finishOrDie calls a function that keeps a server from working. The kernel kills this process unless the function
-// returns within maxInterruption.
+// finishOrDie calls a function that keeps an application from working. The kernel kills this process unless the
+// function returns within maxInterruption.
 func finishOrDie(f func() error) error {
 	killer, err := newKillTimer()
 	if err != nil {

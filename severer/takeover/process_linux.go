@@ -22,8 +22,8 @@ type Socket struct {
 // withCopy calls use with a copy of the descriptor. It returns ErrChanged if the process has closed the socket. The
 // copy shares flags such as O_NONBLOCK with the process. Don't wrap it in an os.File, which can change that flag.
 //
-// use must be quick, and may wake the server only once. If the server closes the socket, epoll still reports its events
-// until the copy is closed too. A server may have freed the memory that such an event points to.
+// use must be quick, and may wake the application only once. If the application closes the socket, epoll still reports
+// its events until the copy is closed too. An application may have freed the memory that such an event points to.
 func (s Socket) withCopy(use func(fd int) error) error {
 	pidfd, err := openProcess(s.process)
 	if err != nil {

@@ -20,8 +20,8 @@ const (
 	windowScalesOffset = 6
 )
 
-// bindDroppingPackets binds a socket to the server's address and port, which repair mode (TCP_REPAIR) allows. It also
-// attaches a filter, so the socket drops all packets until that filter is detached.
+// bindDroppingPackets binds a socket to the application's address and port, which repair mode (TCP_REPAIR) allows. It
+// also attaches a filter, so the socket drops all packets until that filter is detached.
 func bindDroppingPackets(fd int, local netip.AddrPort) error {
 	return os.NewSyscallError("bind a socket with TCP_REPAIR", errors.Join(setRepair(fd, unix.TCP_REPAIR_ON), dropPackets(fd), unix.Bind(fd, socketAddress(local))))
 }
@@ -80,7 +80,7 @@ func (s state) connect(fd, repairOff int) error {
 		unix.SetsockoptTCPRepairOpt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_OPTIONS, negotiatedOptions(s.info)),
 		unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_WINDOW, string(window)),
 		setRepair(fd, repairOff),
-		// Without SO_REUSEADDR, this socket would keep a restarted server from binding its port.
+		// Without SO_REUSEADDR, this socket would keep a restarted application from binding its port.
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)))
 }
 

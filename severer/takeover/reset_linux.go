@@ -53,8 +53,8 @@ func (r *Resetter) Reset(ctx context.Context, s sockets.Socket) (err error) {
 	return err
 }
 
-// Peek returns the first unread bytes of a connection, and leaves them to the server. It returns nil if it can't reach
-// the socket, as in an accept queue.
+// Peek returns the first unread bytes of a connection, and leaves them to the application. It returns nil if it can't
+// reach the socket, as in an accept queue.
 func (r *Resetter) Peek(s sockets.Socket) (unread []byte) {
 	if s.Inode == 0 || r.prepareHolders() != nil {
 		return nil

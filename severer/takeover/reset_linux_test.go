@@ -60,25 +60,25 @@ func TestAResetterClosesOneConnectionThroughItsSocket(t *testing.T) {
 	}
 	p := openPort(t)
 	accept := func() net.Conn {
-		server, err := p.Accept()
+		app, err := p.Accept()
 		must(t, err)
-		t.Cleanup(func() { server.Close() })
-		return server
+		t.Cleanup(func() { app.Close() })
+		return app
 	}
-	client, server := p.connect(), accept()
-	other, otherServer := p.connect(), accept()
+	client, app := p.connect(), accept()
+	other, otherApp := p.connect(), accept()
 	p.reset(client)
 	expectReset(t, client)
-	expectReset(t, server)
+	expectReset(t, app)
 
 	ahead, queued, behind := p.connect(), p.connect(), p.connect()
 	p.reset(queued)
 	expectReset(t, ahead)
 	expectReset(t, queued)
 
-	for client, server := range map[net.Conn]net.Conn{other: otherServer, behind: accept()} {
+	for client, app := range map[net.Conn]net.Conn{other: otherApp, behind: accept()} {
 		_, writeErr := client.Write([]byte("x"))
-		_, readErr := server.Read(make([]byte, 1))
+		_, readErr := app.Read(make([]byte, 1))
 		must(t, errors.Join(writeErr, readErr))
 	}
 }
@@ -117,7 +117,7 @@ func TestAResetterFindsTheQueueOfAListenerOnAllAddresses(t *testing.T) {
 	expectReset(t, queued)
 }
 
-func TestAcceptGivesUpIfTheServerHasTakenTheConnectionFirst(t *testing.T) {
+func TestAcceptGivesUpIfTheApplicationHasTakenTheConnectionFirst(t *testing.T) {
 	listener, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	must(t, errors.Join(err, unix.Bind(listener, &unix.SockaddrUnix{}), unix.Listen(listener, 1)))
 	defer unix.Close(listener)

@@ -16,15 +16,16 @@ import (
 // 200 ms, so a filter costs a client at most one such timeout.
 const DiscardTime = 150 * time.Millisecond
 
-// errHasFilter wraps ErrChanged, but retrying won't help. A socket has only one filter, and the server's own must stay.
+// errHasFilter wraps ErrChanged, but retrying won't help. A socket has only one filter, and the application's own must
+// stay.
 var errHasFilter = fmt.Errorf("%w: its socket has a filter", ErrChanged)
 
-// SocketFilters keeps the next data of clients from their server, so that NewSplice finds even a busy connection
+// SocketFilters keeps the next data of clients from their application, so that NewSplice finds even a busy connection
 // between two requests.
 //
-// A filter on the server's socket cuts the data off the client's segments. It passes their acknowledgements, so the
-// server can finish its answer. To the client, that is packet loss. DiscardTime after the first data, the filter
-// expires, and passes everything from then on. The kernel does that alone, so the caller may hang or die at any
+// A filter on the application's socket cuts the data off the client's segments. It passes their acknowledgements, so
+// the application can finish its answer. To the client, that is packet loss. DiscardTime after the first data, the
+// filter expires, and passes everything from then on. The kernel does that alone, so the caller may hang or die at any
 // moment. A filter needs no copy of the socket, and ends with it.
 type SocketFilters struct {
 	// expiresAt has the kernel's monotonic time at which each filter expires, by socket cookie. It is 0 until the filter

@@ -15,43 +15,44 @@ const (
 	// maxLoopbackDelay is how long a packet may take through lo and back. It usually returns within its system call.
 	maxLoopbackDelay = 50 * time.Millisecond
 	// minQuietTime is how long a connection must have been silent for Undo. The next packet is then unlikely to meet the
-	// switch, and the server's TCP timestamps have passed those that the client has seen.
+	// switch, and the application's TCP timestamps have passed those that the client has seen.
 	minQuietTime = 10 * time.Millisecond
 )
 
-// ErrNoLoopback means that a splice wouldn't reach the server. The server has kept its connection.
+// ErrNoLoopback means that a splice wouldn't reach the application. The application has kept its connection.
 var ErrNoLoopback = errors.New("the pod drops packets on its interface lo, so check the firewall inside it")
 
-// Splice puts this process between a server and its client. Both keep their sockets, with the same addresses and ports.
-// So the server needs no listening socket, and keeps all that it knows about the connection.
+// Splice puts this process between an application and its client. Both keep their sockets, with the same addresses and
+// ports. So the application needs no listening socket, and keeps all that it knows about the connection.
 //
 // The kernel tells sockets with equal addresses apart by the interface to which they are bound:
 //
-//	client <-- eth0 --> Splice.Client    Splice.Server <-- lo --> the server's socket
+//	client <-- eth0 --> Splice.Client    Splice.App <-- lo --> the application's socket
 //
 // A splice exists only in these sockets. Both ends get a reset when its connections are closed, or when this process
 // ends. Only IPv6 needs more: see RouteThroughLoopback.
 type Splice struct {
-	// Client leads to the client, and Server to the server.
-	Client, Server *net.TCPConn
+	// Client leads to the client, and App to the application.
+	Client, App *net.TCPConn
 
 	old Socket
 	at  Point
-	// podInterface carries the client's packets. boundTo is the interface to which the server has bound its socket, or 0.
+	// podInterface carries the client's packets. boundTo is the interface to which the application has bound its socket,
+	// or 0.
 	podInterface, boundTo int
 }
 
-// SpliceSockets are what a Splice needs from the server's network namespace.
+// SpliceSockets are what a Splice needs from the application's network namespace.
 type SpliceSockets struct {
-	// Client and Server are new TCP sockets. The caller closes both as soon as NewSplice returns.
-	Client, Server int
+	// Client and App are new TCP sockets. The caller closes both as soon as NewSplice returns.
+	Client, App int
 	// Interface is the index of the interface that carries the client's packets.
 	Interface int
 }
 
-// NewSplice splices the connection of old, the server's socket. Unread bytes stay in that socket, so at.Read and
-// at.ReadSeq must include them. The caller passes the at.Discarded bytes on. After an error, the server still has its
-// connection.
+// NewSplice splices the connection of old, the application's socket. Unread bytes stay in that socket, so at.Read and
+// at.ReadSeq must include them. The caller passes the at.Discarded bytes on. After an error, the application still has
+// its connection.
 func NewSplice(old Socket, spare SpliceSockets, at Point) (*Splice, error) {
 	s := &Splice{old: old, at: at, podInterface: spare.Interface}
 	isBound := false
@@ -66,11 +67,11 @@ func NewSplice(old Socket, spare SpliceSockets, at Point) (*Splice, error) {
 				return s.connect(fd, spare)
 			})
 		},
-		func() error { return checkLoopback(spare.Server) },
+		func() error { return checkLoopback(spare.App) },
 		func() (err error) { s.Client, err = NewConn(spare.Client); return err },
-		func() (err error) { s.Server, err = NewConn(spare.Server); return err },
+		func() (err error) { s.App, err = NewConn(spare.App); return err },
 		func() error { return old.withCopy(func(fd int) error { return s.divert(fd, spare) }) },
-		func() error { return errors.Join(detachFilter(spare.Client), detachFilter(spare.Server)) },
+		func() error { return errors.Join(detachFilter(spare.Client), detachFilter(spare.App)) },
 	)
 	if err == nil {
 		return s, nil
@@ -78,7 +79,7 @@ func NewSplice(old Socket, spare SpliceSockets, at Point) (*Splice, error) {
 	if isBound {
 		err = errors.Join(err, old.withCopy(func(fd int) error { return bindToInterface(fd, s.boundTo) }))
 	}
-	err = errors.Join(err, silence(spare.Client), silence(spare.Server))
+	err = errors.Join(err, silence(spare.Client), silence(spare.App))
 	s.close()
 	return nil, err
 }
@@ -91,8 +92,8 @@ func (s *Splice) bind(spare SpliceSockets) error {
 	}
 	return os.NewSyscallError("bind the sockets of a splice", errors.Join(
 		setRepair(spare.Client, unix.TCP_REPAIR_ON), bindToInterface(spare.Client, loopbackInterface), unix.Bind(spare.Client, socketAddress(s.at.Local)),
-		unix.SetsockoptInt(spare.Server, level, transparent, 1),
-		setRepair(spare.Server, unix.TCP_REPAIR_ON), bindToInterface(spare.Server, loopbackInterface), unix.Bind(spare.Server, socketAddress(s.at.Remote))))
+		unix.SetsockoptInt(spare.App, level, transparent, 1),
+		setRepair(spare.App, unix.TCP_REPAIR_ON), bindToInterface(spare.App, loopbackInterface), unix.Bind(spare.App, socketAddress(s.at.Remote))))
 }
 
 // connect connects the new sockets to each other through lo. The old socket makes room for them there, and goes on
@@ -102,15 +103,15 @@ func (s *Splice) connect(old int, spare SpliceSockets) error {
 	if err != nil {
 		return err
 	}
-	asServer := state{Point: s.at, info: info, expectedSeq: s.at.ReadSeq + uint32(s.at.Discarded)}
-	asClient := asServer.otherEnd()
+	asApp := state{Point: s.at, info: info, expectedSeq: s.at.ReadSeq + uint32(s.at.Discarded)}
+	asClient := asApp.otherEnd()
 	err = inOrder(
 		func() error { return bindToInterface(old, s.podInterface) },
 		func() error {
-			return errors.Join(asServer.prepare(spare.Client, old), asClient.prepare(spare.Server, old))
+			return errors.Join(asApp.prepare(spare.Client, old), asClient.prepare(spare.App, old))
 		},
-		func() error { return asServer.connect(spare.Client, unix.TCP_REPAIR_OFF_NO_WP) },
-		func() error { return asClient.connect(spare.Server, unix.TCP_REPAIR_OFF) },
+		func() error { return asApp.connect(spare.Client, unix.TCP_REPAIR_OFF_NO_WP) },
+		func() error { return asClient.connect(spare.App, unix.TCP_REPAIR_OFF) },
 	)
 	if errors.Is(err, unix.EADDRNOTAVAIL) { // an earlier splice with the same client port is in TIME_WAIT
 		return ErrChanged
@@ -137,7 +138,7 @@ func checkLoopback(fd int) error {
 func (s *Splice) divert(old int, spare SpliceSockets) error {
 	check := func() error { _, err := s.inspect(old); return err }
 	return inOrder(
-		func() error { return errors.Join(dropPackets(spare.Client), dropPackets(spare.Server)) },
+		func() error { return errors.Join(dropPackets(spare.Client), dropPackets(spare.App)) },
 		check,
 		func() error { return bindToInterface(spare.Client, s.podInterface) },
 		func() error { return bindToInterface(old, loopbackInterface) },
@@ -154,16 +155,16 @@ func (s *Splice) inspect(old int) (*unix.TCPInfo, error) {
 	return info, err
 }
 
-// Undo connects the server directly to its client again, and closes Client and Server. The caller must not have changed
-// a byte, and may go on copying during the call. Undo returns ErrChanged unless all bytes have arrived, and the
+// Undo connects the application directly to its client again, and closes Client and App. The caller must not have
+// changed a byte, and may go on copying during the call. Undo returns ErrChanged unless all bytes have arrived, and the
 // connection is silent. The splice then still works.
 func (s *Splice) Undo() error {
 	err := withDescriptor(s.Client, func(client int) error {
-		return withDescriptor(s.Server, func(server int) error {
-			if !s.isQuiet(client, server) {
+		return withDescriptor(s.App, func(app int) error {
+			if !s.isQuiet(client, app) {
 				return ErrChanged
 			}
-			return s.old.withCopy(func(old int) error { return s.undo(old, client, server) })
+			return s.old.withCopy(func(old int) error { return s.undo(old, client, app) })
 		})
 	})
 	if err == nil || errors.Is(err, ErrTorn) {
@@ -172,12 +173,12 @@ func (s *Splice) Undo() error {
 	return err
 }
 
-func (s *Splice) undo(old, client, server int) error {
-	if errors.Join(dropPackets(client), dropPackets(server)) != nil || !s.isQuiet(client, server) || bindToInterface(old, s.boundTo) != nil {
-		return errors.Join(ErrChanged, detachFilter(client), detachFilter(server))
+func (s *Splice) undo(old, client, app int) error {
+	if errors.Join(dropPackets(client), dropPackets(app)) != nil || !s.isQuiet(client, app) || bindToInterface(old, s.boundTo) != nil {
+		return errors.Join(ErrChanged, detachFilter(client), detachFilter(app))
 	}
 	// A packet may have passed a filter on another CPU just before. If it was acknowledged, its data is lost.
-	if errors.Join(silence(client), silence(server)) != nil || !s.isQuiet(client, server) {
+	if errors.Join(silence(client), silence(app)) != nil || !s.isQuiet(client, app) {
 		disconnect(old)
 		return ErrTorn
 	}
@@ -185,16 +186,16 @@ func (s *Splice) undo(old, client, server int) error {
 }
 
 // isQuiet reports whether each end has acknowledged all that the other has sent, and neither has just sent data.
-func (s *Splice) isQuiet(client, server int) bool {
+func (s *Splice) isQuiet(client, app int) bool {
 	outer, outerErr := settledInfo(client)
-	inner, innerErr := settledInfo(server)
+	inner, innerErr := settledInfo(app)
 	return outerErr == nil && innerErr == nil &&
 		outer.Bytes_received+uint64(s.at.Discarded) == inner.Bytes_acked && inner.Bytes_received == outer.Bytes_acked &&
 		time.Duration(min(outer.Last_data_sent, inner.Last_data_sent))*time.Millisecond >= minQuietTime
 }
 
 func (s *Splice) close() {
-	for _, c := range []*net.TCPConn{s.Client, s.Server} {
+	for _, c := range []*net.TCPConn{s.Client, s.App} {
 		if c != nil {
 			_ = c.Close() // it has no data left to deliver
 		}

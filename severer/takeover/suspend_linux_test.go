@@ -20,7 +20,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// roleEnv makes the test program a server or a severer.
+// roleEnv makes the test program an application or a severer.
 const roleEnv = "ROLLCALL_TEST_ROLE"
 
 func command(t *testing.T, role string, args ...string) *exec.Cmd {
@@ -110,10 +110,10 @@ func freezeDuringSuspension(process string) error {
 }
 
 func TestASuspensionEndsAlthoughTheSevererIsFrozen(t *testing.T) {
-	server, expect := startEcho(t)
-	severer := command(t, "frozen", strconv.Itoa(server.Process.Pid))
+	app, expect := startEcho(t)
+	severer := command(t, "frozen", strconv.Itoa(app.Process.Pid))
 	must(t, severer.Start())
-	giveUp := time.AfterFunc(time.Minute, func() { t.Error("the server is still suspended"); severer.Process.Kill() })
+	giveUp := time.AfterFunc(time.Minute, func() { t.Error("the application is still suspended"); severer.Process.Kill() })
 	defer giveUp.Stop()
 	err := severer.Wait()
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
@@ -137,12 +137,12 @@ func runExecLoop() error {
 	return <-result
 }
 
-func TestAServerAndTheSevererBothGoOnIfTheServerCallsExecve(t *testing.T) {
+func TestAnApplicationAndTheSevererBothGoOnIfTheApplicationCallsExecve(t *testing.T) {
 	cmd := command(t, "exec")
 	must(t, cmd.Start())
 	t.Cleanup(func() { cmd.Wait() })
 	id, seen := cmd.Process.Pid, map[string]bool{}
-	// Each copy of the server has other random bytes in its auxiliary vector, at another address.
+	// Each copy of the application has other random bytes in its auxiliary vector, at another address.
 	for len(seen) < 30 {
 		err := WhileSuspended("/proc", []int{id}, func() {
 			for _, thread := range numbersIn(fmt.Sprint("/proc/", id, "/task")) {

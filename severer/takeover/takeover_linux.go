@@ -18,11 +18,11 @@ const noInterface = math.MaxInt32
 
 var (
 	// ErrChanged means that a connection or a process is no longer in the state that the caller has seen. Nothing was
-	// taken from the server.
+	// taken from the application.
 	ErrChanged = errors.New("the connection has moved on")
 	// ErrMultipath is an ErrChanged that lasts: this package can't take a connection with Multipath TCP, or write to it.
 	ErrMultipath = fmt.Errorf("%w: it has Multipath TCP", ErrChanged)
-	// ErrTorn means that the connection was damaged, and has been reset. In Take, the server and the caller have each
+	// ErrTorn means that the connection was damaged, and has been reset. In Take, the application and the caller have each
 	// got a part of the client's bytes, so neither may serve the connection. In Insert, only a part of the data
 	// was written.
 	ErrTorn = errors.New("the connection was damaged, and has been reset")
@@ -31,31 +31,31 @@ var (
 // Point is the state in which a connection may be taken.
 type Point struct {
 	Local, Remote netip.AddrPort
-	// Read and Written count the bytes that the server has read and written. ReadSeq and WriteSeq are the sequence
+	// Read and Written count the bytes that the application has read and written. ReadSeq and WriteSeq are the sequence
 	// numbers of the next byte that it would read and write.
 	Read, Written     uint64
 	ReadSeq, WriteSeq uint32
 	// MaxUnread limits the bytes that Take returns. If it is zero, the connection must have no unread bytes. Otherwise
 	// it must have at least one.
 	MaxUnread int
-	// Harmless counts the first unread bytes, which the server can't act on without the rest. Take still succeeds if the
-	// server reads only these at the last moment.
+	// Harmless counts the first unread bytes, which the application can't act on without the rest. Take still succeeds if
+	// the application reads only these at the last moment.
 	Harmless int
 	// Discarded counts the client's next bytes, which a socket filter has dropped, and which the caller has got in
 	// another way. A Splice acknowledges them, and continues after them. Take doesn't support that.
 	Discarded int
 }
 
-// Take moves a connection from old, the server's socket, to the socket replacement. It returns the connection, and the
-// bytes that the server hasn't read. The server reads the end of its connection. The client gets a reset when the
-// returned connection is closed, or when this process ends.
+// Take moves a connection from old, the application's socket, to the socket replacement. It returns the connection, and
+// the bytes that the application hasn't read. The application reads the end of its connection. The client gets a reset
+// when the returned connection is closed, or when this process ends.
 //
-// replacement and shield must be new TCP sockets in the server's network namespace. The caller closes both as soon as
-// Take returns.
+// replacement and shield must be new TCP sockets in the application's network namespace. The caller closes both as soon
+// as Take returns.
 //
-// At first, Take only cuts the old socket off from the network. If the server turns out to have read the bytes first,
-// Take undoes that step, and the server keeps the connection. Call Take within WhileSuspended to keep the server from
-// reading at the same moment.
+// At first, Take only cuts the old socket off from the network. If the application turns out to have read the bytes
+// first, Take undoes that step, and the application keeps the connection. Call Take within WhileSuspended to keep the
+// application from reading at the same moment.
 func Take(old Socket, replacement, shield int, at Point) (conn *net.TCPConn, unread []byte, err error) {
 	if err := errors.Join(bindDroppingPackets(replacement, at.Local), bindDroppingPackets(shield, at.Local)); err != nil {
 		return nil, nil, err
@@ -92,15 +92,15 @@ func replace(old, replacement, shield int, at Point) (unread []byte, err error) 
 	)
 	switch {
 	case errors.Is(err, ErrTorn):
-		disconnect(old) // the server must not read the rest of a request
+		disconnect(old) // the application must not read the rest of a request
 	case err != nil:
-		// Give the connection back to the server. In repair mode, the replacement closes without sending a packet.
+		// Give the connection back to the application. In repair mode, the replacement closes without sending a packet.
 		err = errors.Join(err, bindToInterface(old, boundTo), setRepair(replacement, unix.TCP_REPAIR_ON))
 	}
 	return unread, err
 }
 
-// whileShielded runs the steps during which the connection has no socket. Its packets would reach the server's
+// whileShielded runs the steps during which the connection has no socket. Its packets would reach the application's
 // listening socket, which would answer with a reset. So the shield listens meanwhile, and drops them. The kernel prefers
 // the shield, because it is newer and is bound to the exact address. It therefore drops new connections, too.
 func whileShielded(shield int, steps ...func() error) error {
@@ -127,7 +127,7 @@ func inOrder(steps ...func() error) error {
 }
 
 // inspect returns the TCP state of a socket, and the number of its unread bytes. It returns ErrChanged unless the
-// socket is at the given point, and the client has acknowledged all that the server has written.
+// socket is at the given point, and the client has acknowledged all that the application has written.
 func inspect(fd int, at Point) (*unix.TCPInfo, int, error) {
 	info, err := settledInfo(fd)
 	if err != nil {

@@ -18,9 +18,9 @@ type Event uint8
 const (
 	Accept Event = iota
 	ClientSends
-	ServerSends
+	AppSends
 	ClientCloses
-	ServerCloses
+	AppCloses
 )
 
 // Step is one event of a trace. After is the time since the previous step.
@@ -63,19 +63,20 @@ func WaitResultOf(w outcomes.Waits) WaitResult {
 	return WaitResult{len(w.Open), w.Unfinished, w.HasAnswered}
 }
 
-// Waits returns the traces that show which requests count as waiting, and which answers show that the server works.
+// Waits returns the traces that show which requests count as waiting, and which answers show that the application
+// works.
 func Waits() []WaitTrace {
 	const ms, s = time.Millisecond, time.Second
 	accept, ask, leave := Step{0, Accept, ""}, Step{ms, ClientSends, Request}, Step{5 * s, ClientCloses, ""}
-	answer := func(after time.Duration) Step { return Step{after, ServerSends, Answer} }
+	answer := func(after time.Duration) Step { return Step{after, AppSends, Answer} }
 	return []WaitTrace{
 		{"a request waits", []Step{accept, ask}, WaitResult{Open: 1}},
 		{"it has its answer", []Step{accept, ask, answer(s)}, WaitResult{HasAnswered: true}},
-		{"100 Continue is no answer", []Step{accept, ask, {ms, ServerSends, "HTTP/1.1 100 Continue\r\n\r\n"}}, WaitResult{Open: 1}},
+		{"100 Continue is no answer", []Step{accept, ask, {ms, AppSends, "HTTP/1.1 100 Continue\r\n\r\n"}}, WaitResult{Open: 1}},
 		{"a publisher doesn't wait", []Step{accept, ask, {s, ClientSends, Request}}, WaitResult{}},
-		{"a pong doesn't wait", []Step{accept, {s, ServerSends, "ping"}, {ms, ClientSends, "pong"}}, WaitResult{}},
-		{"the server keeps an abandoned request", []Step{accept, ask, leave}, WaitResult{Unfinished: 1}},
-		{"it closes one", []Step{accept, ask, leave, {s, ServerCloses, ""}}, WaitResult{}},
+		{"a pong doesn't wait", []Step{accept, {s, AppSends, "ping"}, {ms, ClientSends, "pong"}}, WaitResult{}},
+		{"the application keeps an abandoned request", []Step{accept, ask, leave}, WaitResult{Unfinished: 1}},
+		{"it closes one", []Step{accept, ask, leave, {s, AppCloses, ""}}, WaitResult{}},
 		{"it finishes one", []Step{accept, ask, leave, answer(s)}, WaitResult{HasAnswered: true}},
 		{"a cancelled handler writes an error", []Step{accept, ask, leave, answer(ms)}, WaitResult{}},
 	}
@@ -107,14 +108,14 @@ func (t TimeTrace) Check(c *outcomes.Counts) error {
 // Times returns the traces that show which time counts as a wait.
 func Times() []TimeTrace {
 	const s = time.Second
-	accept, ask, answer := Step{0, Accept, ""}, Step{s, ClientSends, Request}, Step{2 * s, ServerSends, Answer}
+	accept, ask, answer := Step{0, Accept, ""}, Step{s, ClientSends, Request}, Step{2 * s, AppSends, Answer}
 	part := Step{200 * time.Millisecond, ClientSends, strings.Repeat("x", 1000)}
 	return []TimeTrace{
 		{"short uploads are no wait", slices.Repeat([]Step{ask, part, answer}, 5), 10 * s},
 		{"nor are long ones", slices.Repeat([]Step{ask, part, part, part, answer}, 5), 10 * s},
 		{"a wait ends when the answer begins", []Step{accept, ask, answer, answer, ask, answer}, 4 * s},
 		{"an abandoned request has waited", []Step{accept, ask, {5 * s, ClientCloses, ""}, answer}, 5 * s},
-		{"a dropped one adds nothing", []Step{accept, ask, {5 * s, ServerCloses, ""}}, 0},
+		{"a dropped one adds nothing", []Step{accept, ask, {5 * s, AppCloses, ""}}, 0},
 	}
 }
 
@@ -124,41 +125,41 @@ const (
 	Answer  = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 )
 
-// Turns returns the traces of protocols in which client and server take turns, without TLS.
+// Turns returns the traces of protocols in which client and application take turns, without TLS.
 func Turns() []Trace {
 	const ms, s = time.Millisecond, time.Second
-	accept, ask, answer := Step{0, Accept, ""}, Step{ms, ClientSends, Request}, Step{10 * ms, ServerSends, Answer}
-	status := func(code string) Step { return Step{ms, ServerSends, strings.Replace(Answer, "200", code, 1)} }
+	accept, ask, answer := Step{0, Accept, ""}, Step{ms, ClientSends, Request}, Step{10 * ms, AppSends, Answer}
+	status := func(code string) Step { return Step{ms, AppSends, strings.Replace(Answer, "200", code, 1)} }
 	leave := func(after time.Duration) Step { return Step{after, ClientCloses, ""} }
-	drop := func(after time.Duration) Step { return Step{after, ServerCloses, ""} }
+	drop := func(after time.Duration) Step { return Step{after, AppCloses, ""} }
 	publish := Step{s, ClientSends, strings.Repeat("21.5 ", 20)}
 	return []Trace{
 		{"a kept-alive client gets two answers", []Step{accept, ask, answer, ask, answer, leave(90 * s)}, Result{Answered: 2}},
 		{"a request and its answer take several packets", []Step{accept, ask, ask, answer, answer, drop(0)}, Result{Answered: 1}},
 		{"a client times out", []Step{accept, ask, answer, ask, leave(5 * s), answer}, Result{Answered: 1, Abandoned: 1}},
 		{"a client cancels, or closes only its sending side", []Step{accept, ask, leave(100 * ms)}, Result{}},
-		{"the server closes after such a client", []Step{accept, ask, leave(100 * ms), drop(0)}, Result{}},
-		{"the server closes instead of answering", []Step{accept, ask, drop(2 * s), leave(0)}, Result{Dropped: 1}},
-		{"the server closes before the request arrives", []Step{accept, drop(0), ask, drop(0)}, Result{Dropped: 1}},
-		{"the server closes a connection that was never used", []Step{accept, drop(60 * s)}, Result{}},
+		{"the application closes after such a client", []Step{accept, ask, leave(100 * ms), drop(0)}, Result{}},
+		{"the application closes instead of answering", []Step{accept, ask, drop(2 * s), leave(0)}, Result{Dropped: 1}},
+		{"the application closes before the request arrives", []Step{accept, drop(0), ask, drop(0)}, Result{Dropped: 1}},
+		{"the application closes a connection that was never used", []Step{accept, drop(60 * s)}, Result{}},
 		{"a load balancer only connects", []Step{accept, leave(ms), drop(0)}, Result{}},
 		{"only 5xx is an error", []Step{accept, ask, status("500"), ask, status("503"), ask, status("404")}, Result{Answered: 1, Errors: 1, Shed: 1, Rejected: 1}},
 		{"4xx counts apart", []Step{accept, ask, status("401"), ask, status("429"), ask, status("304")}, Result{Answered: 3, Rejected: 2, RateLimited: 1}},
 		{"an upload fails after 100 Continue", []Step{accept, ask, status("100"), {ms, ClientSends, "x"}, status("500")}, Result{Errors: 1}},
-		{"an upload times out after a late 100 Continue", []Step{accept, ask, {s, ServerSends, status("100").Data}, ask, leave(5 * s)}, Result{Abandoned: 1}},
+		{"an upload times out after a late 100 Continue", []Step{accept, ask, {s, AppSends, status("100").Data}, ask, leave(5 * s)}, Result{Abandoned: 1}},
 		{"a client times out after early hints", []Step{accept, ask, status("103"), status("103"), leave(5 * s)}, Result{Abandoned: 1}},
-		{"hints and answer share a packet", []Step{accept, ask, {ms, ServerSends, status("103").Data + status("500").Data}, leave(5 * s)}, Result{Errors: 1}},
+		{"hints and answer share a packet", []Step{accept, ask, {ms, AppSends, status("103").Data + status("500").Data}, leave(5 * s)}, Result{Errors: 1}},
 		{"a WebSocket waits for nothing after 101", []Step{accept, ask, status("101"), leave(5 * s)}, Result{Answered: 1}},
 		{"a publisher expects no answer", []Step{accept, ask, answer, publish, publish, leave(s)}, Result{Answered: 1}},
 		{"a publisher stays one after a ping", []Step{accept, publish, publish, answer, publish, leave(s)}, Result{Answered: 1}},
 		{"a publisher leaves long after its only message", []Step{accept, publish, leave(time.Hour)}, Result{}},
-		{"its server ends instead", []Step{accept, publish, drop(time.Hour)}, Result{}},
-		{"a listener gets events", []Step{accept, ask, answer, {s, ServerSends, "event"}, leave(9 * s)}, Result{Answered: 1}},
-		{"a pong is no request", []Step{accept, {s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, {30 * s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, leave(9 * s)}, Result{}},
-		{"a request follows a pong", []Step{accept, {s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, {s, ClientSends, Request}, leave(5 * s)}, Result{Abandoned: 1}},
+		{"its application ends instead", []Step{accept, publish, drop(time.Hour)}, Result{}},
+		{"a listener gets events", []Step{accept, ask, answer, {s, AppSends, "event"}, leave(9 * s)}, Result{Answered: 1}},
+		{"a pong is no request", []Step{accept, {s, AppSends, "ping"}, {ms, ClientSends, "pong"}, {30 * s, AppSends, "ping"}, {ms, ClientSends, "pong"}, leave(9 * s)}, Result{}},
+		{"a request follows a pong", []Step{accept, {s, AppSends, "ping"}, {ms, ClientSends, "pong"}, {s, ClientSends, Request}, leave(5 * s)}, Result{Abandoned: 1}},
 		{"short commands follow each other", []Step{accept, {0, ClientSends, "GET a"}, answer, {0, ClientSends, "GET b"}, answer}, Result{Answered: 2}},
 		{"a short command times out", []Step{accept, ask, answer, {s, ClientSends, "GET a"}, leave(2 * s)}, Result{Answered: 1, Abandoned: 1}},
-		{"the server closes after a goodbye", []Step{accept, ask, answer, {s, ClientSends, "bye"}, drop(0)}, Result{Answered: 1}},
+		{"the application closes after a goodbye", []Step{accept, ask, answer, {s, ClientSends, "bye"}, drop(0)}, Result{Answered: 1}},
 		{"a connection is older than the severer", []Step{answer, ask, answer, ask, leave(5 * s)}, Result{Answered: 1, Abandoned: 1}},
 		{"an old connection ends before its next request", []Step{leave(5 * s)}, Result{}},
 	}

@@ -55,7 +55,7 @@ func runTrace(steps []outcomestest.Step) *tap {
 			model.onAccept(now, client)
 		case outcomestest.ClientSends:
 			model.onClientData(now, client, len(step.Data))
-		case outcomestest.ServerSends:
+		case outcomestest.AppSends:
 			for message := range strings.SplitSeq(strings.TrimSpace(step.Data), "\r\n\r\n") {
 				status := 0
 				fmt.Sscanf(message, "HTTP/1.1 %d", &status)
@@ -63,7 +63,7 @@ func runTrace(steps []outcomestest.Step) *tap {
 			}
 		case outcomestest.ClientCloses:
 			model.onClientEnd(now, client)
-		case outcomestest.ServerCloses:
+		case outcomestest.AppCloses:
 			model.onServerEnd(now, client)
 		}
 	}

@@ -15,8 +15,8 @@ const quickDeadline = 4 * time.Second
 
 var quickLimits = policy.Limits{Deadline: quickDeadline, Running: policy.DefaultRunningLimit, ResetsWrites: true}
 
-// testServer is a server with a Meter. A test does all its work by hand.
-type testServer struct {
+// testApp is an application with a Meter. A test does all its work by hand.
+type testApp struct {
 	Port
 	meter  Meter
 	limits policy.Limits
@@ -30,13 +30,13 @@ type testServer struct {
 
 type testConn struct {
 	Conn
-	server             *testServer
+	app                *testApp
 	receivedAt, sentAt time.Time
 }
 
-// newTestServer returns a server that has just answered a request on each of its connections.
-func newTestServer(conns int) *testServer {
-	s := &testServer{now: time.Unix(1000, 0), limits: quickLimits}
+// newTestApp returns an application that has just answered a request on each of its connections.
+func newTestApp(conns int) *testApp {
+	s := &testApp{now: time.Unix(1000, 0), limits: quickLimits}
 	for range conns {
 		s.connect().send().read()
 	}
@@ -48,7 +48,7 @@ func newTestServer(conns int) *testServer {
 	return s
 }
 
-func (s *testServer) connect() *testConn {
+func (s *testApp) connect() *testConn {
 	s.lastID++
 	c := &testConn{Conn{ID: s.lastID}, s, s.now, s.now}
 	s.conns = append(s.conns, c)
@@ -56,7 +56,7 @@ func (s *testServer) connect() *testConn {
 }
 
 func (c *testConn) send() *testConn {
-	c.Unread, c.SegmentsIn, c.receivedAt = c.Unread+100, c.SegmentsIn+1, c.server.now
+	c.Unread, c.SegmentsIn, c.receivedAt = c.Unread+100, c.SegmentsIn+1, c.app.now
 	return c
 }
 
@@ -66,7 +66,7 @@ func (c *testConn) read() *testConn {
 }
 
 func (c *testConn) write(size uint64) *testConn {
-	c.Written, c.SegmentsOut, c.sentAt = c.Written+size, c.SegmentsOut+1, c.server.now
+	c.Written, c.SegmentsOut, c.sentAt = c.Written+size, c.SegmentsOut+1, c.app.now
 	return c
 }
 
@@ -74,28 +74,28 @@ func (c *testConn) answer() *testConn { return c.write(200) }
 
 func (c *testConn) enqueue() *testConn {
 	c.IsQueued = true
-	c.server.QueueLength++
+	c.app.QueueLength++
 	return c
 }
 
 func (c *testConn) end() {
-	c.server.conns = slices.DeleteFunc(c.server.conns, func(other *testConn) bool { return other == c })
+	c.app.conns = slices.DeleteFunc(c.app.conns, func(other *testConn) bool { return other == c })
 }
 
-func (s *testServer) stall() policy.Stall {
+func (s *testApp) stall() policy.Stall {
 	stall := s.meter.Stall()
 	stall.MaxLength, stall.Silence = s.now.Sub(s.noStallBefore), s.now.Sub(timing.Earliest(s.silentSince, s.now))
 	return stall
 }
 
-func (s *testServer) works() bool { return s.stall().ShowsWork(s.limits) }
+func (s *testApp) works() bool { return s.stall().ShowsWork(s.limits) }
 
 func (c *testConn) fate() policy.Fate {
-	return c.server.stall().FateOf(c.server.meter.Describe(c.Conn), c.server.limits)
+	return c.app.stall().FateOf(c.app.meter.Describe(c.Conn), c.app.limits)
 }
 
 // run scans for some time. step may be nil. It runs between two scans.
-func (s *testServer) run(d time.Duration, step func()) {
+func (s *testApp) run(d time.Duration, step func()) {
 	for range d / scanInterval {
 		if s.now = s.now.Add(scanInterval / 2); step != nil {
 			step()
@@ -112,14 +112,14 @@ func (s *testServer) run(d time.Duration, step func()) {
 }
 
 // receiveOrder starts a new Meter, as the severer does when a pod has left its Services.
-func (s *testServer) receiveOrder() {
+func (s *testApp) receiveOrder() {
 	servedAt := s.meter.ServedAt()
 	s.meter, s.noStallBefore = Meter{}, s.now
 	s.meter.Begin(s.now, servedAt)
 }
 
-// takeRequests lets the server read one request on each connection, a scan apart.
-func (s *testServer) takeRequests(conns ...*testConn) {
+// takeRequests lets the application read one request on each connection, a scan apart.
+func (s *testApp) takeRequests(conns ...*testConn) {
 	for _, c := range conns {
 		c.send().read()
 		s.run(scanInterval, nil)
