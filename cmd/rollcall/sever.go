@@ -216,7 +216,7 @@ func checkCanCloseSockets(taker *handover.Node) error {
 	}
 	defer func() { _ = kernel.Close() }() // nothing was written to the socket, so an error of Close doesn't matter
 	taker.AllowResets(kernel)
-	return kernel.CanDestroy()
+	return kernel.CheckDestroySupport()
 }
 
 // denialDetail returns the cause if the kernel doesn't allow the severer to close connections. The controller adds

@@ -102,7 +102,7 @@ func (p *pod) sendInOneSuspension(batch []goAway) (sent []uint64, err error) {
 	return sent, errors.Join(err, insertErr)
 }
 
-// insertGoAway writes a GOAWAY that refuses nothing. The caller has suspended the application, so that can't begin
+// insertGoAway writes a GOAWAY that refuses nothing. The caller has suspended the application, so it can't begin
 // another frame between the check of the boundary and the write.
 func (p *pod) insertGoAway(held takeover.Socket, g goAway) error {
 	h, _ := p.node.counter.HTTP2(g.Local, g.Remote)

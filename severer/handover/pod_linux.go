@@ -130,7 +130,7 @@ func (p *pod) update(ctx context.Context, t Target) error {
 	}
 	followed := 0
 	p.withFlows(func(flows *httpflow.Table) { followed = flows.Len() })
-	if inUse, err := p.diag.InUse(); err == nil && followed <= inUse+maxEndedFlows {
+	if inUse, err := p.diag.CountInUse(); err == nil && followed <= inUse+maxEndedFlows {
 		return nil
 	}
 	// Recent entries stay even if they aren't in the list, because a connection can begin after the list was made.

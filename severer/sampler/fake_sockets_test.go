@@ -74,7 +74,7 @@ func (p *fakePodSockets) Refresh(_ context.Context, connections []sockets.Socket
 func (p *fakePodSockets) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (p *fakePodSockets) NamespaceInode() (uint64, error)                  { return 1, nil }
 
-func (p *fakePodSockets) InUse() (int, error) {
+func (p *fakePodSockets) CountInUse() (int, error) {
 	if p.failCountInUse {
 		return 0, sockets.ErrUnsupported
 	}

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// The share is a mean of about queueSamples scans. A scan that follows another within minQueueSampleGap doesn't count,
-	// because a queue is the usual reason for it.
+	// The share is a mean of about queueSamples scans. A queue triggers extra scans, which would inflate the
+	// share. So a scan that follows another within minQueueSampleGap doesn't count.
 	queueSamples, minQueueSampleGap = 20, 700 * time.Millisecond
 	// Each report is a write to etcd, so it needs a change of minQueueChange percent. A smaller share is reported as zero.
 	minQueueChange = 15

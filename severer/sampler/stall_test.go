@@ -181,7 +181,7 @@ func (p *modelPod) Refresh(_ context.Context, wanted []sockets.Socket, visit fun
 
 func (p *modelPod) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (p *modelPod) NamespaceInode() (uint64, error)                  { return 1, nil }
-func (p *modelPod) InUse() (int, error)                              { return len(p.conns) + 1, nil }
+func (p *modelPod) CountInUse() (int, error)                         { return len(p.conns) + 1, nil }
 func (p *modelPod) Close() error                                     { return nil }
 
 type modelProcesses struct{ pod *modelPod }

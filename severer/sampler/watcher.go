@@ -61,7 +61,7 @@ type podSockets interface {
 	podconns.Namespace
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
-	InUse() (int, error)
+	CountInUse() (int, error)
 	CountRequests(outcomes.Target) (outcomes.Tap, error)
 	Close() error
 }
@@ -294,7 +294,7 @@ func (w *podWatcher) canSkipConnCount(now time.Time) bool {
 
 // socketCount returns the number of sockets in the namespace, or -1 if it isn't known.
 func (w *podWatcher) socketCount() int {
-	n, err := w.podSockets.InUse()
+	n, err := w.podSockets.CountInUse()
 	if err != nil {
 		return -1 // without a socket count, connection counts are never skipped
 	}

@@ -156,8 +156,8 @@ func (f podSocketsFunc) List(_ context.Context, q sockets.Query, _ func(sockets.
 func (podSocketsFunc) Refresh(context.Context, []sockets.Socket, func(sockets.Socket)) error {
 	return nil
 }
-func (podSocketsFunc) InUse() (int, error) { return 0, sockets.ErrUnsupported }
-func (podSocketsFunc) Close() error        { return nil }
+func (podSocketsFunc) CountInUse() (int, error) { return 0, sockets.ErrUnsupported }
+func (podSocketsFunc) Close() error             { return nil }
 
 func (p *fakePodSockets) fullScanCount() int {
 	n := 0

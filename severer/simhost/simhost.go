@@ -51,7 +51,7 @@ type Namespace interface {
 	podconns.Namespace
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
-	InUse() (int, error)
+	CountInUse() (int, error)
 	// CountRequests is outcomes.Counter.Watch. It must leave the agents' probes out.
 	CountRequests(outcomes.Target) (outcomes.Tap, error)
 	Destroy(ctx context.Context, s sockets.Socket) error

@@ -31,7 +31,7 @@ func Open(ns *os.File) (*DiagConn, error) {
 			return fmt.Errorf("open a sock_diag socket: %w", translateKernelError(err))
 		}
 		for _, name := range []string{"sockstat", "sockstat6"} {
-			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // without this file, InUse fails or counts only the other IP version
+			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // without this file, CountInUse fails or counts only the other IP version
 				c.sockstatFiles = append(c.sockstatFiles, f)
 			}
 		}
@@ -66,9 +66,9 @@ func (c *DiagConn) Close() error {
 	return c.close()
 }
 
-// InUse returns the number of TCP sockets in the namespace, except those in the state TIME_WAIT.
+// CountInUse returns the number of TCP sockets in the namespace, except those in the state TIME_WAIT.
 // This is cheap, because the kernel keeps this number.
-func (c *DiagConn) InUse() (int, error) {
+func (c *DiagConn) CountInUse() (int, error) {
 	c.lock()
 	defer c.unlock()
 	if len(c.sockstatFiles) == 0 {
@@ -266,9 +266,9 @@ func (c *DiagConn) destroy(id socketID) error {
 	return translateKernelError(err)
 }
 
-// CanDestroy returns ErrDestroyUnsupported if this kernel can't close connections, and there is no fallback. To find
-// out, it tries to close a socket that doesn't exist, which needs no privileges.
-func (c *DiagConn) CanDestroy() error {
+// CheckDestroySupport returns ErrDestroyUnsupported if this kernel can't close connections, and there is no fallback.
+// To find out, it tries to close a socket that doesn't exist, which needs no privileges.
+func (c *DiagConn) CheckDestroySupport() error {
 	// A kernel that can't list sockets gives the same error as one that doesn't find the socket.
 	if err := c.List(context.Background(), Query{LocalPort: 1, States: []State{Listen}, Families: []Family{FamilyIPv4}}, func(Socket) error { return nil }); err != nil {
 		return err

@@ -57,7 +57,7 @@ func TestCheckDestroySupportReportsMissingKernelSupport(t *testing.T) {
 	defer c.Close()
 	// Kernels differ, so the result may be nil or ErrUnsupported. The tests of Destroy check that the result
 	// is correct.
-	if err := c.CanDestroy(); err != nil && !errors.Is(err, ErrUnsupported) {
+	if err := c.CheckDestroySupport(); err != nil && !errors.Is(err, ErrUnsupported) {
 		t.Error(err)
 	}
 	if errors.Is(ErrUnsupported, ErrDestroyUnsupported) || !errors.Is(ErrDestroyUnsupported, ErrUnsupported) {
@@ -104,7 +104,7 @@ func TestTheFallbackClosesConnectionsOnlyIfTheKernelLacksTheOption(t *testing.T)
 				return diag.Refresh(ctx, []Socket{got}, func(Socket) {}) // Destroy must not hold the lock
 			})
 		}
-		checkErr, destroyErr := diag.CanDestroy(), diag.Destroy(t.Context(), s)
+		checkErr, destroyErr := diag.CheckDestroySupport(), diag.Destroy(t.Context(), s)
 		if !errors.Is(checkErr, c.wantCheck) || !errors.Is(destroyErr, c.wantDestroy) || hasFallenBack != c.wantFallback {
 			t.Errorf("%s: got %v and %v, with the fallback: %t", name, checkErr, destroyErr, hasFallenBack)
 		}
@@ -112,7 +112,7 @@ func TestTheFallbackClosesConnectionsOnlyIfTheKernelLacksTheOption(t *testing.T)
 }
 
 func TestAKernelThatListsNoSocketsCannotCloseThem(t *testing.T) {
-	if err := openFakeKernel(t, unix.ENOENT, unix.ENOENT).CanDestroy(); !errors.Is(err, ErrUnsupported) {
+	if err := openFakeKernel(t, unix.ENOENT, unix.ENOENT).CheckDestroySupport(); !errors.Is(err, ErrUnsupported) {
 		t.Errorf("got %v, want %v", err, ErrUnsupported)
 	}
 }

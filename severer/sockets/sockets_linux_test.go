@@ -379,7 +379,7 @@ func TestRefreshKeepsOrderAndOmitsClosedConnections(t *testing.T) {
 	if len(all) != n {
 		t.Fatalf("listed %d sockets, want %d", len(all), n)
 	}
-	if n, err := conn.InUse(); err != nil || n != 2*len(all)+1 { // both ends of each connection, and the listening socket
+	if n, err := conn.CountInUse(); err != nil || n != 2*len(all)+1 { // both ends of each connection, and the listening socket
 		t.Errorf("%d sockets are in use: %v", n, err)
 	}
 	remotes := func(some []sockets.Socket) (all []string) {

@@ -18,8 +18,8 @@ func Open(*os.File) (*DiagConn, error) { return nil, ErrUnsupported }
 // Close returns ErrUnsupported.
 func (*DiagConn) Close() error { return ErrUnsupported }
 
-// InUse returns ErrUnsupported.
-func (*DiagConn) InUse() (int, error) { return 0, ErrUnsupported }
+// CountInUse returns ErrUnsupported.
+func (*DiagConn) CountInUse() (int, error) { return 0, ErrUnsupported }
 
 // RunInNamespace returns ErrUnsupported.
 func (*DiagConn) RunInNamespace(func() error) error { return ErrUnsupported }
@@ -45,8 +45,8 @@ func (*DiagConn) NamespaceInode() (uint64, error) { return 0, ErrUnsupported }
 // ListConntrack returns ErrUnsupported.
 func (*DiagConn) ListConntrack(func(ConntrackEntry)) error { return ErrUnsupported }
 
-// CanDestroy returns ErrUnsupported.
-func (*DiagConn) CanDestroy() error { return ErrUnsupported }
+// CheckDestroySupport returns ErrUnsupported.
+func (*DiagConn) CheckDestroySupport() error { return ErrUnsupported }
 
 // RunInNamespace returns ErrUnsupported.
 func RunInNamespace(*os.File, func() error) error { return ErrUnsupported }

@@ -55,7 +55,7 @@ func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 			return err
 		}
 		s.cfg.Handover.AllowResets(conn)
-		return cmp.Or(conn.CanDestroy(), conn.Close())
+		return cmp.Or(conn.CheckDestroySupport(), conn.Close())
 	})
 	// An empty directory must be the wrong one, because at least the severer's own pod has a network namespace.
 	if err == nil && !entered {

@@ -137,10 +137,10 @@ func (b *OrderBook) EndPass(p Pass) wire.BatchReport {
 		hasCounts, problem := j.total.ClosedConnections+j.total.DeletedConntrackEntries > 0, s.ownProblem(p)
 		switch {
 		case !s.Order.Batched:
-			b.report(j, maxReports)
+			b.trySendReport(j, maxReports)
 		case j.order == nil || !hasCounts && problem == "":
 			b.dropReport(j)
-		case !b.report(j, MaxBatchedReports):
+		case !b.trySendReport(j, MaxBatchedReports):
 			batch.OmitsCounts = batch.OmitsCounts || hasCounts
 			batch.NeedsMorePasses = batch.NeedsMorePasses || s.Result.DeletedConntrackEntries+s.Result.RespondingPodAddresses > 0
 			omittedProblem = max(omittedProblem, problem) // the same one in each pass
@@ -163,8 +163,8 @@ func (s *Sweep) ownProblem(p Pass) string {
 	return ""
 }
 
-// report returns false if a new report would exceed the limit.
-func (b *OrderBook) report(j *orderJob, limit int) bool {
+// trySendReport sends the job's totals, unless the job is new and limit jobs are reported already.
+func (b *OrderBook) trySendReport(j *orderJob, limit int) bool {
 	if !j.isReported {
 		if b.reports >= limit {
 			return false

@@ -66,7 +66,7 @@ func (n namespace) NamespaceInode() (uint64, error)                  { return ui
 func (n namespace) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (n namespace) Close() error                                     { return nil }
 
-func (n namespace) InUse() (int, error) {
+func (n namespace) CountInUse() (int, error) {
 	if n.pod.isListening {
 		return len(n.pod.conns) + 1, nil
 	}
