@@ -6,8 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
+	"net/netip"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -91,10 +90,11 @@ func (p *ProbeTarget) Address(port intstr.IntOrString) (string, bool) {
 	if port.Type == intstr.String {
 		number = p.Ports[port.StrVal]
 	}
-	if number < 1 || number > 65535 {
+	ip, err := netip.ParseAddr(p.IP)
+	if err != nil || number < 1 || number > 65535 {
 		return "", false
 	}
-	return net.JoinHostPort(p.IP, strconv.Itoa(int(number))), true
+	return netip.AddrPortFrom(ip, uint16(number)).String(), true
 }
 
 // ProbeListName returns the name of the ConfigMap with the list of a node. If the node's name is too long for that, a
@@ -138,7 +138,8 @@ func DecodeProbeList(data map[string]string) ([]ProbeTarget, error) {
 		return nil, fmt.Errorf("%s: %w", ProbeListKey, err)
 	}
 	for i := range pods {
-		if p := &pods[i]; p.Name == "" || p.UID == "" || net.ParseIP(p.IP) == nil || p.ObserverIndex < 0 || p.ObserverIndex >= p.ObserverCount {
+		p := &pods[i]
+		if _, err := netip.ParseAddr(p.IP); err != nil || p.Name == "" || p.UID == "" || p.ObserverIndex < 0 || p.ObserverIndex >= p.ObserverCount {
 			return nil, fmt.Errorf("%s: the entry for pod %s is invalid", ProbeListKey, p.Server())
 		}
 	}
