@@ -178,7 +178,7 @@ func New(cfg Config) (*Agent, error) {
 			PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
 		OnObservation: func(t prober.Target, o wire.Observation) {
-			a.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, withPodUID(t, withProbePortAdvice(t, o)))
+			a.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, withPodUID(t, withProbePortAdvice(t, o)))
 		},
 		OnServerRemoved: a.reportCollector.RemoveServer,
 		ProtocolFor:     func(t prober.Target) prober.Protocol { return probeProtocolFor(t, a.secretCache) },

@@ -207,7 +207,7 @@ func unresponsivePort(t *testing.T, ip [4]byte) (port int) {
 // two nodes that don't exist.
 func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	t.Parallel()
-	limits := probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}
+	limits := probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second}
 	etcd := storetest.StartEtcd(t)
 	rec := newStoreView(t, openStore(t, etcd))
 	c := &fakeCluster{}
@@ -222,13 +222,13 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		}
 		runInBackground(t, name, s.Run)
 		c.servers = append(c.servers, Target{
-			Target: prober.Target{Server: "rc/" + name, Address: s.Addr().String(), Limits: limits, Observers: 3},
+			Target: prober.Target{Server: "rc/" + name, Address: s.Addr().String(), Limits: limits, ObserverCount: 3},
 			Node:   fmt.Sprintf("n%d", i), Presence: "rc/servers",
 		})
 	}
 	chat := agenttest.NewServer(t, "im/chat-0")
 	c.servers = append(c.servers, Target{
-		Target: prober.Target{Server: "im/chat-0", Address: chat.Address, Limits: limits, Observers: 3},
+		Target: prober.Target{Server: "im/chat-0", Address: chat.Address, Limits: limits, ObserverCount: 3},
 		Node:   "n2", Presence: "im/chat",
 	})
 	// n5 and n6 never answer, so the agents can't know whether they are dead.
@@ -238,7 +238,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		c.nodes = append(c.nodes, Node{Name: n, Zone: fmt.Sprintf("z%d", i%3), Address: fmt.Sprintf("127.0.0.%d", i+1)})
 		c.agents = append(c.agents, Peer{Node: n, GossipAddress: fmt.Sprintf("127.0.0.%d:%d", i+1, testport.For(t))})
 	}
-	c.servers[0].Observers = 6 // every agent except the one on the server's node; n5 and n6 run no agent
+	c.servers[0].ObserverCount = 6 // every agent except the one on the server's node; n5 and n6 run no agent
 	var end []func()
 	for i := range 5 {
 		host, port, err := net.SplitHostPort(c.agents[i].GossipAddress)

@@ -54,16 +54,16 @@ func (r *assigner) compute(c Cluster) observerAssignment {
 	a := observerAssignment{nodeAssignment: r.lastNodes, scrapeTurnsByServer: map[string]metricsScrapeTurn{}}
 	for _, s := range c.Servers() {
 		isOwnInstallation := strings.HasPrefix(s.Presence, r.namespace+"/")
-		if isOwnInstallation && s.Question == "" {
+		if isOwnInstallation && s.ProbeSpec == "" {
 			a.reportEndpoints = append(a.reportEndpoints, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == r.localNode})
 		}
 		turn := r.turnFor(&s, a.pool)
 		if turn.observerIndex < 0 {
 			continue
 		}
-		s.Foreign = !isOwnInstallation
+		s.OutsideRollcallNamespace = !isOwnInstallation
 		a.serversToProbe = append(a.serversToProbe, s)
-		if s.Metrics != "" || s.RareInterval > 0 {
+		if s.MetricsAddress != "" || s.RareInterval > 0 {
 			a.scrapeTurnsByServer[s.Server] = turn
 		}
 	}
@@ -77,10 +77,10 @@ func (r *assigner) turnFor(s *Target, pool *verdict.ObserverPool) metricsScrapeT
 		return s.assignedTurn
 	}
 	assign := pool.Assign
-	if s.Question != "" {
+	if s.ProbeSpec != "" {
 		assign = pool.AssignWithLocalFallback
 	}
-	observers := assign(s.Server, s.Node, s.Observers)
+	observers := assign(s.Server, s.Node, s.ObserverCount)
 	return metricsScrapeTurn{r.ownIndex(observers), len(observers)}
 }
 

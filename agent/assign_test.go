@@ -58,13 +58,13 @@ func TestAssign(t *testing.T) {
 	}
 	for i := range 4 {
 		c.servers = append(c.servers, Target{
-			Target: prober.Target{Server: fmt.Sprintf("rc/s-%d", i), Address: fmt.Sprintf("10.2.0.%d:1883", i), Observers: 3},
+			Target: prober.Target{Server: fmt.Sprintf("rc/s-%d", i), Address: fmt.Sprintf("10.2.0.%d:1883", i), ObserverCount: 3},
 			Node:   fmt.Sprintf("n%d", i), Presence: "rc/servers",
 		})
 	}
 	c.servers = append(c.servers,
-		Target{Target: prober.Target{Server: "im/chat-0", Address: "10.2.1.0:9000", Observers: 2}, Node: "n0", Presence: "im/chat"},
-		Target{Target: prober.Target{Server: "rc/web-0", Address: "10.2.1.1:8080", Observers: 1, Question: "{}"}, Node: "n1", Presence: "rc/web"})
+		Target{Target: prober.Target{Server: "im/chat-0", Address: "10.2.1.0:9000", ObserverCount: 2}, Node: "n0", Presence: "im/chat"},
+		Target{Target: prober.Target{Server: "rc/web-0", Address: "10.2.1.1:8080", ObserverCount: 1, ProbeSpec: "{}"}, Node: "n1", Presence: "rc/web"})
 
 	observers, reporting := map[string][]string{}, map[string][]string{}
 	zones := map[string]map[string]bool{}
@@ -74,8 +74,8 @@ func TestAssign(t *testing.T) {
 			if s.Node == n.Name {
 				t.Errorf("the agent of %s probes %s on its own node", n.Name, s.Server)
 			}
-			if s.Foreign != (s.Presence == "im/chat") {
-				t.Errorf("%s: got Foreign %v, want %v", s.Server, s.Foreign, !s.Foreign)
+			if s.OutsideRollcallNamespace != (s.Presence == "im/chat") {
+				t.Errorf("%s: got Foreign %v, want %v", s.Server, s.OutsideRollcallNamespace, !s.OutsideRollcallNamespace)
 			}
 			observers[s.Server] = append(observers[s.Server], n.Name)
 		}
@@ -105,8 +105,8 @@ func TestAssign(t *testing.T) {
 		}
 	}
 	for _, s := range c.servers {
-		if got := len(observers[s.Server]); got != s.Observers {
-			t.Errorf("%s has the observers %v, want %d", s.Server, observers[s.Server], s.Observers)
+		if got := len(observers[s.Server]); got != s.ObserverCount {
+			t.Errorf("%s has the observers %v, want %d", s.Server, observers[s.Server], s.ObserverCount)
 		}
 	}
 	for _, n := range c.nodes[:8] {
@@ -146,8 +146,8 @@ func TestAssignOnASingleNode(t *testing.T) {
 	c.nodes = []Node{{Name: "n0", Address: "10.0.0.1"}}
 	c.agents = []Peer{{Node: "n0", GossipAddress: "10.1.0.1:7946"}}
 	c.servers = []Target{
-		{Target: prober.Target{Server: "rc/s-0", Address: "10.2.0.1:1883", Observers: 3}, Node: "n0", Presence: "rc/servers"},
-		{Target: prober.Target{Server: "shop/web-0", Address: "10.2.0.2:80", Observers: 3, Question: "{}"}, Node: "n0", Presence: "shop/web"},
+		{Target: prober.Target{Server: "rc/s-0", Address: "10.2.0.1:1883", ObserverCount: 3}, Node: "n0", Presence: "rc/servers"},
+		{Target: prober.Target{Server: "shop/web-0", Address: "10.2.0.2:80", ObserverCount: 3, ProbeSpec: "{}"}, Node: "n0", Presence: "shop/web"},
 	}
 	a := computeAssignment("n0", "rc", c, func(string) bool { return false })
 	if len(a.serversToProbe) != 1 || a.serversToProbe[0].Server != "shop/web-0" || len(a.nodesToPing) != 0 {

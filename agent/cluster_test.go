@@ -124,8 +124,8 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	waitUntil("a server", func() bool { return len(k.Servers()) == 1 })
 	want := Target{
 		Target: prober.Target{
-			Server: namespace + "/s-0", PodUID: string(s0.UID), Address: "10.2.0.0:1883", Observers: 3,
-			Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
+			Server: namespace + "/s-0", PodUID: string(s0.UID), Address: "10.2.0.0:1883", ObserverCount: 3,
+			Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
 		},
 		Node: node.Name, Presence: namespace + "/servers",
 	}
@@ -258,9 +258,9 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	})
 	t.Cleanup(group.Close)
 	group.SetTargets(t.Context(), []prober.Target{{
-		Server: g.secret.Namespace + "/web-0", Address: web.Listener.Addr().String(), Observers: 1,
-		Limits: probe.Limits{AnswerTime: waitTimeout, Window: time.Second},
-		Question: encodeProbeSpec(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
+		Server: g.secret.Namespace + "/web-0", Address: web.Listener.Addr().String(), ObserverCount: 1,
+		Limits: probe.Limits{MaxAnswerTime: waitTimeout, OverloadWindow: time.Second},
+		ProbeSpec: encodeProbeSpec(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
 			HeadersFrom: &v1alpha1.HTTPHeadersFrom{SecretRef: v1alpha1.HTTPSecretRef{Name: g.secret.Name}},
 			TLS: &v1alpha1.ProbeTLS{
 				ServerName: "example.com", // a name in the certificate of httptest

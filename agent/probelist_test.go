@@ -126,7 +126,7 @@ func TestAgentCombinesItsListWithThePresences(t *testing.T) {
 	f.publish(web, f.createPresence(f.namespace, "own"))
 	f.waitForAddresses("the pod of the shop is a server, and the entry for the agent's own namespace is ignored", "10.0.0.1:80")
 	a := computeAssignment("n1", f.namespace, f.cluster, func(string) bool { return false })
-	if len(a.serversToProbe) != 1 || !a.serversToProbe[0].Foreign || a.serversToProbe[0].PodUID != "u1" {
+	if len(a.serversToProbe) != 1 || !a.serversToProbe[0].OutsideRollcallNamespace || a.serversToProbe[0].PodUID != "u1" {
 		t.Errorf("the agent probes %+v, want the foreign pod u1", a.serversToProbe)
 	}
 
@@ -175,7 +175,7 @@ func TestAgentIgnoresPresencesOfPodsThatItDoesNotProbe(t *testing.T) {
 
 func TestReportsNameThePodThatWasProbed(t *testing.T) {
 	o := wire.Observation{Incarnation: "from the server"}
-	if got := withPodUID(prober.Target{PodUID: "u1", Question: "{}"}, o).Incarnation; got != "u1" {
+	if got := withPodUID(prober.Target{PodUID: "u1", ProbeSpec: "{}"}, o).Incarnation; got != "u1" {
 		t.Errorf("an application's server: got the incarnation %q, want its pod's UID", got)
 	}
 	if got := withPodUID(prober.Target{PodUID: "u1"}, o).Incarnation; got != o.Incarnation {

@@ -42,13 +42,13 @@ func metricsAddress(spec *v1alpha1.ServersSpec, pod *pods.ProbeTarget) string {
 // returned probe reports why.
 func progressProbeFor(t prober.Target, secrets *secretCache, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
 	var spec v1alpha1.ProbeSpec
-	if err := json.Unmarshal([]byte(t.Question), &spec); err != nil || spec.Progress == nil {
+	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil || spec.Progress == nil {
 		return nil, 0 // probeProtocolFor reports the invalid settings
 	}
 	stalledAfter := cmp.Or(spec.Progress.StalledAfter.Duration, progress.Presets[string(spec.Progress.Preset)].StalledAfter, progress.DefaultStalledAfter)
 	// The observers take turns to scrape the metrics. If there are many, each one scrapes rarely and needs a
 	// longer timeout to see progress.
-	stalledAfter = max(stalledAfter, 2*time.Second*time.Duration(t.Observers)/prober.ScrapesPerSecond)
+	stalledAfter = max(stalledAfter, 2*time.Second*time.Duration(t.ObserverCount)/prober.ScrapesPerSecond)
 	s, err := buildMetricsScraper(spec.Progress, t, secrets)
 	if err != nil {
 		return prober.MisconfiguredProbe{Reason: err.Error()}, stalledAfter
@@ -59,7 +59,7 @@ func progressProbeFor(t prober.Target, secrets *secretCache, onProgress func(pro
 
 func buildMetricsScraper(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secretCache) (*prober.MetricsScraper, error) {
 	const field = "servers.probe.progress"
-	if t.Metrics == "" {
+	if t.MetricsAddress == "" {
 		return nil, fmt.Errorf("no container of the pod has a port called %s: correct %s.port", spec.Port, field)
 	}
 	preset, known := progress.Presets[string(spec.Preset)]
@@ -72,7 +72,7 @@ func buildMetricsScraper(spec *v1alpha1.ProgressProbe, t prober.Target, secrets 
 	if len(spec.Done) > 0 {
 		preset.WorkDoneSelectors, preset.QueueLabels = spec.Done, nil // other counters may not exist for each queue
 	}
-	s := &prober.MetricsScraper{Address: t.Metrics, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
+	s := &prober.MetricsScraper{Address: t.MetricsAddress, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
 	s.Query.QueueLabels, s.StallDetector.GaugesMayBeStale = preset.QueueLabels, !preset.HasExactGauges
 	for _, l := range []struct {
 		fieldName       string

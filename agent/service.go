@@ -46,7 +46,7 @@ func probeProtocolFor(t prober.Target, secrets *secretCache) prober.Protocol {
 // has a port of its own.
 func withProbePortAdvice(t prober.Target, o wire.Observation) wire.Observation {
 	var spec v1alpha1.ProbeSpec
-	if o.Result == wire.ProbeMisconfigured && json.Unmarshal([]byte(t.Question), &spec) == nil && spec.Port != nil {
+	if o.Result == wire.ProbeMisconfigured && json.Unmarshal([]byte(t.ProbeSpec), &spec) == nil && spec.Port != nil {
 		o.Detail = strings.ReplaceAll(o.Detail, "servers.port", "servers.probe.port")
 	}
 	return o
@@ -56,7 +56,7 @@ func withProbePortAdvice(t prober.Target, o wire.Observation) wire.Observation {
 // date, and the controller must not apply the result to a newer pod with the same name. The observation of a heartbeat
 // server stays unchanged, because that server reports its own incarnation.
 func withPodUID(t prober.Target, o wire.Observation) wire.Observation {
-	if t.Question != "" {
+	if t.ProbeSpec != "" {
 		o.Incarnation = t.PodUID
 	}
 	return o
@@ -64,7 +64,7 @@ func withPodUID(t prober.Target, o wire.Observation) wire.Observation {
 
 func buildProbeProtocol(t prober.Target, secrets *secretCache) (prober.Protocol, error) {
 	var spec v1alpha1.ProbeSpec
-	if err := json.Unmarshal([]byte(t.Question), &spec); err != nil {
+	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil {
 		return nil, fmt.Errorf("servers.probe: %w", err)
 	}
 	switch {

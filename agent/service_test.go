@@ -15,7 +15,7 @@ func protocolForSpec(t *testing.T, spec v1alpha1.ProbeSpec) (prober.Protocol, er
 	if q == "" {
 		t.Fatalf("%+v uses heartbeats, want a probe of a service", spec)
 	}
-	return buildProbeProtocol(prober.Target{Server: "im/web-0", Address: "10.0.0.1:8080", Question: q}, &secretCache{})
+	return buildProbeProtocol(prober.Target{Server: "im/web-0", Address: "10.0.0.1:8080", ProbeSpec: q}, &secretCache{})
 }
 
 func TestDefaultAndMQTTProbesUseHeartbeats(t *testing.T) {
@@ -95,11 +95,11 @@ func TestInvalidProbeErrorNamesField(t *testing.T) {
 			t.Errorf("%+v: %v, want an error that names %s", spec, err, want)
 			continue
 		}
-		if observed := probeProtocolFor(prober.Target{Question: encodeProbeSpec(spec)}, &secretCache{}); observed != (prober.MisconfiguredProbe{Reason: err.Error()}) {
+		if observed := probeProtocolFor(prober.Target{ProbeSpec: encodeProbeSpec(spec)}, &secretCache{}); observed != (prober.MisconfiguredProbe{Reason: err.Error()}) {
 			t.Errorf("%+v: got %+v, want the reason %v", spec, observed, err)
 		}
 	}
-	if _, err := buildProbeProtocol(prober.Target{Question: `{"smtp":{}}`}, &secretCache{}); err == nil || !strings.Contains(err.Error(), "doesn't support this kind of probe") {
+	if _, err := buildProbeProtocol(prober.Target{ProbeSpec: `{"smtp":{}}`}, &secretCache{}); err == nil || !strings.Contains(err.Error(), "doesn't support this kind of probe") {
 		t.Errorf("an unknown kind of probe: got error %v", err)
 	}
 }

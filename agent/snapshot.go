@@ -97,14 +97,14 @@ func targetForPod(p *v1alpha1.Presence, pod *pods.ProbeTarget) (Target, bool) {
 	o := p.Spec.Servers.Overload
 	return Target{
 		Target: prober.Target{
-			Server: pod.Server(), PodUID: string(pod.UID), Address: address, Question: encodeProbeSpec(p.Spec.Servers.Probe),
-			Metrics: metricsAddress(p.Spec.Servers, pod), LacksProbePort: !hasProbePort,
+			Server: pod.Server(), PodUID: string(pod.UID), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
+			MetricsAddress: metricsAddress(p.Spec.Servers, pod), LacksProbePort: !hasProbePort,
 			Limits: probe.Limits{
-				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
-				Window:     cmp.Or(o.Window.Duration, kube.DefaultWindow),
+				MaxAnswerTime:  cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
+				OverloadWindow: cmp.Or(o.Window.Duration, kube.DefaultWindow),
 			},
-			Observers:    cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
-			RareInterval: rareProbeInterval(p), Suspicion: suspicionOf(p, pod.Name),
+			ObserverCount: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
+			RareInterval:  rareProbeInterval(p), Suspicion: suspicionOf(p, pod.Name),
 		},
 		Node: pod.Node, Presence: p.Namespace + "/" + p.Name,
 		assignedTurn: metricsScrapeTurn{pod.ObserverIndex, pod.ObserverCount},

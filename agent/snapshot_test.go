@@ -80,9 +80,9 @@ func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
 		nodes:  []Node{{"n1", "z1", "10.0.0.1"}, {"n2", "z2", "1.2.3.4"}, {"n3", "", ""}},
 		agents: []Peer{{Node: "n1", GossipAddress: "[fd00::1]:7946"}, {Node: "n2", GossipAddress: "10.1.0.2:7946"}},
 		servers: []Target{
-			{Target: prober.Target{Server: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}, Observers: 3}, Node: "n3", Presence: "im/chat"},
-			{Target: prober.Target{Server: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{AnswerTime: 300 * time.Millisecond, Window: 2 * time.Second}, Observers: 5}, Node: "n1", Presence: "rc/servers"},
-			{Target: prober.Target{Server: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{AnswerTime: 300 * time.Millisecond, Window: 2 * time.Second}, Observers: 5}, Node: "n2", Presence: "rc/servers"},
+			{Target: prober.Target{Server: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second}, ObserverCount: 3}, Node: "n3", Presence: "im/chat"},
+			{Target: prober.Target{Server: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, Node: "n1", Presence: "rc/servers"},
+			{Target: prober.Target{Server: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, Node: "n2", Presence: "rc/servers"},
 		},
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -134,7 +134,7 @@ func TestHealthCheckUsesItsOwnPort(t *testing.T) {
 		p.Spec.Servers.Probe = v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}, Progress: &v1alpha1.ProgressProbe{Preset: "vllm"}, Port: c.port}
 		entry, _ := pods.ProbeTargetOf(&pod, p.Name)
 		target, ok := targetForPod(p, &entry)
-		if !ok || target.Address != c.wantAddress || target.Metrics != "10.2.0.1:8080" {
+		if !ok || target.Address != c.wantAddress || target.MetricsAddress != "10.2.0.1:8080" {
 			t.Errorf("%s: got %+v, want the health check at %s, and the metrics at servers.port", name, target, c.wantAddress)
 		}
 		refusal := wire.Observation{Result: wire.ProbeMisconfigured, Detail: "check servers.port"}

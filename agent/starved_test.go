@@ -22,7 +22,7 @@ func TestStarvedAgentConnectsButObservesOnlyAfterwards(t *testing.T) {
 	c := &fakeCluster{}
 	c.nodes, c.agents = []Node{{Name: "n0"}}, []Peer{{Node: "n0"}}
 	c.servers = []Target{{
-		Target: prober.Target{Server: chat.Name, Address: chat.Address, Limits: probe.Limits{AnswerTime: time.Minute, Window: time.Minute}, Observers: 3},
+		Target: prober.Target{Server: chat.Name, Address: chat.Address, Limits: probe.Limits{MaxAnswerTime: time.Minute, OverloadWindow: time.Minute}, ObserverCount: 3},
 		Node:   "n1", Presence: "im/chat",
 	}}
 	a, err := New(Config{

@@ -10,16 +10,16 @@ import (
 
 // Limits define when a server is overloaded. They come from its Presence.
 type Limits struct {
-	// AnswerTime is the longest time that a healthy server takes to answer.
-	AnswerTime time.Duration
-	// Window is how long answers must be late before the server counts as slow. To recover, the
+	// MaxAnswerTime is the longest time that a healthy server takes to answer.
+	MaxAnswerTime time.Duration
+	// OverloadWindow is how long answers must be late before the server counts as slow. To recover, the
 	// server must answer in time for the same duration.
-	Window time.Duration
+	OverloadWindow time.Duration
 }
 
-// HungAfter returns how long a request must be unanswered before the server counts as hung. The result is
-// never shorter than AnswerTime.
-func (l Limits) HungAfter() time.Duration { return wire.HangTimeout(l.AnswerTime) }
+// HangTimeout returns how long a request must be unanswered before the server counts as hung. The result is
+// never shorter than MaxAnswerTime.
+func (l Limits) HangTimeout() time.Duration { return wire.HangTimeout(l.MaxAnswerTime) }
 
 // Judgement is the state of the server, as the probe sees it.
 type Judgement struct {
@@ -64,9 +64,9 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	hasLoss := e.hasRecentPacketLoss(now)
 	recheckAt(e.lastPacketLossAt.Add(PacketLossWindow))
 	// Schedule a recheck for the two times at which the result can change without a new answer: when answers have been
-	// late for a whole Window, and when the last late answer becomes older than Window.
-	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt).Add(l.Window))
-	recheckAt(e.lastLateAnswerAt.Add(l.Window))
+	// late for a whole OverloadWindow, and when the last late answer becomes older than OverloadWindow.
+	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt).Add(l.OverloadWindow))
+	recheckAt(e.lastLateAnswerAt.Add(l.OverloadWindow))
 
 	switch {
 	case wait.maxAgeWithoutPacketLoss > 0:
@@ -89,8 +89,8 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 
 	lateFor := now.Sub(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt))
-	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.Window
-	if e.consecutiveLateAnswers >= lateAnswersUntilSlow && wasLateRecently && lateFor >= l.Window {
+	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.OverloadWindow
+	if e.consecutiveLateAnswers >= lateAnswersUntilSlow && wasLateRecently && lateFor >= l.OverloadWindow {
 		if hasLoss {
 			return withResult(wire.ProbePacketLoss, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
 		}
@@ -100,7 +100,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 			}
 			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
-		return withResult(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.AnswerTime)
+		return withResult(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.MaxAnswerTime)
 	}
 	if e.inconclusiveReason != "" {
 		if prev.Detail != e.inconclusiveReason {
@@ -119,7 +119,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
 		if wasLateRecently || e.consecutiveLateAnswers > 0 {
-			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.AnswerTime)
+			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.MaxAnswerTime)
 		}
 	case wire.ProbePacketLoss:
 		if hasLoss {
@@ -159,9 +159,9 @@ func (e *Evidence) longestUnansweredRequest(l Limits, now time.Time, recheckAt f
 		}
 		req := conn.pendingRequests[0]
 		since := timing.Latest(req.sentAt, e.processPauseEndedAt)
-		age, limit := now.Sub(since), l.HungAfter()
+		age, limit := now.Sub(since), l.HangTimeout()
 		if since.Equal(e.restEndedAt) {
-			limit = max(unusedHangTimeout, l.AnswerTime)
+			limit = max(unusedHangTimeout, l.MaxAnswerTime)
 		}
 		recheckAt(since.Add(limit))
 		if age < limit {

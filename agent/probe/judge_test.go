@@ -19,7 +19,7 @@ const (
 	simStep = 10 * ms // of simulated time
 )
 
-var testLimits = Limits{AnswerTime: 500 * ms, Window: time.Second}
+var testLimits = Limits{MaxAnswerTime: 500 * ms, OverloadWindow: time.Second}
 
 // simPhase describes how the server and the network behave for a time.
 type simPhase struct {
@@ -126,7 +126,7 @@ func (s *probeSim) step(p simPhase) {
 				}
 			}
 			for len(l.pending) > 0 && !l.pending[0].answerAt.IsZero() && !l.pending[0].answerAt.After(s.now) {
-				s.evidence.RecordAnswer(id, l.pending[0].kind, 0, testLimits.AnswerTime, s.now)
+				s.evidence.RecordAnswer(id, l.pending[0].kind, 0, testLimits.MaxAnswerTime, s.now)
 				l.pending = l.pending[1:]
 			}
 			l.bytesAcked = l.bytesWritten
@@ -207,17 +207,17 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 }
 
 func TestServerIsHungOnlyAfterItsAnswerTime(t *testing.T) {
-	longLimits := Limits{AnswerTime: 5 * time.Second, Window: 10 * time.Second}
+	longLimits := Limits{MaxAnswerTime: 5 * time.Second, OverloadWindow: 10 * time.Second}
 	sentAt := time.Unix(1_000_000, 0)
 	e := NewEvidence(sentAt)
 	e.RecordDial(1, sentAt, sentAt, DialConnected, TCPStats{})
 	e.RecordRequest(1, KindServiceRequest, 0, sentAt)
 	j := e.Judge(longLimits, Judgement{}, sentAt.Add(wire.MinHangTimeout))
-	if limit := sentAt.Add(longLimits.AnswerTime); j.Result != "" || !j.RecheckAt.Equal(limit) {
+	if limit := sentAt.Add(longLimits.MaxAnswerTime); j.Result != "" || !j.RecheckAt.Equal(limit) {
 		t.Fatalf("after %v: %+v, want nothing said before %v", wire.MinHangTimeout, j, limit)
 	}
-	if j = e.Judge(longLimits, j, sentAt.Add(longLimits.AnswerTime)); j.Result != wire.ProbeHung {
-		t.Fatalf("after %v: %+v, want %s", longLimits.AnswerTime, j, wire.ProbeHung)
+	if j = e.Judge(longLimits, j, sentAt.Add(longLimits.MaxAnswerTime)); j.Result != wire.ProbeHung {
+		t.Fatalf("after %v: %+v, want %s", longLimits.MaxAnswerTime, j, wire.ProbeHung)
 	}
 }
 
@@ -225,8 +225,10 @@ func TestServerIsHungOnlyAfterItsAnswerTime(t *testing.T) {
 // overload just when the pod becomes ready.
 func TestTheFirstAnswerInTimeEndsAColdStart(t *testing.T) {
 	for name, answerCold := range map[string]func(e *Evidence, now time.Time){
-		"late answers": func(e *Evidence, now time.Time) { e.RecordAnswer(1, KindServiceRequest, 0, testLimits.AnswerTime, now) },
-		"errors":       func(e *Evidence, now time.Time) { e.RecordServerError(1, KindServiceRequest, "503", now) },
+		"late answers": func(e *Evidence, now time.Time) {
+			e.RecordAnswer(1, KindServiceRequest, 0, testLimits.MaxAnswerTime, now)
+		},
+		"errors": func(e *Evidence, now time.Time) { e.RecordServerError(1, KindServiceRequest, "503", now) },
 	} {
 		now := time.Unix(1000, 0)
 		e := NewEvidence(now)
@@ -234,7 +236,7 @@ func TestTheFirstAnswerInTimeEndsAColdStart(t *testing.T) {
 		var j Judgement
 		for range lateAnswersUntilSlow {
 			e.RecordRequest(1, KindServiceRequest, 0, now)
-			now = now.Add(2 * testLimits.AnswerTime)
+			now = now.Add(2 * testLimits.MaxAnswerTime)
 			answerCold(e, now)
 			j = e.Judge(testLimits, j, now)
 		}
@@ -243,7 +245,7 @@ func TestTheFirstAnswerInTimeEndsAColdStart(t *testing.T) {
 		}
 		e.RecordRequest(1, KindServiceRequest, 0, now)
 		now = now.Add(simStep)
-		e.RecordAnswer(1, KindServiceRequest, 0, testLimits.AnswerTime, now)
+		e.RecordAnswer(1, KindServiceRequest, 0, testLimits.MaxAnswerTime, now)
 		if j = e.Judge(testLimits, j, now); j.Result != wire.ProbeOK || !e.HasAnsweredInTime() {
 			t.Errorf("after %s and an answer in time: got %+v, want ok", name, j)
 		}
@@ -408,8 +410,8 @@ func TestDetailChangesIfLateServerReturnsErrors(t *testing.T) {
 	var j Judgement
 	for i, want := range []string{"", "", "took longer than", "it answers 503", "it answers 503"} {
 		e.RecordRequest(1, KindServiceRequest, 0, now)
-		if now = now.Add(testLimits.AnswerTime + 100*ms); i < 3 {
-			e.RecordAnswer(1, KindServiceRequest, 0, testLimits.AnswerTime, now)
+		if now = now.Add(testLimits.MaxAnswerTime + 100*ms); i < 3 {
+			e.RecordAnswer(1, KindServiceRequest, 0, testLimits.MaxAnswerTime, now)
 		} else {
 			e.RecordServerError(1, KindServiceRequest, fmt.Sprint(503-i%3), now) // a different error is not reported again
 		}

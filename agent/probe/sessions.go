@@ -202,7 +202,7 @@ func (s *SessionManager) HandleDial(id int, startedAt, endedAt, now time.Time, r
 // HandleAnswer processes an answer, and returns its latency. If no pending request matches, it closes the
 // session and returns false.
 func (s *SessionManager) HandleAnswer(id int, kind RequestKind, packetID uint16, receivedAt, now time.Time) (time.Duration, bool) {
-	took, ok := s.Evidence.RecordAnswer(id, kind, packetID, s.Limits.AnswerTime, receivedAt)
+	took, ok := s.Evidence.RecordAnswer(id, kind, packetID, s.Limits.MaxAnswerTime, receivedAt)
 	x := s.sessionByID(id)
 	switch {
 	case !ok:
@@ -220,7 +220,7 @@ func (s *SessionManager) HandleAnswer(id int, kind RequestKind, packetID uint16,
 // HandleConnectRefused processes a CONNACK that refuses the session. retryAfter is how long the server asks the
 // probe to wait. The refusal shows that the server works.
 func (s *SessionManager) HandleConnectRefused(id int, retryAfter time.Duration, at, now time.Time) {
-	s.Evidence.RecordAnswer(id, KindConnect, 0, s.Limits.AnswerTime, at)
+	s.Evidence.RecordAnswer(id, KindConnect, 0, s.Limits.MaxAnswerTime, at)
 	s.dropSession(id, false, now)
 	s.consecutiveConnectFailures = max(s.consecutiveConnectFailures, 3)
 	s.scheduleRedial(maxBackoffAfterRefusal, now)

@@ -37,7 +37,7 @@ func newSimulatedServer(t *testing.T) *simulatedServer {
 	}
 	cfg := Config{
 		Server: "ns/web-0", Address: "127.0.0.1:80", Protocol: &HTTPProbe{}, Interval: wire.ServiceProbeInterval(3),
-		Limits:        probe.Limits{AnswerTime: 500 * time.Millisecond, Window: 2 * time.Second},
+		Limits:        probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: 2 * time.Second},
 		OnObservation: func(o wire.Observation) { s.reports = append(s.reports, o) },
 		PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	}

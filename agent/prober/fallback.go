@@ -125,7 +125,7 @@ func (f *Fallback) probeAssignedServers(ctx context.Context) error {
 			PauseDetector: &f.pauseDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
 		},
 		OnObservation: func(t Target, o wire.Observation) {
-			f.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, o)
+			f.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, o)
 		},
 		OnServerRemoved: f.reportCollector.RemoveServer,
 	})
@@ -142,7 +142,7 @@ func (f *Fallback) probeAssignedServers(ctx context.Context) error {
 			delete(targetsByServer, server)
 			if f.isAssignedToSelf(a) {
 				targetsByServer[server] = Target{Server: server, Address: a.Address, Limits: probe.Limits{
-					AnswerTime: time.Duration(a.MaxAnswerTimeMillis) * time.Millisecond, Window: time.Duration(a.OverloadWindowMillis) * time.Millisecond,
+					MaxAnswerTime: time.Duration(a.MaxAnswerTimeMillis) * time.Millisecond, OverloadWindow: time.Duration(a.OverloadWindowMillis) * time.Millisecond,
 				}}
 			}
 		}

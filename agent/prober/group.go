@@ -20,16 +20,16 @@ type Target struct {
 	PodUID string
 	// Limits come from the server's Presence.
 	Limits probe.Limits
-	// Question describes the probe. GroupConfig.ProtocolFor turns it into a Protocol. It is empty for
+	// ProbeSpec describes the probe. GroupConfig.ProtocolFor turns it into a Protocol. It is empty for
 	// heartbeat servers.
-	Question string
-	// Metrics is "host:port". It is only used if the server's metrics are scraped.
-	Metrics string
-	// Observers is how many observers probe the server. It is only used if Question is set.
-	Observers int
-	// Foreign is true if the server's Presence isn't in Rollcall's own namespace. Such a
+	ProbeSpec string
+	// MetricsAddress is "host:port". It is only used if the server's metrics are scraped.
+	MetricsAddress string
+	// ObserverCount is how many observers probe the server. It is only used if ProbeSpec is set.
+	ObserverCount int
+	// OutsideRollcallNamespace is true if the server's Presence isn't in Rollcall's own namespace. Such a
 	// server must not receive the password that Config.Token returns.
-	Foreign bool
+	OutsideRollcallNamespace bool
 	// LacksProbePort is true if the pod has no port with the name that the health check asks for. Address then
 	// has the port that clients use.
 	LacksProbePort bool
@@ -53,12 +53,12 @@ type GroupConfig struct {
 	// OnServerRemoved is called when a server is no longer probed.
 	OnServerRemoved func(server string)
 
-	// ProtocolFor returns the Protocol of a Target that has a Question, or nil if only its metrics are read.
+	// ProtocolFor returns the Protocol of a Target that has a ProbeSpec, or nil if only its metrics are read.
 	// IntervalOffsetFor returns the offset within each interval at which to probe. Both functions may be nil if there
 	// are only heartbeat servers.
 	ProtocolFor       func(Target) Protocol
 	IntervalOffsetFor func(server string, interval time.Duration) time.Duration
-	// ScraperFor returns the Protocol that scrapes the metrics of a Target with a Question, or nil if its
+	// ScraperFor returns the Protocol that scrapes the metrics of a Target with a ProbeSpec, or nil if its
 	// metrics aren't scraped. It also returns how long the server may go without progress. The Protocol
 	// passes the result of each scrape to onWork.
 	ScraperFor func(t Target, onWork func(progress.WorkStatus)) (protocol Protocol, stalledAfter time.Duration)
@@ -155,8 +155,8 @@ func (g *Group) newProbers(t Target) ([]*Prober, error) {
 	cfg := g.cfg.BaseConfig
 	cfg.Server, cfg.Address, cfg.Limits = t.Server, t.Address, t.Limits
 	cfg.OnObservation = func(o wire.Observation) { g.cfg.OnObservation(t, o) }
-	if t.Question == "" {
-		if t.Foreign {
+	if t.ProbeSpec == "" {
+		if t.OutsideRollcallNamespace {
 			cfg.Token, cfg.TLS = func(context.Context) (string, error) { return "", nil }, nil
 		}
 		p, err := New(cfg)
@@ -165,16 +165,16 @@ func (g *Group) newProbers(t Target) ([]*Prober, error) {
 	if g.cfg.ProtocolFor == nil {
 		return nil, errors.New("this part only probes heartbeat servers")
 	}
-	cfg.Protocol, cfg.Interval = g.cfg.ProtocolFor(t), wire.ServiceProbeInterval(t.Observers)
+	cfg.Protocol, cfg.Interval = g.cfg.ProtocolFor(t), wire.ServiceProbeInterval(t.ObserverCount)
 	cfg.IntervalOffset = g.cfg.IntervalOffsetFor(t.Server, cfg.Interval)
 	m := &observationMerger{onObservation: cfg.OnObservation, log: cfg.Logger, server: t.Server, isMetricsOnly: cfg.Protocol == nil}
 	var probers []*Prober
 	if scraper, stalledAfter := g.newScraper(t, m.onWorkStatus); scraper != nil {
 		scrapeCfg := cfg
 		scrapeCfg.Protocol, scrapeCfg.OnObservation = scraper, m.onScrapeObservation
-		scrapeCfg.Address = cmp.Or(t.Metrics, t.Address) // If no metrics port is known, the scraper sends nothing and only reports the missing port.
+		scrapeCfg.Address = cmp.Or(t.MetricsAddress, t.Address) // If no metrics port is known, the scraper sends nothing and only reports the missing port.
 		// Give a scrape as much time as the server is allowed to go without progress.
-		scrapeCfg.Limits = probe.Limits{AnswerTime: stalledAfter, Window: stalledAfter}
+		scrapeCfg.Limits = probe.Limits{MaxAnswerTime: stalledAfter, OverloadWindow: stalledAfter}
 		scrapeCfg.NextRequestAt = func(now time.Time) time.Time {
 			index, total := g.cfg.ObserverIndex(t.Server)
 			return NextScrapeAt(now, index, total, stalledAfter)

@@ -26,13 +26,13 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 		IntervalOffsetFor: func(string, time.Duration) time.Duration { return 0 },
 	})
 	defer g.Close()
-	target := Target{Server: "ns/web-0", Address: "127.0.0.1:1", Limits: testLimits, Question: "{}", Observers: 3}
+	target := Target{Server: "ns/web-0", Address: "127.0.0.1:1", Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3}
 	other := target
-	other.Question = `{"http":{}}`
+	other.ProbeSpec = `{"http":{}}`
 	moved := other
 	moved.Address = "127.0.0.2:1"
 	invalid := moved
-	invalid.Limits.Window = 0
+	invalid.Limits.OverloadWindow = 0
 	for _, step := range []struct {
 		what    string
 		targets []Target

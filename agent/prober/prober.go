@@ -80,8 +80,8 @@ func (c *Config) validate() error {
 		return fmt.Errorf("%s: one question every %v is more than %d per second", c.Server, c.Interval, wire.MaxProbesPerSecond)
 	}
 	switch {
-	case c.Limits.AnswerTime <= 0 || c.Limits.Window <= 0:
-		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Server, c.Limits.AnswerTime, c.Limits.Window)
+	case c.Limits.MaxAnswerTime <= 0 || c.Limits.OverloadWindow <= 0:
+		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Server, c.Limits.MaxAnswerTime, c.Limits.OverloadWindow)
 	case c.IntervalOffset < 0 || c.IntervalOffset >= c.Interval:
 		return fmt.Errorf("phase %v is not within %v", c.IntervalOffset, c.Interval)
 	}

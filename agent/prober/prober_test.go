@@ -30,7 +30,7 @@ import (
 
 const ms = time.Millisecond
 
-var testLimits = probe.Limits{AnswerTime: 500 * ms, Window: time.Second}
+var testLimits = probe.Limits{MaxAnswerTime: 500 * ms, OverloadWindow: time.Second}
 
 // serveEnv makes this test binary a server that prints its address. A test stops it with a signal.
 const serveEnv = "ROLLCALL_TEST_SERVE"
@@ -195,7 +195,7 @@ func TestProbeOfAServerThatIsSlow(t *testing.T) {
 	fault := time.Now()
 	s.SetResponseDelay(800 * ms)
 	o := w.waitForResult(wire.ProbeSlow)
-	assertNotTooEarly(t, o, fault, testLimits.Window)
+	assertNotTooEarly(t, o, fault, testLimits.OverloadWindow)
 	w.waitFor("its answer time", func(o wire.Observation) bool { return o.AnswerTimeMicros >= 800_000 && o.AnswerTimeMicros < 8_000_000 })
 	s.SetResponseDelay(0)
 	w.waitForResult(wire.ProbeOK)

@@ -49,7 +49,7 @@ func (p *Prober) handleStatusChange(now time.Time) {
 
 // latencyWindow returns the period that the reported answer time covers.
 func (p *Prober) latencyWindow(now time.Time) time.Duration {
-	window := max(p.cfg.Limits.Window, 2*p.cfg.Interval, time.Second)
+	window := max(p.cfg.Limits.OverloadWindow, 2*p.cfg.Interval, time.Second)
 	if p.cfg.Protocol != nil {
 		window += p.evidence.Backoff(p.judgement.Result)
 	}
@@ -97,7 +97,7 @@ func (d *serviceProbeDriver) recordOutcome(sc *serviceConn, hasServerAnswered bo
 		return
 	}
 	outcome := probe.RequestFailed
-	if hasServerAnswered && at.Sub(sc.lastRequestAt) <= d.cfg.Limits.AnswerTime {
+	if hasServerAnswered && at.Sub(sc.lastRequestAt) <= d.cfg.Limits.MaxAnswerTime {
 		outcome = probe.RequestAnswered
 	}
 	d.pace.RecordOutcome(outcome, at)

@@ -32,7 +32,7 @@ func TestSuspicionRaisesPaceWithoutRestartingProber(t *testing.T) {
 		ObserverIndex:     func(string) (int, int) { return 0, 2 },
 	})
 	defer g.Close()
-	target := Target{Server: "ns/web-0", Address: s.address(), Limits: testLimits, Question: "{}", Observers: 3, RareInterval: 1000 * time.Hour}
+	target := Target{Server: "ns/web-0", Address: s.address(), Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3, RareInterval: 1000 * time.Hour}
 	g.SetTargets(t.Context(), []Target{target})
 	target.Suspicion = "Suspect"
 	g.SetTargets(t.Context(), []Target{target})

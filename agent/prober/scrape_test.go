@@ -102,9 +102,9 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 		ObserverIndex: func(string) (int, int) { return 0, 1 },
 	})
 	ctx, cancel := context.WithCancel(context.Background())
-	target := Target{Server: "ns/llm-0", Address: address, Metrics: address, Limits: testLimits, Question: "{}", Observers: 3}
+	target := Target{Server: "ns/llm-0", Address: address, MetricsAddress: address, Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3}
 	if e.lacksMetricsPort {
-		target.Metrics = ""
+		target.MetricsAddress = ""
 	}
 	g.SetTargets(ctx, []Target{target})
 	t.Cleanup(func() {
@@ -144,7 +144,7 @@ func TestLateAnswersOfWorkingServerAreIgnored(t *testing.T) {
 	e.waitingRequests.Store(3)
 	w := e.startProbers(t, true)
 	w.waitForResult(wire.ProbeOK)
-	e.healthDelay.Store(int64(4 * testLimits.AnswerTime))
+	e.healthDelay.Store(int64(4 * testLimits.MaxAnswerTime))
 	o := w.waitFor("its progress", func(o wire.Observation) bool {
 		return o.Progress.State == wire.ProgressBusy || o.Result != wire.ProbeOK
 	})

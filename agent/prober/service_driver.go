@@ -105,7 +105,7 @@ func (d *serviceProbeDriver) dialInterval() time.Duration {
 
 // baseRequestTimeout returns the value of requestTimeout before any doubling.
 func (d *serviceProbeDriver) baseRequestTimeout() time.Duration {
-	return max(minRequestTimeout, 2*d.cfg.Limits.HungAfter())
+	return max(minRequestTimeout, 2*d.cfg.Limits.HangTimeout())
 }
 
 func (d *serviceProbeDriver) nextWakeup() time.Time {
@@ -139,7 +139,7 @@ func (d *serviceProbeDriver) tick(ctx context.Context, now time.Time) bool {
 		}
 	}
 	for _, sc := range d.singleRequestConns {
-		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, d.cfg.Limits.HungAfter()) {
+		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, d.cfg.Limits.HangTimeout()) {
 			sc.isHalfClosed = true
 			sc.conn.closeWrite()
 		}
@@ -303,7 +303,7 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 	serverAnswered := err == nil || isServerErr || isInconclusive && inconclusive.ServerAnswered
 	switch {
 	case err == nil:
-		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, d.cfg.Limits.AnswerTime, endedAt); ok {
+		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, d.cfg.Limits.MaxAnswerTime, endedAt); ok {
 			d.cfg.Metrics.answerSeconds.Observe(took.Seconds())
 		}
 	case isServerErr:
@@ -312,7 +312,7 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 		d.cfg.Logger.Debug("Server ended a probe's connection", "server", d.cfg.Server, "error", err)
 		d.handleUnansweredClose(sc, inconclusive, endedAt, now)
 	case isInconclusive && inconclusive.ServerAnswered:
-		d.evidence.RecordRejectedRequest(sc.id, inconclusive, d.cfg.Limits.AnswerTime, endedAt)
+		d.evidence.RecordRejectedRequest(sc.id, inconclusive, d.cfg.Limits.MaxAnswerTime, endedAt)
 	case isInconclusive:
 		d.evidence.RecordInconclusive(inconclusive, endedAt)
 	case errors.Is(err, errRetryLater):
@@ -352,9 +352,9 @@ func (d *serviceProbeDriver) handleUnansweredClose(sc *serviceConn, cause *probe
 	switch limits := d.cfg.Limits; {
 	case sc.hasServerAnswered: // A persistent connection may be closed between two requests, so just reconnect.
 		d.nextPersistentRequestAt = now
-	case took >= limits.HungAfter(): // Record nothing, so that the server counts as hung until it answers again.
-	case took > limits.AnswerTime:
-		d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, limits.AnswerTime, at)
+	case took >= limits.HangTimeout(): // Record nothing, so that the server counts as hung until it answers again.
+	case took > limits.MaxAnswerTime:
+		d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, limits.MaxAnswerTime, at)
 	default:
 		d.consecutiveUnansweredCloses++
 		if d.consecutiveUnansweredCloses >= unansweredCloseThreshold {

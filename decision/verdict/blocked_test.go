@@ -18,7 +18,7 @@ var blockedEpoch = time.Unix(10_000, 0)
 func observed(record func(e *probe.Evidence, at time.Time)) wire.Observation {
 	var e probe.Evidence
 	record(&e, blockedEpoch)
-	j := e.Judge(probe.Limits{AnswerTime: time.Second, Window: time.Second}, probe.Judgement{}, blockedEpoch.Add(5*time.Second))
+	j := e.Judge(probe.Limits{MaxAnswerTime: time.Second, OverloadWindow: time.Second}, probe.Judgement{}, blockedEpoch.Add(5*time.Second))
 	return wire.Observation{Result: j.Result, Detail: j.Detail}
 }
 

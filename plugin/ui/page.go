@@ -54,9 +54,9 @@ func NewPage(api http.Handler) *Page {
 // URL returns the address of the page, including the secret token. host is HOST:PORT.
 func (p *Page) URL(host string) string { return p.urlWithToken(host, p.secretToken) }
 
-// OnceURL returns a URL of the page that works only once. Use it to launch a browser, because other users
+// OneTimeURL returns a URL of the page that works only once. Use it to launch a browser, because other users
 // of the machine can read the browser's command line.
-func (p *Page) OnceURL(host string) string {
+func (p *Page) OneTimeURL(host string) string {
 	token := rand.Text()
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -91,7 +91,7 @@ func TestPageNeedsTokenAndSameOrigin(t *testing.T) {
 
 func TestOneTimeAddressWorksOnlyOnce(t *testing.T) {
 	b, _ := openPage(t)
-	once := b.page.OnceURL(testHost)
+	once := b.page.OneTimeURL(testHost)
 	b.cookies = nil
 	for _, want := range []int{200, 403} {
 		if answer := b.send(http.MethodGet, once, nil); answer.Code != want {

@@ -41,7 +41,7 @@ func (o Server) Serve(ctx context.Context, api http.Handler, stdout, stderr io.W
 	case sshConnection != "":
 		fmt.Fprintf(stdout, "You are logged in over SSH. Run this on your own computer, and open the address there:\n  %s\n", sshTunnelCommand(sshConnection, host))
 	case !o.NoBrowser:
-		if err := openBrowser(ctx, web.OnceURL(host)); err != nil {
+		if err := openBrowser(ctx, web.OneTimeURL(host)); err != nil {
 			fmt.Fprintf(stderr, "note: no browser was opened (%v). Open the address yourself\n", err)
 		}
 	}

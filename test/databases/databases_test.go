@@ -290,7 +290,7 @@ func (d *databaseServer) checkHangIsDetected(t *testing.T, protocol prober.Proto
 	}
 	var lastResult atomic.Value
 	p, err := prober.New(prober.Config{
-		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
+		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
 		Protocol: protocol, Interval: wire.ServiceProbeInterval(3),
 		OnObservation: func(o wire.Observation) { lastResult.Store(o.Result) }, PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})

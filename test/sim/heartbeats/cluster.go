@@ -135,7 +135,7 @@ func (cl *simCluster) installRollcall() {
 		byNode[a.name] = a
 	}
 	pool := verdict.NewObserverPool(candidates)
-	limits := probe.Limits{AnswerTime: cfg.OverloadAnswerTime, Window: time.Second}
+	limits := probe.Limits{MaxAnswerTime: cfg.OverloadAnswerTime, OverloadWindow: time.Second}
 	for _, s := range cl.servers {
 		observers := pool.Assign(s.name, nodeName(s.networkLocation), verdict.DefaultObserverCount)
 		for _, o := range observers {

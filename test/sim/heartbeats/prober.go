@@ -212,9 +212,9 @@ func (p *serverProber) updateObservation(now time.Time) {
 	if j.Result == "" {
 		return
 	}
-	p.agent.reportCollector.SetObservation(p.server.name, p.limits.AnswerTime, wire.Observation{
+	p.agent.reportCollector.SetObservation(p.server.name, p.limits.MaxAnswerTime, wire.Observation{
 		Result: j.Result, Detail: j.Detail, Incarnation: p.agent.cluster.incarnationsByInstance[p.serverInstance], QueueDelayMicros: p.queueDelay.Microseconds(),
-		AnswerTimeMicros: p.probeHistory.MedianLatency(max(p.limits.Window, time.Second), now).Microseconds(),
+		AnswerTimeMicros: p.probeHistory.MedianLatency(max(p.limits.OverloadWindow, time.Second), now).Microseconds(),
 	})
 	p.agent.scheduleReport()
 }

@@ -37,7 +37,7 @@ func newAgent(in *installation, node int) (*agent, error) {
 	overload := spec.Overload
 	a := &agent{reporter: newReporter(in, nodeName(node)), node: node, probers: map[*pod]*podProber{}, base: prober.Config{
 		Protocol: &prober.HTTPProbe{}, Interval: wire.ServiceProbeInterval(int(overload.Observers)),
-		Limits:        probe.Limits{AnswerTime: overload.AnswerTime.Duration, Window: overload.Window.Duration},
+		Limits:        probe.Limits{MaxAnswerTime: overload.AnswerTime.Duration, OverloadWindow: overload.Window.Duration},
 		PauseDetector: &report.StallDetector{}, Logger: in.logger("agent", node), Metrics: metrics,
 	}}
 	if interval := spec.Probe.Interval; interval != nil {
@@ -79,7 +79,7 @@ func (a *agent) startProbing(p *pod, index, observers int) {
 	cfg.Rare.ObserverIndex = func() (int, int) { return index, observers }
 	cfg.OnObservation = func(o wire.Observation) {
 		o.Incarnation = p.name
-		a.collector.SetObservation(cfg.Server, cfg.Limits.AnswerTime, o)
+		a.collector.SetObservation(cfg.Server, cfg.Limits.MaxAnswerTime, o)
 	}
 	var err error
 	if pp.prober, err = prober.Simulate(in.ctx, cfg, in.source, pp.dial); err != nil {
