@@ -140,7 +140,7 @@ func (c *Config) validate() error {
 // Agent runs on one node. It probes servers and other nodes, and reports the results.
 type Agent struct {
 	cfg             Config
-	pauseDetector   report.StallDetector
+	stallDetector   report.StallDetector
 	reportCollector *report.Collector
 	gossip          *gossip.Gossip
 	nodeObserver    *peerWatcher
@@ -175,7 +175,7 @@ func New(cfg Config) (*Agent, error) {
 		BaseConfig: prober.Config{
 			ClientID: func(index int) string { return probeClientID(cfg.Node, index) },
 			User:     cfg.Presence, Token: cfg.Token, TLS: cfg.TLS,
-			PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
+			StallDetector: &a.stallDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
 		OnObservation: func(t prober.Target, o wire.Observation) {
 			a.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, withPodUID(t, withProbePortAdvice(t, o)))
@@ -196,7 +196,7 @@ func New(cfg Config) (*Agent, error) {
 	err = cfg.Registerer.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_agent_stalls_total",
 		Help: "How often this agent was held up. Its observations then don't count for a moment.",
-	}, func() float64 { return float64(a.pauseDetector.PauseCount()) }))
+	}, func() float64 { return float64(a.stallDetector.StallCount()) }))
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
@@ -208,13 +208,13 @@ func New(cfg Config) (*Agent, error) {
 	a.nodeObserver = newPeerWatcher(peerWatcherConfig{
 		Gossip: a.gossip, Port: cfg.KubeletPort,
 		Observe: a.reportCollector.SetSuspicion, Forget: a.reportCollector.RemoveNode,
-		Stall: &a.pauseDetector, Logger: cfg.Logger,
+		Stall: &a.stallDetector, Logger: cfg.Logger,
 	})
 	a.reporter, err = reporter.New(reporter.Config{
 		Node: cfg.Node, Zone: a.zone, BootTime: cfg.Boot,
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
 		Collector: a.reportCollector, Endpoints: func() []report.ServerEndpoint { return *a.reportEndpoints.Load() },
-		PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Registerer: cfg.Registerer,
+		StallDetector: &a.stallDetector, Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)

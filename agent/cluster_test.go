@@ -250,7 +250,7 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	}
 	observed := make(chan wire.Observation, 100)
 	group := prober.NewGroup(prober.GroupConfig{
-		BaseConfig:        prober.Config{PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:        prober.Config{StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:     func(_ prober.Target, o wire.Observation) { observed <- o },
 		OnServerRemoved:   func(string) {},
 		ProtocolFor:       func(t prober.Target) prober.Protocol { return probeProtocolFor(t, secrets) },

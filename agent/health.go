@@ -37,18 +37,18 @@ func (a *Agent) monitorOwnHealth(ctx context.Context) error {
 		// behind them, to see how late they are.
 		runtime.Gosched()
 		now := time.Now()
-		a.pauseDetector.CheckForPause(nextCheckAt, now)
+		a.stallDetector.CheckForStall(nextCheckAt, now)
 		nextCheckAt = timing.NextTick(now, healthCheckInterval)
 		timer.Reset(time.Until(nextCheckAt))
-		pauseScore, score, isolationScore := a.pauseDetector.RecentPausePenalty(now), a.gossip.Health(), a.gossipIsolationScore()
+		stallScore, score, isolationScore := a.stallDetector.RecentStallPenalty(now), a.gossip.Health(), a.gossipIsolationScore()
 		if a.updateStarvation(now) {
-			pauseScore = 1
+			stallScore = 1
 		}
 		networkScore := network.recordScore(now, max(score-maxHealthyGossipScore, isolationScore))
-		health := max(networkScore, pauseScore)
+		health := max(networkScore, stallScore)
 		if isUnhealthy != (health > 0) {
 			isUnhealthy = !isUnhealthy
-			a.cfg.Logger.Debug("Health of this agent changed", "healthy", !isUnhealthy, "stalled", pauseScore > 0, "gossipScore", score, "isolated", isolationScore > 0)
+			a.cfg.Logger.Debug("Health of this agent changed", "healthy", !isUnhealthy, "stalled", stallScore > 0, "gossipScore", score, "isolated", isolationScore > 0)
 		}
 		a.reportCollector.SetObserverHealthScore(health)
 		a.reportCollector.SetGossipHealthScore(networkScore)
@@ -57,7 +57,7 @@ func (a *Agent) monitorOwnHealth(ctx context.Context) error {
 
 // updateStarvation reports whether the agent is starved, and has its probes stopped or started if that has changed.
 func (a *Agent) updateStarvation(now time.Time) bool {
-	isStarved := a.pauseDetector.IsStarved(now)
+	isStarved := a.stallDetector.IsStarved(now)
 	if a.isStarved.Swap(isStarved) == isStarved {
 		return isStarved
 	}

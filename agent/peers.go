@@ -70,7 +70,7 @@ type peerWatcherConfig struct {
 	Observe func(node string, s wire.Suspicion)
 	Forget  func(node string)
 
-	// Stall detects pauses of this process. All loops of the process share it.
+	// Stall detects stalls of this process. All loops of the process share it.
 	Stall  *report.StallDetector
 	Logger *slog.Logger
 }
@@ -160,10 +160,10 @@ func (r *peerWatcher) Run(ctx context.Context) error {
 			ev = &e
 		}
 		now := time.Now()
-		if r.cfg.Stall.CheckForPause(wakeAt, now) {
+		if r.cfg.Stall.CheckForStall(wakeAt, now) {
 			r.cfg.Logger.Debug("Reporter loop was stalled", "late", now.Sub(wakeAt))
 			for _, s := range r.trackedNodes {
-				s.RecordProcessPause(now)
+				s.RecordProcessStall(now)
 			}
 		}
 		if r.cfg.Stall.IsStarved(now) {

@@ -19,14 +19,14 @@ import (
 // observedNode is the node "a" with a peerWatcher that observes it.
 type observedNode struct {
 	fakeGossip
-	pauses report.StallDetector
+	stalls report.StallDetector
 	state  atomic.Value // the reported wire.NodeState
 }
 
 func observeNode(t *testing.T) *observedNode {
 	n := &observedNode{fakeGossip: fakeGossip{changed: make(chan struct{}, 1), silentNodes: map[string]bool{}, members: map[string]gossip.Member{}}}
 	r := newPeerWatcher(peerWatcherConfig{
-		Gossip: n, Stall: &n.pauses, Logger: slog.New(slog.DiscardHandler),
+		Gossip: n, Stall: &n.stalls, Logger: slog.New(slog.DiscardHandler),
 		Dial: func(ctx context.Context, _ string) error {
 			n.mu.Lock()
 			isSilent := n.silentNodes["a"]
@@ -65,7 +65,7 @@ func TestAgentThatGossipHasLostIsNotFlooded(t *testing.T) {
 func TestStarvedReporterRestsAndThenFindsDeadNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := observeNode(t)
-		agenttest.Starve(&n.pauses, time.Now().Add(time.Minute))
+		agenttest.Starve(&n.stalls, time.Now().Add(time.Minute))
 		n.updateAndNotify(func() { n.silentNodes["a"] = true })
 		if pings := n.countPingsFor(time.Minute); pings != 0 || n.state.Load() != wire.NodeState("") {
 			t.Errorf("while starved: %d pings and the state %q, want none", pings, n.state.Load())

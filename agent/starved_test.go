@@ -45,10 +45,10 @@ func TestStarvedAgentConnectsButObservesOnlyAfterwards(t *testing.T) {
 		}
 	}
 	startedAt := time.Now()
-	agenttest.Starve(&a.pauseDetector, startedAt)
+	agenttest.Starve(&a.stallDetector, startedAt)
 	runInBackground(t, "agent", a.Run)
 	harness.Eventually(t, "a ready agent without probes and observations", func() bool {
-		agenttest.Starve(&a.pauseDetector, time.Now())
+		agenttest.Starve(&a.stallDetector, time.Now())
 		readReport()
 		return a.Ready() == nil && last.UnhealthyScore > 0 && len(last.Observations) == 0 && len(chat.ClientIDs()) == 0
 	})

@@ -22,7 +22,7 @@ func (c *monotonicClock) now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var now time.Time
-	for range 3 { // read the clock again, because a pause of the process inside time.Now also looks like skew
+	for range 3 { // read the clock again, because a stall of the process inside time.Now also looks like skew
 		now = time.Now()
 		if monotonic := c.baseTime.Add(now.Sub(c.baseTime)); !c.baseTime.IsZero() && now.Round(0).Sub(monotonic.Round(0)).Abs() <= maxWallClockSkew {
 			return monotonic

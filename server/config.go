@@ -112,7 +112,7 @@ type Config struct {
 	// or 0 if there is none.
 	Observes int64
 
-	// GapAfter is the longest pause of this process that the server ignores. After a longer pause, packets
+	// GapAfter is the longest stall of this process that the server ignores. After a longer stall, packets
 	// that arrived earlier no longer prove that their clients are connected. It defaults to session.GapAfter.
 	// A server that makes clients wait for half as long is late, and ends sessions later (session.Excuses).
 	// Tests on a busy machine need a higher value.

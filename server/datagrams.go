@@ -110,7 +110,7 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 		return d.drop(from, refusals.DatagramForged)
 	}
 	now := tickToMillis(m.Stamp.Tick)
-	// A datagram proves that its client is connected only if it was sent recently, and after the last pause
+	// A datagram proves that its client is connected only if it was sent recently, and after the last stall
 	// of this process.
 	m.Trusted = request.ServerTimeMillis > tickToMillis(d.server.clock.LastGapEnd()) && int64(now-request.ServerTimeMillis) <= session.GapAfter.Milliseconds()
 	answer := wire.Datagram{Session: request.Session, RequestCounter: request.RequestCounter, ServerTimeMillis: now}

@@ -127,7 +127,7 @@ func TestLateSignedHeartbeatKeepsConnection(t *testing.T) {
 	}
 }
 
-// While a server is suspended, heartbeats wait in its socket. After it has resumed, it must not
+// While a server stalls, heartbeats wait in its socket. After it has resumed, it must not
 // refuse their clients because the heartbeats contain an old time.
 func TestResumedServerKeepsClientsWithSignedHeartbeats(t *testing.T) {
 	t.Parallel()

@@ -58,7 +58,7 @@ func httpClientFor(t *testing.T, at *testServer, token string) *httpTestClient {
 	return newHTTPClient(t, "http://"+at.AddrOf(transport.HTTP).String(), token, nil)
 }
 
-// request sends a request, and repeats it if the server asks for that: a busy machine may have suspended
+// request sends a request, and repeats it if the server asks for that: a busy machine may have stalled
 // the server for a moment.
 func (r *httpTestClient) request(method, path, body string) (b httpResult) {
 	r.t.Helper()
@@ -141,7 +141,7 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 	}
 	alice.sendHeartbeat("c", `{"attributes":{"by":"another"}}`)
 	eventually(t, "other attributes are recorded", func() bool {
-		alice.sendHeartbeat("c", "") // if the server was suspended, it waits for a heartbeat
+		alice.sendHeartbeat("c", "") // if the server stalled, it waits for a heartbeat
 		s, _ := readSession(t, a.store, "phone", "c")
 		return s.Attributes["by"] == "another"
 	})

@@ -28,7 +28,7 @@ func latenessThreshold(gapAfter time.Duration) time.Duration {
 	return cmp.Or(gapAfter, session.GapAfter) / 2
 }
 
-// excusesAt updates l, and returns when this process was last paused and when servers were last late. Session expiry
+// excusesAt updates l, and returns when this process last stalled and when servers were last late. Session expiry
 // uses these times to give silent clients more time (see session.Excuses). Call it every tick.
 func (s *Server) excusesAt(now session.Tick, l *latenessTracker) session.Excuses {
 	tickDelay := time.Duration(now-l.lastCheck)*session.TickLength - session.TickLength

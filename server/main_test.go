@@ -25,7 +25,7 @@ import (
 )
 
 // childEtcdEnv names an environment variable. If it is set, this binary runs a server on that etcd endpoint,
-// so that a test can pause a whole process.
+// so that a test can stall a whole process.
 const childEtcdEnv = "ROLLCALL_TEST_CHILD_OF"
 
 func TestMain(m *testing.M) {

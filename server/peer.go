@@ -64,7 +64,7 @@ type clientPeer struct {
 	omitReasonStrings      bool // the client has asked for PUBACKs without reason strings and user properties
 
 	isAuthenticating bool // authenticateAsync hasn't finished yet
-	// connectMayBeStale reports whether the CONNECT may be stale: it may have been sent before the last pause of
+	// connectMayBeStale reports whether the CONNECT may be stale: it may have been sent before the last stall of
 	// this process, and the client has sent nothing since.
 	connectMayBeStale bool
 	isWriteClosed     bool // guarded by writeMu
@@ -269,7 +269,7 @@ func (p *clientPeer) countHeartbeat(m transport.ReadInfo, isPing bool) {
 	p.renewLease(m)
 }
 
-// renewLease renews the session's lease after a heartbeat. A heartbeat that is read right after a pause of
+// renewLease renews the session's lease after a heartbeat. A heartbeat that is read right after a stall of
 // this process may be stale, so it isn't passed to the recorder as proof that the client is connected. It
 // still renews the lease, because a client with a long interval would otherwise be marked offline.
 func (p *clientPeer) renewLease(m transport.ReadInfo) {

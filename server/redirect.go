@@ -59,7 +59,7 @@ func (s *Server) applyOwnDirective(ctx context.Context, u record.WatchUpdate[str
 // runDrain redirects clients to other servers as the current directive requires, until the context ends.
 func (s *Server) runDrain(ctx context.Context) error {
 	var tick timing.Ticker
-	var pause pauseGuard
+	var stall stallGuard
 	for {
 		interval := session.TickLength // the server wakes every tick anyway
 		if s.drain.MovesClients() {
@@ -69,29 +69,29 @@ func (s *Server) runDrain(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-s.drain.Wake:
-			pause = pauseGuard{} // the directive was just read, so the watch needn't catch up
+			stall = stallGuard{} // the directive was just read, so the watch needn't catch up
 		case <-tick.Next(interval):
 			s.recentMoves.forgetOld(s.clock.Stamp().Tick)
 		}
-		if now := time.Now(); !pause.shouldWait(now) {
+		if now := time.Now(); !stall.shouldWait(now) {
 			s.redirectClients(s.drain.Next(now, s.movableClients))
 		}
 	}
 }
 
-// If at least processPauseThreshold passes between two batches of redirects, pauseGuard assumes that this process was
-// paused.
-const processPauseThreshold = 10 * load.MoveEvery
+// If at least processStallThreshold passes between two batches of redirects, stallGuard assumes that this process has
+// stalled.
+const processStallThreshold = 10 * load.MoveEvery
 
-// pauseGuard delays the first redirects after a pause of this process, so that the watch can catch up. The
+// stallGuard delays the first redirects after a stall of this process, so that the watch can catch up. The
 // controller may have stopped the move meanwhile, for example because the other servers are late too. The
 // server would otherwise redirect a whole second's worth of clients before it learns that.
-type pauseGuard struct{ lastCallAt, waitUntil time.Time }
+type stallGuard struct{ lastCallAt, waitUntil time.Time }
 
 // shouldWait reports whether the next batch must wait. It never waits twice in a row, so that a server that
-// keeps pausing still sends its clients away.
-func (g *pauseGuard) shouldWait(now time.Time) bool {
-	if g.waitUntil.IsZero() && !g.lastCallAt.IsZero() && now.Sub(g.lastCallAt) >= processPauseThreshold {
+// keeps stalling still sends its clients away.
+func (g *stallGuard) shouldWait(now time.Time) bool {
+	if g.waitUntil.IsZero() && !g.lastCallAt.IsZero() && now.Sub(g.lastCallAt) >= processStallThreshold {
 		g.waitUntil = now.Add(load.MoveEvery)
 	}
 	g.lastCallAt = now

@@ -64,16 +64,16 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 	}
 }
 
-func TestRedirectsWaitOnceAfterPause(t *testing.T) {
+func TestRedirectsWaitOnceAfterStall(t *testing.T) {
 	for _, c := range []struct {
 		name                string
 		callsAt, wantWaitAt []int // in milliseconds
 	}{
 		{"a running server never waits", []int{0, 50, 100, 400}, nil},
 		{"a resumed server waits for one batch", []int{0, 1500, 1510, 1560, 1610}, []int{1500, 1510}},
-		{"a server that keeps pausing sends every second batch", []int{0, 600, 1200, 1800, 2400}, []int{600, 1800}},
+		{"a server that keeps stalling sends every second batch", []int{0, 600, 1200, 1800, 2400}, []int{600, 1800}},
 	} {
-		var g pauseGuard
+		var g stallGuard
 		var got []int
 		for _, ms := range c.callsAt {
 			if g.shouldWait(time.UnixMilli(int64(ms))) {

@@ -123,7 +123,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.sessionRecorder, err = recorder.New(recorder.Config{
 		Server: s.namespacedName, Incarnation: cfg.Incarnation, Store: cfg.Store,
-		GapCount:            func() uint32 { return s.clock.Stamp().Gaps }, // use Stamp, because Clock.Gaps would miss a process pause that has only just ended
+		GapCount:            func() uint32 { return s.clock.Stamp().Gaps }, // use Stamp, because Clock.Gaps would miss a process stall that has only just ended
 		SetPacketForwarding: s.forwardPacketsToRecorder, OnSessionLost: s.dropLostSession, MaxPendingWrites: 2 * cfg.Capacity,
 		Retention: func(k record.SessionKey) time.Duration {
 			p, _ := cfg.Presences.Lookup(k.Namespace, k.Presence)

@@ -293,14 +293,14 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 		move(i, addresses[random.IntN(len(addresses))])
 		sendPing(t, conns[i].conn)
 	}
-	// The third server is suspended, and its clients move to the others.
+	// The third server stalls, and its clients move to the others.
 	child.signal(syscall.SIGSTOP)
 	for i := range n {
 		move(i, addresses[i%2])
 		pingUntilOnline(t, []*testServer{a, b}[i%2], "phone", fmt.Sprint("c", i), conns[i].conn)
 	}
 	for i := range n / 2 {
-		// etcd may have applied a last write of the suspended server since.
+		// etcd may have applied a last write of the stalled server since.
 		pingUntilOnline(t, []*testServer{a, b}[i%2], "phone", fmt.Sprint("c", i), conns[i].conn)
 		if err := conns[i].Disconnect(&paho.Disconnect{}); err != nil {
 			t.Fatal(err)

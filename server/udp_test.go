@@ -179,7 +179,7 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.Authenticator, c.RevalidateEvery = d, 20*time.Millisecond })
 	b := startServer(t, etcd.Endpoints(), "b", withDatagrams(files))
 
-	// A paused server may drop clients that it hasn't recorded yet. Such clients reconnect.
+	// A stalled server may drop clients that it hasn't recorded yet. Such clients reconnect.
 	var silent *datagramClient
 	eventually(t, "the client is recorded", func() bool {
 		if silent == nil || silent.roundTrip(wire.DatagramHeartbeat).Kind != wire.DatagramOK {

@@ -86,9 +86,9 @@ type Evidence struct {
 	// restEndedAt is when the probe last sent a request that SessionManager.Rest had postponed. unusedHangTimeout
 	// applies to that request.
 	restEndedAt time.Time
-	// processPauseEndedAt is when this process last resumed after it had been paused. Requests from before
+	// processStallEndedAt is when this process last resumed from a stall. Requests from before
 	// that time are treated as if they were sent then, and their latency is ignored.
-	processPauseEndedAt time.Time
+	processStallEndedAt time.Time
 
 	conns []*connState
 	// lastPacketLossAt is when packet loss was last seen on any connection to the server. It is kept across
@@ -124,9 +124,9 @@ type Evidence struct {
 // NewEvidence returns an empty Evidence. now is when the probe starts.
 func NewEvidence(now time.Time) *Evidence { return &Evidence{probeStartedAt: now} }
 
-// RecordProcessPause records a pause of this process that ended at now.
-func (e *Evidence) RecordProcessPause(now time.Time) {
-	e.processPauseEndedAt = timing.Latest(e.processPauseEndedAt, now)
+// RecordProcessStall records a stall of this process that ended at now.
+func (e *Evidence) RecordProcessStall(now time.Time) {
+	e.processStallEndedAt = timing.Latest(e.processStallEndedAt, now)
 }
 
 // RecordDial records the result of an attempt to connect. With DialConnected, id identifies the new
@@ -204,7 +204,7 @@ func (e *Evidence) completeRequest(conn *connState, i int, limit time.Duration, 
 		conn.hasServerAnswered = true
 	}
 	took := now.Sub(req.sentAt)
-	if req.sentAt.Before(e.processPauseEndedAt) {
+	if req.sentAt.Before(e.processStallEndedAt) {
 		return took
 	}
 	if took <= limit {
@@ -256,7 +256,7 @@ func (e *Evidence) RecordTCPStats(id int, stats TCPStats, now time.Time) {
 
 // RecordClose records that a connection has ended. byPeer is true if the server closed it. If the server
 // closes two consecutive connections without answering, it is treated as refusing connections. A connection
-// during which this process was paused doesn't count, because the server may have given up waiting for it.
+// during which this process stalled doesn't count, because the server may have given up waiting for it.
 func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
 	conn := e.connByID(id)
 	if conn == nil {
@@ -267,7 +267,7 @@ func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
 		return
 	}
 	e.recordContact(now)
-	if !conn.hasServerAnswered && !conn.dialedAt.Before(e.processPauseEndedAt) {
+	if !conn.hasServerAnswered && !conn.dialedAt.Before(e.processStallEndedAt) {
 		e.consecutiveUnansweredCloses++
 		if e.consecutiveUnansweredCloses >= 2 {
 			e.isRefusingConns = true
@@ -283,7 +283,7 @@ func (e *Evidence) IsTCPAckOverdue(id int, timeout time.Duration, now time.Time)
 		return false
 	}
 	since := conn.unackedSince()
-	return !since.IsZero() && now.Sub(timing.Latest(since, conn.lastAckAt, e.processPauseEndedAt)) >= timeout
+	return !since.IsZero() && now.Sub(timing.Latest(since, conn.lastAckAt, e.processStallEndedAt)) >= timeout
 }
 
 // TimeSinceContact returns how long ago the server's machine last sent anything.
@@ -298,7 +298,7 @@ func (e *Evidence) OldestRequestAge(id int, now time.Time) time.Duration {
 	if conn == nil || len(conn.pendingRequests) == 0 {
 		return 0
 	}
-	return now.Sub(timing.Latest(conn.pendingRequests[0].sentAt, e.processPauseEndedAt))
+	return now.Sub(timing.Latest(conn.pendingRequests[0].sentAt, e.processStallEndedAt))
 }
 
 // MedianLatency returns the median answer time within the last window. It returns 0 if there were no

@@ -57,15 +57,15 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 
 	wait := e.longestUnansweredRequest(l, now, recheckAt)
 	suspectSince := e.unreachableSince()
-	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processPauseEndedAt)) >= wire.MinHangTimeout
+	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processStallEndedAt)) >= wire.MinHangTimeout
 	if !suspectSince.IsZero() {
-		recheckAt(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processPauseEndedAt).Add(wire.MinHangTimeout))
+		recheckAt(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processStallEndedAt).Add(wire.MinHangTimeout))
 	}
 	hasLoss := e.hasRecentPacketLoss(now)
 	recheckAt(e.lastPacketLossAt.Add(PacketLossWindow))
 	// Schedule a recheck for the two times at which the result can change without a new answer: when answers have been
 	// late for a whole OverloadWindow, and when the last late answer becomes older than OverloadWindow.
-	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt).Add(l.OverloadWindow))
+	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processStallEndedAt).Add(l.OverloadWindow))
 	recheckAt(e.lastLateAnswerAt.Add(l.OverloadWindow))
 
 	switch {
@@ -88,7 +88,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		return withResult(wire.ProbePacketLoss, "this node can't open connections")
 	}
 
-	lateFor := now.Sub(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt))
+	lateFor := now.Sub(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processStallEndedAt))
 	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.OverloadWindow
 	if e.consecutiveLateAnswers >= lateAnswersUntilSlow && wasLateRecently && lateFor >= l.OverloadWindow {
 		if hasLoss {
@@ -158,7 +158,7 @@ func (e *Evidence) longestUnansweredRequest(l Limits, now time.Time, recheckAt f
 			continue
 		}
 		req := conn.pendingRequests[0]
-		since := timing.Latest(req.sentAt, e.processPauseEndedAt)
+		since := timing.Latest(req.sentAt, e.processStallEndedAt)
 		age, limit := now.Sub(since), l.HangTimeout()
 		if since.Equal(e.restEndedAt) {
 			limit = max(unusedHangTimeout, l.MaxAnswerTime)

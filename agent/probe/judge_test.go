@@ -33,7 +33,7 @@ type simPhase struct {
 	opensSecondSession bool
 	// serverDies resets all connections, and refuses new ones.
 	serverDies   bool
-	proberPaused bool
+	proberStalls bool
 }
 
 // probeSim simulates phases with one request every RequestInterval.
@@ -91,9 +91,9 @@ func (s *probeSim) run(phases ...simPhase) {
 		}
 		end := s.now.Add(p.duration)
 		for s.now.Before(end) {
-			if p.proberPaused {
+			if p.proberStalls {
 				s.now = end
-				s.evidence.RecordProcessPause(s.now)
+				s.evidence.RecordProcessStall(s.now)
 			}
 			s.step(p)
 			s.now = s.now.Add(simStep)
@@ -166,7 +166,7 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 			[]simPhase{ok, lasting(4*time.Second, simPhase{answerDelay: 500 * ms})}, "ok@10"},
 		"a stopped server is hung 1.4 s after the first question that it did not answer": {
 			[]simPhase{ok, lasting(4*time.Second, simPhase{serverHangs: true})}, "ok@10 hung@6400"},
-		"a pause below 1.4 s is nothing": {
+		"a stall below 1.4 s is nothing": {
 			[]simPhase{ok, lasting(1200*ms, simPhase{serverHangs: true}), ok}, "ok@10"},
 		"a stopped server that wakes is slow until its old answers are out of the window": {
 			[]simPhase{ok, lasting(3*time.Second, simPhase{serverHangs: true}), ok}, "ok@10 hung@6400 slow@8000 ok@9000"},
@@ -188,9 +188,9 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 		"packets lost under answers in time are nothing": {
 			[]simPhase{ok, lasting(3*time.Second, simPhase{answerDelay: simStep, losesPackets: true}), ok}, "ok@10"},
 		"an observer that did not run accuses nobody": {
-			[]simPhase{ok, lasting(3*time.Second, simPhase{answerDelay: simStep, proberPaused: true}), ok}, "ok@10"},
+			[]simPhase{ok, lasting(3*time.Second, simPhase{answerDelay: simStep, proberStalls: true}), ok}, "ok@10"},
 		"an observer that did not run begins to count when it runs again": {
-			[]simPhase{ok, lasting(3*time.Second, simPhase{serverHangs: true, proberPaused: true}), lasting(3*time.Second, simPhase{serverHangs: true})},
+			[]simPhase{ok, lasting(3*time.Second, simPhase{serverHangs: true, proberStalls: true}), lasting(3*time.Second, simPhase{serverHangs: true})},
 			"ok@10 hung@9400"},
 		"a machine that goes away after its process is unreachable": {
 			[]simPhase{ok, lasting(time.Second, simPhase{serverDies: true}), lasting(3*time.Second, simPhase{networkCut: true})},
@@ -336,7 +336,7 @@ func TestResultProperties(t *testing.T) {
 			case "dies":
 				p.serverDies = true
 			case "stalled":
-				p.proberPaused = true
+				p.proberStalls = true
 			}
 			return p
 		}), 1, 8).Draw(t, "phases")
@@ -375,7 +375,7 @@ func referenceIsHung(s *probeSim) bool {
 		if len(l.pendingRequests) == 0 {
 			return false
 		}
-		old := s.now.Sub(l.pendingRequests[0].sentAt) >= wire.MinHangTimeout && (s.evidence.processPauseEndedAt.IsZero() || s.now.Sub(s.evidence.processPauseEndedAt) >= wire.MinHangTimeout)
+		old := s.now.Sub(l.pendingRequests[0].sentAt) >= wire.MinHangTimeout && (s.evidence.processStallEndedAt.IsZero() || s.now.Sub(s.evidence.processStallEndedAt) >= wire.MinHangTimeout)
 		acked := l.pendingRequests[0].streamEndOffset <= l.tcpStats.BytesAcked
 		quiet := s.evidence.lastPacketLossAt.IsZero() || s.now.Sub(s.evidence.lastPacketLossAt) >= PacketLossWindow
 		return old && acked && quiet
@@ -442,20 +442,20 @@ func TestTLSBytesCountForNewestRequest(t *testing.T) {
 	}
 }
 
-func TestServerThatGivesUpOnPausedProbeIsNotRefusing(t *testing.T) {
-	for wasPaused, want := range map[bool]wire.ProbeResult{false: wire.ProbeRefused, true: ""} {
+func TestServerThatGivesUpOnStalledProbeIsNotRefusing(t *testing.T) {
+	for hasStalled, want := range map[bool]wire.ProbeResult{false: wire.ProbeRefused, true: ""} {
 		now := time.Unix(1000, 0)
 		e := NewEvidence(now)
 		for id := range 3 {
 			e.RecordDial(id, now, now, DialConnected, TCPStats{})
 			now = now.Add(5 * time.Second)
-			if wasPaused {
-				e.RecordProcessPause(now)
+			if hasStalled {
+				e.RecordProcessStall(now)
 			}
 			e.RecordClose(id, true, now)
 		}
 		if got := e.Judge(testLimits, Judgement{}, now).Result; got != want {
-			t.Errorf("paused: %v: the server is %q, want %q", wasPaused, got, want)
+			t.Errorf("stalled: %v: the server is %q, want %q", hasStalled, got, want)
 		}
 	}
 }

@@ -95,7 +95,7 @@ func NextTurnAt(now time.Time, interval, offset time.Duration, index, total int)
 }
 
 // RecordBreak records that the observer is about to send a request after it has sent none for a long time. If the last
-// answer was in time, Judge doesn't count that gap towards Limits.Window, the time for which answers must be late.
+// answer was in time, Judge doesn't count that gap towards Limits.OverloadWindow, the time for which answers must be late.
 func (e *Evidence) RecordBreak(now time.Time) {
 	if e.consecutiveLateAnswers == 0 {
 		e.probeStartedAt = now

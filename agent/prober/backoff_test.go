@@ -39,7 +39,7 @@ func newSimulatedServer(t *testing.T) *simulatedServer {
 		Server: "ns/web-0", Address: "127.0.0.1:80", Protocol: &HTTPProbe{}, Interval: wire.ServiceProbeInterval(3),
 		Limits:        probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: 2 * time.Second},
 		OnObservation: func(o wire.Observation) { s.reports = append(s.reports, o) },
-		PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	}
 	source := &timing.Source{Clock: func() time.Time { return s.now }, Random: rand.New(rand.NewPCG(1, 2))}
 	s.prober, err = Simulate(t.Context(), cfg, source, func(events SimulatedEvents) SimulatedConn {

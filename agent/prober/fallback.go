@@ -25,7 +25,7 @@ import (
 // the store.
 
 const (
-	fallbackPauseCheckInterval = 2 * probe.RequestInterval
+	fallbackStallCheckInterval = 2 * probe.RequestInterval
 	// reportWriteTimeout limits how long a Fallback waits for a report to be written.
 	reportWriteTimeout = 2 * time.Second
 )
@@ -83,7 +83,7 @@ func (c *FallbackConfig) probeClientID(n int) string {
 // writes the results to the store.
 type Fallback struct {
 	cfg             FallbackConfig
-	pauseDetector   report.StallDetector
+	stallDetector   report.StallDetector
 	reportCollector *report.Collector
 	metrics         *Metrics
 	lastReportSeq   int64
@@ -111,7 +111,7 @@ func (f *Fallback) Identity() record.FallbackObserver {
 func (f *Fallback) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error { return f.probeAssignedServers(groupCtx) })
-	group.Go(func() error { return f.watchForPauses(groupCtx) })
+	group.Go(func() error { return f.watchForStalls(groupCtx) })
 	group.Go(func() error { return f.writeReportsOnChange(groupCtx) })
 	err := group.Wait()
 	f.reportChanges(context.WithoutCancel(ctx))
@@ -122,7 +122,7 @@ func (f *Fallback) probeAssignedServers(ctx context.Context) error {
 	probers := NewGroup(GroupConfig{
 		BaseConfig: Config{
 			ClientID: f.cfg.probeClientID, User: f.cfg.Presence, Token: f.cfg.Token, TLS: f.cfg.TLS,
-			PauseDetector: &f.pauseDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
+			StallDetector: &f.stallDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
 		},
 		OnObservation: func(t Target, o wire.Observation) {
 			f.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, o)
@@ -167,18 +167,18 @@ func (f *Fallback) isAssignedToSelf(a record.FallbackProbeAssignment) bool {
 	return false
 }
 
-// watchForPauses records whether a recent pause of this process makes the observations unreliable.
-func (f *Fallback) watchForPauses(ctx context.Context) error {
+// watchForStalls records whether a recent stall of this process makes the observations unreliable.
+func (f *Fallback) watchForStalls(ctx context.Context) error {
 	for {
-		scheduledAt := timing.NextTick(time.Now(), fallbackPauseCheckInterval)
+		scheduledAt := timing.NextTick(time.Now(), fallbackStallCheckInterval)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(time.Until(scheduledAt)):
 		}
 		now := time.Now()
-		f.pauseDetector.CheckForPause(scheduledAt, now)
-		f.reportCollector.SetObserverHealthScore(f.pauseDetector.RecentPausePenalty(now))
+		f.stallDetector.CheckForStall(scheduledAt, now)
+		f.reportCollector.SetObserverHealthScore(f.stallDetector.RecentStallPenalty(now))
 	}
 }
 

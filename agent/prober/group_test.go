@@ -19,7 +19,7 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 	}
 	forgotten := 0
 	g := NewGroup(GroupConfig{
-		BaseConfig:        Config{PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:        Config{StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:     func(Target, wire.Observation) {},
 		OnServerRemoved:   func(string) { forgotten++ },
 		ProtocolFor:       func(Target) Protocol { return MisconfiguredProbe{Reason: "this test asks nothing"} },

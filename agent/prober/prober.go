@@ -61,8 +61,8 @@ type Config struct {
 	// when a request has ended instead. It is also called immediately when the result changes. All calls come from one
 	// goroutine. It must not block.
 	OnObservation func(wire.Observation)
-	// PauseDetector is shared by all loops of the process.
-	PauseDetector *report.StallDetector
+	// StallDetector is shared by all loops of the process.
+	StallDetector *report.StallDetector
 	Logger        *slog.Logger
 	Metrics       *Metrics
 }
@@ -179,10 +179,10 @@ func (p *Prober) nextWakeup() time.Time {
 
 // step is one round of the loop. wakeAt is when its timer was due. event may be nil.
 func (p *Prober) step(ctx context.Context, wakeAt, now time.Time, event func(now time.Time)) {
-	if p.cfg.PauseDetector.CheckForPause(wakeAt, now) {
+	if p.cfg.StallDetector.CheckForStall(wakeAt, now) {
 		p.cfg.Logger.Debug("Probe loop was stalled", "server", p.cfg.Server, "late", now.Sub(wakeAt))
 	}
-	p.evidence.RecordProcessPause(p.cfg.PauseDetector.LastPauseEnd())
+	p.evidence.RecordProcessStall(p.cfg.StallDetector.LastStallEnd())
 	if event != nil {
 		event(now)
 	}

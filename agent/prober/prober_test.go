@@ -69,7 +69,7 @@ func startHeartbeatProber(t *testing.T, address string, change func(*Config)) *o
 		User:          "rollcall-system/nodes",
 		Token:         func(context.Context) (string, error) { return "secret", nil },
 		OnObservation: w.observe,
-		PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	}
 	if change != nil {
 		change(&cfg)

@@ -25,7 +25,7 @@ func TestSuspicionRaisesPaceWithoutRestartingProber(t *testing.T) {
 	}
 	w, probers := &observationRecorder{t: t, changed: make(chan struct{}, 1)}, 0
 	g := NewGroup(GroupConfig{
-		BaseConfig:        Config{PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:        Config{StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:     func(_ Target, o wire.Observation) { w.observe(o) },
 		ProtocolFor:       func(Target) Protocol { probers++; return s.newProbe(t) },
 		IntervalOffsetFor: func(string, time.Duration) time.Duration { return 0 },

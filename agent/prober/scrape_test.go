@@ -75,7 +75,7 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 	}
 	address := e.Listener.Addr().String()
 	g := NewGroup(GroupConfig{
-		BaseConfig:      Config{PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		BaseConfig:      Config{StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:   func(_ Target, o wire.Observation) { w.observe(o) },
 		OnServerRemoved: func(string) {},
 		ProtocolFor: func(Target) Protocol {

@@ -274,9 +274,9 @@ func (d *serviceProbeDriver) handleDialError(sc *serviceConn, err error, now tim
 	result := classifyDialError(err)
 	d.cfg.Metrics.connectAttempts.WithLabelValues(dialOutcomeLabel(result)).Inc()
 	d.cfg.Logger.Debug("Probe can't connect", "server", d.cfg.Server, "error", err)
-	// After a pause of this process, a dial can time out although the server has accepted it.
-	wasPaused := sc.dialedAt.Before(d.cfg.PauseDetector.LastPauseEnd())
-	if result == probe.DialFailed && !wasPaused && d.isPersistentConnAlive(now) {
+	// After a stall of this process, a dial can time out although the server has accepted it.
+	hasStalled := sc.dialedAt.Before(d.cfg.StallDetector.LastStallEnd())
+	if result == probe.DialFailed && !hasStalled && d.isPersistentConnAlive(now) {
 		d.evidence.RecordBlockedDial()
 	} else {
 		d.evidence.RecordDial(0, sc.dialedAt, now, result, probe.TCPStats{})

@@ -34,7 +34,7 @@ func startServiceProber(t *testing.T, address string, protocol Protocol, observe
 	}
 	p, err := New(Config{
 		Server: "ns/web-0", Address: address, Limits: testLimits, Protocol: protocol, Interval: wire.ServiceProbeInterval(observers),
-		OnObservation: w.observe, PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		OnObservation: w.observe, StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -387,7 +387,7 @@ func TestLostRequestIsDroppedAfterLaterAnswers(t *testing.T) {
 		{"once others have been answered for long", minRequestTimeout, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &serviceProbeDriver{Prober: &Prober{cfg: Config{Limits: testLimits, PauseDetector: &report.StallDetector{}, Metrics: metrics}, evidence: probe.NewEvidence(begun)}}
+			p := &serviceProbeDriver{Prober: &Prober{cfg: Config{Limits: testLimits, StallDetector: &report.StallDetector{}, Metrics: metrics}, evidence: probe.NewEvidence(begun)}}
 			ask := func(id int, now time.Time) *serviceConn {
 				l := &serviceConn{id: id, dialedAt: now, cancel: func() {}, sendRequestSignal: make(chan struct{}, 1)}
 				p.evidence.RecordDial(id, now, now, probe.DialConnected, probe.TCPStats{})

@@ -79,7 +79,7 @@ func TestDetectorAgreesWithSimpleRule(t *testing.T) {
 		done := 1.0
 		r := StallDetector{StalledAfter: testStalledAfter}
 		for range rapid.IntRange(1, 40).Draw(t, "readings") {
-			now += time.Duration(rapid.IntRange(1, 5000).Draw(t, "pause")) * time.Millisecond
+			now += time.Duration(rapid.IntRange(1, 5000).Draw(t, "delay")) * time.Millisecond
 			took := time.Duration(rapid.IntRange(0, 2000).Draw(t, "took")) * time.Millisecond
 			done += float64(rapid.SampledFrom([]int{0, 0, 0, 0, 0, 1}).Draw(t, "work"))
 			waiting := float64(rapid.SampledFrom([]int{0, 1, 2, 2, 2, 2, 2, 2, 2}).Draw(t, "waiting"))

@@ -71,9 +71,9 @@ type NodeTracker struct {
 	hasLeftGossip   bool // the agent left the gossip cluster gracefully
 	isAliveInGossip bool
 	isLostInGossip  bool
-	// processPauseEndedAt is the end of the last pause of this process. Earlier pings may be unanswered only because
-	// of the pause.
-	processPauseEndedAt time.Time
+	// processStallEndedAt is the end of the last stall of this process. Earlier pings may be unanswered only because
+	// of the stall.
+	processStallEndedAt time.Time
 }
 
 // NewNodeTracker returns a NodeTracker that has no state for the node yet. Give each tracker a different
@@ -151,7 +151,7 @@ func (s *NodeTracker) RecordPingResult(answered bool, sent, now time.Time) {
 		s.setState(wire.NodeAlive, "", now)
 		return
 	}
-	if sent.Before(s.processPauseEndedAt) {
+	if sent.Before(s.processStallEndedAt) {
 		s.nextPingAt = now
 		return
 	}
@@ -190,8 +190,8 @@ func (s *NodeTracker) RecordGossipAck(sent, now time.Time) {
 func (s *NodeTracker) RecordDialResult(port DialPort, result DialResult, sent, now time.Time) {
 	state := &s.ports[port]
 	if s.unansweredPings < MissedPingsBeforeDial {
-		if result == DialNoAnswer && (s.unansweredPings > 0 || sent.Before(s.processPauseEndedAt)) {
-			return // ignore the failed dial: the node may have just died, or this process was paused
+		if result == DialNoAnswer && (s.unansweredPings > 0 || sent.Before(s.processStallEndedAt)) {
+			return // ignore the failed dial: the node may have just died, or this process stalled
 		}
 		state.recordRoutineCheck(result)
 		if state.needsRecheck() {
@@ -202,7 +202,7 @@ func (s *NodeTracker) RecordDialResult(port DialPort, result DialResult, sent, n
 	if sent.Before(s.pingsUnansweredSince) {
 		return // ignore a routine dial that began before the pings started to fail
 	}
-	if result == DialNoAnswer && sent.Before(s.processPauseEndedAt) {
+	if result == DialNoAnswer && sent.Before(s.processStallEndedAt) {
 		s.nextDialAt = now
 		return
 	}
@@ -228,16 +228,16 @@ func (s *NodeTracker) RecordGossipState(lost, left bool, now time.Time) {
 	}
 }
 
-// RecordProcessPause records a pause of this process that ended at now. Earlier pings and dials that got no answer
+// RecordProcessStall records a stall of this process that ended at now. Earlier pings and dials that got no answer
 // don't count, and are repeated at once.
-func (s *NodeTracker) RecordProcessPause(now time.Time) { s.processPauseEndedAt = now }
+func (s *NodeTracker) RecordProcessStall(now time.Time) { s.processStallEndedAt = now }
 
 // Suspend makes the state of the node unknown, and postpones the next ping. Call it instead of the Record methods
 // while this process is starved. The tracker remembers which ports were open, so it can later find that the node has
 // died meanwhile.
 func (s *NodeTracker) Suspend(now time.Time) {
 	s.resetFailures(now)
-	s.RecordProcessPause(now)
+	s.RecordProcessStall(now)
 	s.setState("", "", now)
 	s.hasLeftGossip = false // RecordGossipState sets it again, together with the state
 	s.lastPingAt, s.nextPingAt, s.nextDialAt = now, timing.NextTick(now, PingInterval), time.Time{}

@@ -76,7 +76,7 @@ func TestNodeStateFollowsPingsAndConnections(t *testing.T) {
 		answersPings bool
 		ports        dialResults // results for the ports of the kubelet and the agent
 		lost, left   bool
-		paused       bool
+		stalled      bool
 		podReplaced  bool // the agent has a new pod
 	}
 	const none, accepted, refused, unknown = DialNoAnswer, DialAccepted, DialRefused, DialInconclusive
@@ -146,7 +146,7 @@ func TestNodeStateFollowsPingsAndConnections(t *testing.T) {
 		"a node that never answered can't be judged": {
 			[]phase{{duration: 4 * sec}}, "suspect@780 silent@1460"},
 		"silence before the reporter was stalled counts after it": {
-			[]phase{ok, {duration: 1200 * time.Millisecond}, {duration: sec, paused: true}, ok}, "alive@10 suspect@4780 dead@5960 alive@6400"},
+			[]phase{ok, {duration: 1200 * time.Millisecond}, {duration: sec, stalled: true}, ok}, "alive@10 suspect@4780 dead@5960 alive@6400"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			start := time.Unix(1000, 0)
@@ -154,8 +154,8 @@ func TestNodeStateFollowsPingsAndConnections(t *testing.T) {
 			var log []string
 			for _, p := range c.phases {
 				s.RecordGossipState(p.lost, p.left, now)
-				if p.paused {
-					s.RecordProcessPause(now)
+				if p.stalled {
+					s.RecordProcessStall(now)
 				}
 				if p.podReplaced {
 					s.ResetPort(GossipPort)
@@ -203,7 +203,7 @@ func TestMemberlistProbeReplacesPing(t *testing.T) {
 	}
 }
 
-// After a pause of this process, the next ping must follow at once.
+// After a stall of this process, the next ping must follow at once.
 func TestPingsFromBeforeStallDoNotCount(t *testing.T) {
 	start := time.Unix(1000, 0)
 	s := NewNodeTracker(start, 0)
@@ -211,7 +211,7 @@ func TestPingsFromBeforeStallDoNotCount(t *testing.T) {
 	s.RecordPingResult(true, start, start)
 	s.RecordDialResult(KubeletPort, DialAccepted, start, start)
 	now := start.Add(300 * time.Millisecond)
-	s.RecordProcessPause(now)
+	s.RecordProcessStall(now)
 	s.RecordPingResult(false, start, now)
 	if next, _ := s.NextPingAndDialTimes(); s.unansweredPings != 0 || !next.Equal(now) {
 		t.Errorf("%d pings count as unanswered, and the next is due after %v", s.unansweredPings, next.Sub(now))
@@ -235,7 +235,7 @@ func TestNodeTrackerProperties(t *testing.T) {
 		unanswered := 0 // pings that count
 		var open [NumDialPorts]bool
 		var silent [NumDialPorts]int
-		var pauseEndedAt time.Time
+		var stallEndedAt time.Time
 		before := func() time.Time {
 			return now.Add(-time.Duration(rapid.IntRange(0, 400).Draw(t, "ago")) * time.Millisecond)
 		}
@@ -245,7 +245,7 @@ func TestNodeTrackerProperties(t *testing.T) {
 			switch rapid.SampledFrom([]string{"silence", "silence", "silence", "none", "none", "answer", "made", "refused", "unknown", "lost", "stalled", "ping", "dial", "others", "moved"}).Draw(t, "event") {
 			case "silence":
 				sent := before()
-				if s.RecordPingResult(false, sent, now); !sent.Before(pauseEndedAt) {
+				if s.RecordPingResult(false, sent, now); !sent.Before(stallEndedAt) {
 					unanswered++
 				}
 			case "answer":
@@ -256,7 +256,7 @@ func TestNodeTrackerProperties(t *testing.T) {
 				}
 			case "none":
 				sent := before()
-				if s.RecordDialResult(port, DialNoAnswer, sent, now); unanswered >= MissedPingsBeforeDial && !sent.Before(pauseEndedAt) {
+				if s.RecordDialResult(port, DialNoAnswer, sent, now); unanswered >= MissedPingsBeforeDial && !sent.Before(stallEndedAt) {
 					silent[port]++
 				}
 			case "made":
@@ -278,8 +278,8 @@ func TestNodeTrackerProperties(t *testing.T) {
 				s.ResetPort(port)
 				open[port], silent[port] = false, 0
 			case "stalled":
-				s.RecordProcessPause(now)
-				pauseEndedAt = now
+				s.RecordProcessStall(now)
+				stallEndedAt = now
 			case "others":
 				s.RecordGossipAck(before(), now)
 				if unanswered > 0 && s.unansweredPings == 0 {

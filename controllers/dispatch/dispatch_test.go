@@ -185,7 +185,7 @@ func TestBookkeepingBeginsInTheOrderOfItsUse(t *testing.T) {
 	})
 }
 
-func TestA429PausesBookkeepingAndLosesNothing(t *testing.T) {
+func TestA429HoldsBookkeepingAndLosesNothing(t *testing.T) {
 	runBench(t, func(b *bench) {
 		for range 100 {
 			b.refuse(http.MethodPatch, "/presences/web/status", "3")
@@ -209,19 +209,19 @@ func TestA429PausesBookkeepingAndLosesNothing(t *testing.T) {
 func TestOnlyTheRefusalOfAWriteMeansOverload(t *testing.T) {
 	for _, tt := range []struct {
 		name, method, path, retryAfter string
-		wantPause                      time.Duration
+		wantHold                       time.Duration
 	}{
 		{"a disruption budget forbids an eviction", http.MethodPost, "/pods/web-0/eviction", "10", 0},
 		{"a cache isn't filled yet", http.MethodGet, "/failovers", "1", 0},
-		{"the header is missing", http.MethodPost, "/events", "", minPause},
-		{"the header asks for a day", http.MethodPost, "/events", "86400", maxPause},
+		{"the header is missing", http.MethodPost, "/events", "", minHold},
+		{"the header asks for a day", http.MethodPost, "/events", "86400", maxHold},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			runBench(t, func(b *bench) {
 				b.refuse(tt.method, tt.path, tt.retryAfter)
 				b.submit(deletion("old"))
-				if tt.wantPause > 0 {
-					time.Sleep(tt.wantPause - time.Millisecond)
+				if tt.wantHold > 0 {
+					time.Sleep(tt.wantHold - time.Millisecond)
 					b.wantBegun(0)
 					time.Sleep(time.Millisecond)
 				}

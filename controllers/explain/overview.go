@@ -73,7 +73,7 @@ type Server struct {
 type Move struct {
 	// Failover is the "namespace/name" of the Failover object.
 	Failover string `json:"failover"`
-	// Rate is how many clients should move per second. It is 0 while the Failover is paused.
+	// Rate is how many clients should move per second. It is 0 while the Failover is held.
 	Rate      float64    `json:"rate"`
 	Receivers []Receiver `json:"receivers"`
 }

@@ -27,10 +27,10 @@ import (
 // +kubebuilder:rbac:groups="",resources=configmaps,verbs=list;watch;create;update;delete
 
 const (
-	// A round writes at most writesPerRound lists, and is followed by a pause of roundPause. That makes at most
+	// A round writes at most writesPerRound lists, and is followed by roundDelay. That makes at most
 	// 100 writes a second.
 	writesPerRound = 10
-	roundPause     = 100 * time.Millisecond
+	roundDelay     = 100 * time.Millisecond
 	// roundTimeout limits how long the requests of a round may take.
 	roundTimeout = 5 * time.Second
 	// urgentHeadStart is how far an urgent change moves ahead in the queue. It is limited, so that a steady
@@ -82,14 +82,14 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 	t.wanted = newAssignments(p.cfg.Namespace, func(server string) *corev1.Pod { return p.cfg.FindPod(ctx, server) }, t.enqueue)
 	for {
-		pause := roundPause
+		delay := roundDelay
 		if r := p.cfg.Judgement(); r != nil && knowsAllAgents(r.Controller) {
-			pause = t.runRound(ctx, r)
+			delay = t.runRound(ctx, r)
 			if len(t.pending) > 0 || !stored.hasSynced() {
 				p.Notify()
 			}
 		}
-		_ = timing.Sleep(ctx, pause) // the next lines check ctx
+		_ = timing.Sleep(ctx, delay) // the next lines check ctx
 		select {
 		case <-ctx.Done():
 		case <-p.wake:
@@ -145,10 +145,10 @@ func (t *term) enqueue(name string, isUrgent bool) {
 	l.queuedAt, l.isEncoded = timing.Earliest(l.queuedAt, at), false
 }
 
-// runRound applies a judgement, and writes the first lists of the queue. It returns how long to pause.
+// runRound applies a judgement, and writes the first lists of the queue. It returns how long to wait.
 func (t *term) runRound(ctx context.Context, r *assess.Result) time.Duration {
 	if !t.stored.hasSynced() {
-		return roundPause
+		return roundDelay
 	}
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
@@ -158,7 +158,7 @@ func (t *term) runRound(ctx context.Context, r *assess.Result) time.Duration {
 	}
 	due := t.dueLists(time.Now())
 	if len(due) == 0 {
-		return roundPause
+		return roundDelay
 	}
 	// Read the ConfigMap that owns the lists before each round of writes. The first write needs its UID for the owner
 	// reference. If the owner is gone later, Kubernetes deletes the lists too, and Rollcall must not recreate them.
@@ -176,7 +176,7 @@ func (t *term) runRound(ctx context.Context, r *assess.Result) time.Duration {
 	if failed := t.write(ctx, due); failed == writesPerRound {
 		return rewriteDelay // the API server is probably down, or refuses all writes
 	}
-	return roundPause
+	return roundDelay
 }
 
 // dueLists removes from the queue the lists that are stored correctly, and returns those to write next.

@@ -162,7 +162,7 @@ func TestWritesAreLimitedAndStopAtRest(t *testing.T) {
 		f.decide()
 		time.Sleep(time.Second)
 		f.decide(f.group("shop", testPod{"new", "u", "10.0.0.2", []string{"other"}}))
-		time.Sleep(2 * roundPause)
+		time.Sleep(2 * roundDelay)
 		if lists := f.lists(); lists["other"] == "" || len(lists) < 4000 {
 			t.Errorf("got %d lists, and %q for the new pod, want it ahead of the deletions", len(lists), lists["other"])
 		}

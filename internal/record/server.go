@@ -32,7 +32,7 @@ type Server struct {
 	Drain *DrainProgress `json:"drain,omitempty"`
 	// ShuttingDown means that the server accepts no new clients, because its process is about to end.
 	ShuttingDown bool `json:"leaving,omitempty"`
-	// CatchingUpWithEtcd means that the server was suspended or cut off, and is still reading what changed
+	// CatchingUpWithEtcd means that the server stalled or was cut off, and is still reading what changed
 	// in etcd since then. It can't record new clients yet, so none are sent there.
 	CatchingUpWithEtcd bool `json:"behind,omitempty"`
 	// NewClientsWait means that TLS handshakes wait long for a processor, or that writes of sessions fail. A

@@ -10,24 +10,24 @@ func TestDetectorNoticesLateTimers(t *testing.T) {
 	after := func(d time.Duration) time.Time { return at.Add(d) }
 
 	var detector StallDetector
-	if detector.CheckForPause(time.Time{}, at) {
+	if detector.CheckForStall(time.Time{}, at) {
 		t.Error("a loop without a due time counts as stalled")
 	}
-	if detector.CheckForPause(at, after(MaxTimerDelay)) || detector.RecentPausePenalty(after(MaxTimerDelay)) != 0 {
+	if detector.CheckForStall(at, after(MaxTimerDelay)) || detector.RecentStallPenalty(after(MaxTimerDelay)) != 0 {
 		t.Error("a timer as late as the limit counts as a stall")
 	}
-	if !detector.LastPauseEnd().IsZero() {
+	if !detector.LastStallEnd().IsZero() {
 		t.Error("a stall is remembered that never was")
 	}
-	if !detector.CheckForPause(at, after(time.Second)) {
+	if !detector.CheckForStall(at, after(time.Second)) {
 		t.Fatal("a timer late by a second goes unnoticed")
 	}
-	if got := detector.LastPauseEnd(); !got.Equal(after(time.Second)) {
-		t.Errorf("LastPauseEnd() = %v, want the moment it was noticed", got)
+	if got := detector.LastStallEnd(); !got.Equal(after(time.Second)) {
+		t.Errorf("LastStallEnd() = %v, want the moment it was noticed", got)
 	}
 	// Another loop may have read the clock slightly earlier. It must not move the time back.
-	if !detector.CheckForPause(at, after(900*time.Millisecond)) || !detector.LastPauseEnd().Equal(after(time.Second)) {
-		t.Errorf("LastPauseEnd() went back to %v", detector.LastPauseEnd())
+	if !detector.CheckForStall(at, after(900*time.Millisecond)) || !detector.LastStallEnd().Equal(after(time.Second)) {
+		t.Errorf("LastStallEnd() went back to %v", detector.LastStallEnd())
 	}
 	for d, want := range map[time.Duration]int{
 		time.Second:                                    1,
@@ -35,8 +35,8 @@ func TestDetectorNoticesLateTimers(t *testing.T) {
 		time.Second + UnreliableAfterStall:             0,
 		time.Second + UnreliableAfterStall + time.Hour: 0,
 	} {
-		if got := detector.RecentPausePenalty(after(d)); got != want {
-			t.Errorf("RecentPausePenalty(%v) = %d, want %d", d, got, want)
+		if got := detector.RecentStallPenalty(after(d)); got != want {
+			t.Errorf("RecentStallPenalty(%v) = %d, want %d", d, got, want)
 		}
 	}
 }

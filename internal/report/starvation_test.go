@@ -5,30 +5,30 @@ import (
 	"time"
 )
 
-func TestOnlyLastingPausesAreStarvation(t *testing.T) {
+func TestOnlyLastingStallsAreStarvation(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {
 		name       string
-		pause, run time.Duration
+		stall, run time.Duration
 		count      int
 		want       bool
 	}{
-		{"one long pause", time.Hour, 0, 1, false},
-		{"two long pauses", time.Hour, ms, 2, false},
-		{"three long pauses", time.Hour, ms, 3, true},
+		{"one long stall", time.Hour, 0, 1, false},
+		{"two long stalls", time.Hour, ms, 2, false},
+		{"three long stalls", time.Hour, ms, 3, true},
 		{"a busy second", 250 * ms, ms, 4, false},
-		{"paused for a quarter of the time", 300 * ms, 900 * ms, 1000, false},
-		{"paused for half of the time", 300 * ms, 300 * ms, 14, true},
+		{"stalled for a quarter of the time", 300 * ms, 900 * ms, 1000, false},
+		{"stalled for half of the time", 300 * ms, 300 * ms, 14, true},
 		{"timers that are always a little late", MaxTimerDelay, ms, 1000, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var d StallDetector
 			now := time.Unix(1000, 0)
 			for range c.count {
-				for range 5 { // each loop of the process notices the pause
-					d.CheckForPause(now, now.Add(c.pause))
+				for range 5 { // each loop of the process notices the stall
+					d.CheckForStall(now, now.Add(c.stall))
 				}
-				now = now.Add(c.pause + c.run)
+				now = now.Add(c.stall + c.run)
 			}
 			if got := d.IsStarved(now); got != c.want {
 				t.Errorf("starved: %v, want %v", got, c.want)
@@ -43,7 +43,7 @@ func TestRestDoublesWhileStarvationReturns(t *testing.T) {
 	expectRest := func(want time.Duration) {
 		t.Helper()
 		for range 10 {
-			d.CheckForPause(now, now.Add(time.Second))
+			d.CheckForStall(now, now.Add(time.Second))
 			now = now.Add(time.Second)
 		}
 		now = now.Add(want)

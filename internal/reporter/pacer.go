@@ -19,13 +19,13 @@ const (
 // handshakePacer lets the sessions of a starved process connect one at a time. Parallel handshakes would share the
 // little CPU time, and all of them would time out.
 type handshakePacer struct {
-	pauseDetector   *report.StallDetector
+	stallDetector   *report.StallDetector
 	lastHandshakeAt atomic.Pointer[time.Time]
 }
 
 // mustWait reports whether a session that has been looking for a server for searchTime must not dial yet.
 func (p *handshakePacer) mustWait(searchTime time.Duration, now time.Time) bool {
-	return searchTime < starvedSearchDelay && p.pauseDetector.IsStarved(now) || p.isTooSoonAfter(p.lastHandshakeAt.Load(), now)
+	return searchTime < starvedSearchDelay && p.stallDetector.IsStarved(now) || p.isTooSoonAfter(p.lastHandshakeAt.Load(), now)
 }
 
 // tryStartHandshake reports whether a handshake may start now, and records it if so.
@@ -37,5 +37,5 @@ func (p *handshakePacer) tryStartHandshake(now time.Time) bool {
 }
 
 func (p *handshakePacer) isTooSoonAfter(last *time.Time, now time.Time) bool {
-	return last != nil && now.Sub(*last) < starvedHandshakeGap && p.pauseDetector.IsStarved(now)
+	return last != nil && now.Sub(*last) < starvedHandshakeGap && p.stallDetector.IsStarved(now)
 }

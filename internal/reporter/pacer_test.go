@@ -9,13 +9,13 @@ import (
 )
 
 func TestOnlyStarvedProcessPacesHandshakes(t *testing.T) {
-	p, now := handshakePacer{pauseDetector: &report.StallDetector{}}, time.Unix(1000, 0)
+	p, now := handshakePacer{stallDetector: &report.StallDetector{}}, time.Unix(1000, 0)
 	for range 3 {
 		if p.mustWait(0, now) || !p.tryStartHandshake(now) {
 			t.Fatal("a healthy process has to wait")
 		}
 	}
-	agenttest.Starve(p.pauseDetector, now.Add(time.Hour))
+	agenttest.Starve(p.stallDetector, now.Add(time.Hour))
 	for range 3 {
 		now = now.Add(starvedHandshakeGap)
 		if early := now.Add(-1); !p.mustWait(time.Hour, early) || p.tryStartHandshake(early) {
@@ -31,8 +31,8 @@ func TestOnlyStarvedProcessPacesHandshakes(t *testing.T) {
 }
 
 func TestWaitForPacerDoesNotUseUpSearchForBestServer(t *testing.T) {
-	p, now := &handshakePacer{pauseDetector: &report.StallDetector{}}, time.Unix(1000, 0)
-	agenttest.Starve(p.pauseDetector, now.Add(time.Hour))
+	p, now := &handshakePacer{stallDetector: &report.StallDetector{}}, time.Unix(1000, 0)
+	agenttest.Starve(p.stallDetector, now.Add(time.Hour))
 	var first, second reportSession
 	if !first.mustWait(p, now) || !second.mustWait(p, now) {
 		t.Fatal("a starved session dials at once")

@@ -45,8 +45,8 @@ type Config struct {
 	Collector *report.Collector
 	// Endpoints returns the heartbeat servers that are known now. It must not block.
 	Endpoints func() []report.ServerEndpoint
-	// PauseDetector is shared by all loops of the process.
-	PauseDetector *report.StallDetector
+	// StallDetector is shared by all loops of the process.
+	StallDetector *report.StallDetector
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -116,7 +116,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	defer r.closeSessions()
-	pacer := &handshakePacer{pauseDetector: r.cfg.PauseDetector}
+	pacer := &handshakePacer{stallDetector: r.cfg.StallDetector}
 	for n := range 2 {
 		s, err := newReportSession(r.cfg, n, pacer, func(address string) bool { return r.shouldSessionAvoidAddress(n, address) })
 		if err != nil {
@@ -344,7 +344,7 @@ func (r *Reporter) sessionWithBetterServer() *reportSession {
 	r.mu.Lock()
 	sessions := r.sessions
 	r.mu.Unlock()
-	if len(sessions) < 2 || r.ConnectedSessions() < 2 || r.cfg.PauseDetector.IsStarved(time.Now()) {
+	if len(sessions) < 2 || r.ConnectedSessions() < 2 || r.cfg.StallDetector.IsStarved(time.Now()) {
 		return nil
 	}
 	for n, s := range sessions {

@@ -47,7 +47,7 @@ func startReporter(t *testing.T, endpoints []report.ServerEndpoint, servers ...s
 		Node: "node-1", Zone: func() string { return "z1" }, BootTime: 7,
 		Presence: "rollcall-system/nodes", Servers: servers,
 		Collector: f.collector, Endpoints: func() []report.ServerEndpoint { return *f.endpoints.Load() },
-		PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
 		t.Fatal(err)

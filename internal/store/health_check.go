@@ -25,7 +25,7 @@ const (
 )
 
 // etcdContactTracker records when etcd last answered. It stores the time at which the request was sent, on the
-// monotonic clock. So a response that waited in a buffer while the process was suspended doesn't make etcd
+// monotonic clock. So a response that waited in a buffer while the process stalled doesn't make etcd
 // look available.
 type etcdContactTracker struct {
 	baseTime         time.Time

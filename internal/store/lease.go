@@ -54,7 +54,7 @@ func (s *Store) leaseTimeToLive(ctx context.Context, op string, id clientv3.Leas
 //
 // The deadline counts from the moment when the last successful renewal was requested, on this
 // process's monotonic clock. So the lease ends here no later than in etcd, even if the process
-// was suspended.
+// stalled.
 type renewedLease struct {
 	store     *Store
 	id        clientv3.LeaseID

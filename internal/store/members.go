@@ -157,7 +157,7 @@ func (s *Store) runMemberChecks() {
 			return
 		}
 		s.useVotingEndpoints(withoutSilentMembers(all))
-		// Pause between two checks, because each check costs every member a TLS handshake.
+		// Wait between two checks, because each check costs every member a TLS handshake.
 		if timing.Sleep(s.ctx, requestTimeout) != nil {
 			return
 		}

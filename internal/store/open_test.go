@@ -119,7 +119,7 @@ func TestAwayIncludesTimeWhileProcessWasStopped(t *testing.T) {
 	proxy.Disconnect() // so that etcd can't answer before the check
 	s.clockOffset.Store(int64(10 * time.Second))
 	if away := s.UnavailableFor(s.clock()); away < 8*time.Second {
-		t.Errorf("etcd is away for %v after this process was suspended for 10 s, want at least 8 s", away)
+		t.Errorf("etcd is away for %v after this process stalled for 10 s, want at least 8 s", away)
 	}
 	proxy.Heal()
 	waitUntil(t, "etcd has answered", func() bool { return s.UnavailableFor(s.clock()) == 0 })

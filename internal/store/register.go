@@ -78,7 +78,7 @@ func (r *ServerRegistration) Update(ctx context.Context, rec record.Server) erro
 }
 
 // IsValid reports, without asking etcd, whether the lease certainly still exists. It is false
-// from the moment at which the lease may have ended, even if this process was suspended and
+// from the moment at which the lease may have ended, even if this process stalled and
 // has only just resumed.
 func (r *ServerRegistration) IsValid(now time.Time) bool { return r.lease.isValid(now) }
 

@@ -74,7 +74,7 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 				t.Errorf("the second update is %+v, want 3 sessions without a reset", got)
 			}
 		}},
-		{"a process that was suspended for longer than the TTL loses its lease at once", func(t *testing.T, s *testStore) {
+		{"a process that stalled for longer than the TTL loses its lease at once", func(t *testing.T, s *testStore) {
 			r := must(s.RegisterServer(s.ctx, "ns/stopped", record))(t)
 			s.clockOffset.Store(int64(ServerTTL + time.Second))
 			if r.IsValid(s.clock()) {

@@ -163,7 +163,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 	}
 }
 
-// An agent whose process was paused probes a node again before it reports the node. So its reports about
+// An agent whose process stalled probes a node again before it reports the node. So its reports about
 // nodes still count. Otherwise Rollcall would detect a dead machine seconds later, just when all machines are
 // busy.
 func TestReportAboutNodeCountsAfterStall(t *testing.T) {

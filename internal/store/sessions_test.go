@@ -81,7 +81,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 				t.Errorf("the successful writes have epochs %d and %d, want the same new one", r[1].Revision, r[2].Revision)
 			}
 		}},
-		{"a suspended server can't write a session that another server has taken over", func(t *testing.T) {
+		{"a stalled server can't write a session that another server has taken over", func(t *testing.T) {
 			old := arrive(t, "sleeper")
 			taken := s.mustWrite(t, online("sleeper", serverB, inB, old))
 			tomb := SessionWrite{Key: clientKey("sleeper"), Session: record.Session{Offline: true, Server: serverA}, Revision: old}

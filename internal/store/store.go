@@ -116,7 +116,7 @@ type Store struct {
 // old, it returns ErrEtcdTooOld at once. The Store outlives ctx: end it with Close.
 func Open(ctx context.Context, cfg Config) (*Store, error) { return openWithClock(ctx, cfg, time.Now) }
 
-// openWithClock is Open with a custom clock, so that a test can simulate a suspended process.
+// openWithClock is Open with a custom clock, so that a test can simulate a stalled process.
 func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*Store, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err

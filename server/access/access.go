@@ -200,7 +200,7 @@ func (a *Access) Revalidate(namespace, presence, principal string) auth.Rights {
 	case ok:
 		return a.effectiveRights(rightsQuery{subject, namespace, presence})
 	case hasReservedPrefix(principal):
-		return 0 // the principal's cache entry has expired, which happens if this process was paused; make the client authenticate again
+		return 0 // the principal's cache entry has expired, which happens if this process stalled; make the client authenticate again
 	}
 	return auth.AllRights // the principal comes from the fallback authenticator (Config.Others), not from RBAC
 }

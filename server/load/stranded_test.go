@@ -53,7 +53,7 @@ func TestStrandedClientIsReadmitted(t *testing.T) {
 	}
 	later := now.Add(2100*time.Millisecond + readmittedStayDuration + time.Second)
 	if n := len(d.Next(later, search)); n != 1 {
-		t.Errorf("%d clients were sent away again after the pause, want 1", n)
+		t.Errorf("%d clients were sent away again after their stay, want 1", n)
 	}
 	if d.Stranded(later.Add(time.Second), c.key(), wait) {
 		t.Error("after it was sent away again, the client was admitted at once")

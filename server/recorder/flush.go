@@ -17,7 +17,7 @@ const (
 	// flight.
 	writerGoroutines = 2
 	// storeRequestTimeout limits how long a batch of store requests may take. It is short, so that a process
-	// that was paused doesn't send an outdated batch when it resumes.
+	// that stalled doesn't send an outdated batch when it resumes.
 	storeRequestTimeout = 3 * time.Second
 	// batchFillDelay is how long the first entry of a batch waits for more entries. On common disks etcd takes 1
 	// to 10 ms to commit a batch of any size, so few large batches cost less than many small ones.
@@ -158,16 +158,16 @@ func (b *storeBatch) readKeys() []record.SessionKey {
 	return keys
 }
 
-// fillBatch moves queued entries into b. It leaves b empty while writes are suspended, for example after a
-// pause of this process.
+// fillBatch moves queued entries into b. It leaves b empty while writes are held, for example after a
+// stall of this process.
 func (r *Recorder) fillBatch(b *storeBatch, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	b.reset()
 	b.storeRestoreCount = r.storeRestoreCount
 	r.updateStoreAvailability(now)
-	r.pauseWritesAfterGap()
-	if r.writesPaused {
+	r.holdWritesAfterGap()
+	if r.areWritesHeld {
 		return
 	}
 	var postponed []*clientEntry

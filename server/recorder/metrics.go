@@ -12,7 +12,7 @@ type metrics struct {
 	recordWrites         *prometheus.CounterVec // labeled by the outcome of the write
 	lostSessions         *prometheus.CounterVec // labeled by LossReason
 	takeovers            *prometheus.CounterVec // labeled by the client's reason for leaving its previous server
-	pausesAndLeaseLosses prometheus.Counter
+	stallsAndLeaseLosses prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -29,7 +29,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		takeovers: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_recorder_takeovers_total", Help: "Clients that came from another server, by what made them leave it.",
 		}, []string{"cause"}),
-		pausesAndLeaseLosses: prometheus.NewCounter(prometheus.CounterOpts{
+		stallsAndLeaseLosses: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_recorder_gaps_total", Help: "How often this process was suspended or lost its lease.",
 		}),
 	}
@@ -43,7 +43,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		m.takeovers.WithLabelValues(c)
 	}
 	if reg != nil {
-		reg.MustRegister(m.queuedClients, m.recordWrites, m.lostSessions, m.takeovers, m.pausesAndLeaseLosses)
+		reg.MustRegister(m.queuedClients, m.recordWrites, m.lostSessions, m.takeovers, m.stallsAndLeaseLosses)
 	}
 	return m
 }

@@ -16,7 +16,7 @@
 //
 // # After a gap
 //
-// A gap is a pause of this process of more than 1 s, or the loss of its lease. After a gap, the process may
+// A gap is a stall of this process of more than 1 s, or the loss of its lease. After a gap, the process may
 // read packets that arrived long ago. Then:
 //
 //   - A packet proves nothing until everything that had arrived on its connection was read.
@@ -72,7 +72,7 @@ type Config struct {
 	Server, Incarnation string
 	Store               Store
 	// GapCount returns the number of gaps so far. A gap is an event after which earlier packets no longer
-	// prove that their clients are connected: this process was paused, it lost its lease, or the store was
+	// prove that their clients are connected: this process stalled, it lost its lease, or the store was
 	// restored from a backup.
 	GapCount func() uint32
 	// SetPacketForwarding asks the server to start or stop calling ObservePacket for a client's packets. It
@@ -130,10 +130,10 @@ type Recorder struct {
 	// batchWaitSemaphore ensures that only one writer at a time waits for a batch to fill.
 	batchWaitSemaphore chan struct{}
 	// lastHandledGapCount is the value of Config.GapCount that the Recorder saw last. That count increases
-	// when this process is paused or loses its lease. writesPaused is then true until the etcd watch has
+	// when this process stalls or loses its lease. areWritesHeld is then true until the etcd watch has
 	// caught up.
 	lastHandledGapCount uint32
-	writesPaused        bool
+	areWritesHeld       bool
 	// isStoreUnavailable is true while the store doesn't respond.
 	isStoreUnavailable     bool
 	storeRecoveredAt       time.Time
@@ -166,7 +166,7 @@ func New(cfg Config) (*Recorder, error) {
 func (r *Recorder) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.watchSessions(ctx) })
-	group.Go(func() error { return r.monitorPausesAndStore(ctx) })
+	group.Go(func() error { return r.monitorStallsAndStore(ctx) })
 	for range writerGoroutines {
 		group.Go(func() error { return r.runWriter(ctx) })
 	}
@@ -270,7 +270,7 @@ func (r *Recorder) ObservePacket(key record.SessionKey, proof int64, gaps uint32
 }
 
 // provenRevisionUnlessStale returns proof, the store revision that was known when a packet was read. It
-// returns 0 if this process has been paused or has lost its lease since then, because the packet no longer
+// returns 0 if this process has stalled or has lost its lease since then, because the packet no longer
 // shows that its client is connected. The caller must hold r.mu.
 func (r *Recorder) provenRevisionUnlessStale(proof int64, gaps uint32) int64 {
 	if gaps != r.lastHandledGapCount {
@@ -323,7 +323,7 @@ func (r *Recorder) RecordLeave(key record.SessionKey, arrival uint64, now time.T
 // calls Config.OnSessionLost.
 func (r *Recorder) updateEntry(key record.SessionKey, f func() *clientEntry) {
 	r.mu.Lock()
-	r.pauseWritesAfterGap()
+	r.holdWritesAfterGap()
 	e := f()
 	var reason LossReason
 	var arrival uint64

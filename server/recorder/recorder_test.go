@@ -58,7 +58,7 @@ type simServer struct {
 	knownRevision   int64
 	deliveredEvents int
 	gaps            uint32
-	isPaused        bool
+	isStalled       bool
 	conns           []*simConn
 	sessions        map[string]*simSession
 	arrivalCount    uint64
@@ -151,7 +151,7 @@ func (h *simServer) WriteSessions(_ context.Context, writes []store.SessionWrite
 			w.Fatalf("%s writes %s online over revision %d, with a proof for %d only", h.name, sw.Key.Client, sw.Revision, h.proofByClient[sw.Key.Client])
 		}
 		if !sw.Session.Offline && h.proofByClient[sw.Key.Client] == 0 {
-			w.Fatalf("%s writes %s online without a packet since the server was suspended", h.name, sw.Key.Client)
+			w.Fatalf("%s writes %s online without a packet since the server stalled", h.name, sw.Key.Client)
 		}
 	}
 	w.interleaveEvents()
@@ -254,7 +254,7 @@ func (w *simulation) runEvent(what string) {
 	case "read":
 		h.readPackets()
 	case "learn":
-		if !h.isPaused {
+		if !h.isStalled {
 			h.knownRevision = rapid.Int64Range(h.knownRevision, w.rev).Draw(w.T, "known")
 		}
 	case "watch":
@@ -262,7 +262,7 @@ func (w *simulation) runEvent(what string) {
 	case "expire":
 		h.expireSessions()
 	case "stop":
-		h.isPaused = true
+		h.isStalled = true
 	case "wake":
 		h.resume()
 	case "late":
@@ -271,14 +271,14 @@ func (w *simulation) runEvent(what string) {
 			w.delayedWrites = w.delayedWrites[1:]
 		}
 	case "doubt": // the watch may have missed changes
-		if !h.isPaused {
+		if !h.isStalled {
 			h.deliveredEvents, h.knownRevision = len(w.events), w.rev
 			h.recorder.resync(w.Context(), 0)
 		}
 	case "work":
 		h.runRecorder()
 	case "dismiss":
-		if !h.isPaused {
+		if !h.isStalled {
 			h.recorder.disconnectUnconfirmedClients(time.Now().Add(clientPacketTimeout))
 		}
 	case "vanish": // the lease of a bucket has ended
@@ -304,7 +304,7 @@ func (c *simClient) send(what string) {
 
 // readPackets reads everything that has arrived on the server's connections.
 func (h *simServer) readPackets() {
-	if h.isPaused {
+	if h.isStalled {
 		return
 	}
 	for _, c := range h.conns {
@@ -353,7 +353,7 @@ func (h *simServer) handlePacket(c *simConn, what string) {
 
 // expireSessions ends sessions whose client is connected elsewhere.
 func (h *simServer) expireSessions() {
-	if h.isPaused {
+	if h.isStalled {
 		return
 	}
 	for _, c := range h.sim.clients {
@@ -365,7 +365,7 @@ func (h *simServer) expireSessions() {
 }
 
 func (h *simServer) deliverEvents(n int) {
-	if h.isPaused {
+	if h.isStalled {
 		return
 	}
 	for ; n > 0 && h.deliveredEvents < len(h.sim.events); n-- {
@@ -377,8 +377,8 @@ func (h *simServer) deliverEvents(n int) {
 }
 
 func (h *simServer) resume() {
-	if h.isPaused {
-		h.isPaused = false
+	if h.isStalled {
+		h.isStalled = false
 		h.gaps++
 		h.proofByClient = map[string]int64{}
 	}
@@ -386,12 +386,12 @@ func (h *simServer) resume() {
 
 // runRecorder does one round of the work of the Recorder's goroutines.
 func (h *simServer) runRecorder() {
-	if h.isPaused {
+	if h.isStalled {
 		return
 	}
 	h.recorder.mu.Lock()
-	h.recorder.pauseWritesAfterGap()
-	gaps, held := h.recorder.lastHandledGapCount, h.recorder.writesPaused
+	h.recorder.holdWritesAfterGap()
+	gaps, held := h.recorder.lastHandledGapCount, h.recorder.areWritesHeld
 	h.recorder.mu.Unlock()
 	if held && h.deliveredEvents == len(h.sim.events) {
 		h.recorder.resumeWrites(gaps)

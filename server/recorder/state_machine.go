@@ -6,7 +6,7 @@ package recorder
 // It maintains three invariants. First, every write is conditional on the record's revision. After a
 // conflict, the next write must wait for a packet from the client that was read when the record's new
 // revision was already known. Second, a client is recorded as online only if such a packet has arrived since
-// this process was last paused or lost its lease. Third, a client is recorded as offline only if this process
+// this process last stalled or lost its lease. Third, a client is recorded as offline only if this process
 // wrote its current record.
 type clientStateMachine struct {
 	// lastObservedRevision is the latest store revision for which the state of the client's record is known.
@@ -52,7 +52,7 @@ const (
 	// LossOtherPrincipal means that the client is online at another server with another credential.
 	LossOtherPrincipal
 	// LossUnproven means that the server can't tell whether the client is still connected, for example
-	// because the client has sent nothing since this process was paused. The client's heartbeat interval is
+	// because the client has sent nothing since this process stalled. The client's heartbeat interval is
 	// too long to wait for, so the client must reconnect.
 	LossUnproven
 )
@@ -146,9 +146,9 @@ func (m *clientStateMachine) isAwaitingProofOfLife() bool {
 	return m.connectedSinceWrite && !m.ownsRecord && m.nextAction() == actionAwaitClientPacket
 }
 
-// onPauseOrLeaseLoss is called after this process was paused or lost its lease. Earlier packets may be stale then, so
+// onStallOrLeaseLoss is called after this process stalled or lost its lease. Earlier packets may be stale then, so
 // unwritten changes need a new packet from the client.
-func (m *clientStateMachine) onPauseOrLeaseLoss() { m.lastPacketRevision = 0 }
+func (m *clientStateMachine) onStallOrLeaseLoss() { m.lastPacketRevision = 0 }
 
 // requestRecordRead schedules a new read of the client's record, because the watch may have missed changes.
 func (m *clientStateMachine) requestRecordRead() {

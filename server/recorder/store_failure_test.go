@@ -87,13 +87,13 @@ func startRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uin
 	for range writerGoroutines {
 		go func() { _ = r.runWriter(t.Context()) }()
 	}
-	go func() { _ = r.monitorPausesAndStore(t.Context()) }()
+	go func() { _ = r.monitorStallsAndStore(t.Context()) }()
 	return r
 }
 
 func ignoreLoss(record.SessionKey, uint64, LossReason) {}
 
-// If a server is paused between a client's CONNECT and the write of its record, the server no longer knows
+// If a server stalls between a client's CONNECT and the write of its record, the server no longer knows
 // whether the client is connected.
 func TestUnprovenClientWithLongIntervalMustReconnect(t *testing.T) {
 	for _, c := range []struct {
@@ -139,9 +139,9 @@ func TestUnprovenClientWithLongIntervalMustReconnect(t *testing.T) {
 	}
 }
 
-// A server that pauses again and again can't record a client that reconnects either. The handshakes would only
+// A server that stalls again and again can't record a client that reconnects either. The handshakes would only
 // make it later.
-func TestServerThatKeepsPausingForcesNoReconnect(t *testing.T) {
+func TestServerThatKeepsStallingForcesNoReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &flakyStore{rev: 10}
 		lostAt := make(chan time.Time, 1)
@@ -153,9 +153,9 @@ func TestServerThatKeepsPausingForcesNoReconnect(t *testing.T) {
 			s.gaps++
 			s.mu.Unlock()
 		}
-		lastPause := time.Now()
-		if got := (<-lostAt).Sub(lastPause).Round(time.Second); got != clientPacketTimeout {
-			t.Errorf("the client had to reconnect %v after the last pause, want %v", got, clientPacketTimeout)
+		lastStall := time.Now()
+		if got := (<-lostAt).Sub(lastStall).Round(time.Second); got != clientPacketTimeout {
+			t.Errorf("the client had to reconnect %v after the last stall, want %v", got, clientPacketTimeout)
 		}
 	})
 }
@@ -264,8 +264,8 @@ func TestOfflineAgentIsWrittenBeforeNewClients(t *testing.T) {
 // While batches fail, the server that a client has moved to can't record it either.
 func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 	const interval = 2 * time.Second
-	// After a failed batch, a writer tries again within 1.5 s. The monitor wakes it every pauseCheckInterval.
-	const longestPause = 1500*time.Millisecond + 2*pauseCheckInterval
+	// After a failed batch, a writer tries again within 1.5 s. The monitor wakes it every stallCheckInterval.
+	const longestDelay = 1500*time.Millisecond + 2*stallCheckInterval
 	for _, c := range []struct {
 		name   string
 		failed bool
@@ -310,7 +310,7 @@ func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 				if c.failed {
 					since = s.lastFailedAt
 				}
-				if took := s.lastOfflineWriteAt.Sub(since); took < c.wait || took > c.wait+longestPause {
+				if took := s.lastOfflineWriteAt.Sub(since); took < c.wait || took > c.wait+longestDelay {
 					t.Errorf("the client is written offline after %v, want %v", took, c.wait)
 				}
 			})

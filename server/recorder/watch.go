@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// pauseCheckInterval is how often the Recorder checks whether this process was paused, and whether the
+	// stallCheckInterval is how often the Recorder checks whether this process stalled, and whether the
 	// store is available.
-	pauseCheckInterval = 100 * time.Millisecond
+	stallCheckInterval = 100 * time.Millisecond
 	// storeUnavailableAfter is how long the store may fail to respond before it counts as unavailable.
 	storeUnavailableAfter = 5 * time.Second
 	// offlineDelayAfterOutage is how long the Recorder waits after a store outage before it records any
@@ -27,7 +27,7 @@ const (
 	// client as online. After this time, a client with a longer heartbeat interval is forced to reconnect.
 	// Otherwise its record would keep naming its previous server for a minute or two.
 	clientPacketTimeout = 5 * time.Second
-	// maxForcedReconnectsPerTick limits how many clients are forced to reconnect in each pauseCheckInterval, because a
+	// maxForcedReconnectsPerTick limits how many clients are forced to reconnect in each stallCheckInterval, because a
 	// reconnect takes more CPU time than a heartbeat.
 	maxForcedReconnectsPerTick = 20
 )
@@ -136,22 +136,22 @@ func (r *Recorder) relistOwnRecords(ctx context.Context) error {
 	return nil
 }
 
-// monitorPausesAndStore periodically checks whether this process was paused and whether the store is
+// monitorStallsAndStore periodically checks whether this process stalled and whether the store is
 // available, until the context ends.
-func (r *Recorder) monitorPausesAndStore(ctx context.Context) error {
+func (r *Recorder) monitorStallsAndStore(ctx context.Context) error {
 	var tick timing.Ticker
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-tick.Next(pauseCheckInterval):
+		case <-tick.Next(stallCheckInterval):
 		}
 		r.mu.Lock()
 		r.updateStoreAvailability(time.Now())
-		r.pauseWritesAfterGap()
-		paused, gaps := r.writesPaused, r.lastHandledGapCount
+		r.holdWritesAfterGap()
+		isHeld, gaps := r.areWritesHeld, r.lastHandledGapCount
 		r.mu.Unlock()
-		if paused && r.awaitWatchCatchUp(ctx) {
+		if isHeld && r.awaitWatchCatchUp(ctx) {
 			r.resumeWrites(gaps)
 		}
 		r.wakeWriterIfQueued()
@@ -165,7 +165,7 @@ func (r *Recorder) disconnectUnconfirmedClients(now time.Time) {
 	var timedOut []*clientEntry
 	r.mu.Lock()
 	for e, since := range r.awaitingPacketSince {
-		if len(timedOut) == maxForcedReconnectsPerTick || r.writesPaused || r.isStoreUnavailable { // a reconnect is useless while the Recorder can't write, because the client would have to send yet another packet
+		if len(timedOut) == maxForcedReconnectsPerTick || r.areWritesHeld || r.isStoreUnavailable { // a reconnect is useless while the Recorder can't write, because the client would have to send yet another packet
 			break
 		}
 		if now.Sub(since) >= clientPacketTimeout && time.Duration(e.intervalMillis)*time.Millisecond > clientPacketTimeout {
@@ -249,32 +249,32 @@ func (r *Recorder) mustDelayOfflineWrite(e *clientEntry, now time.Time) bool {
 	return true
 }
 
-// pauseWritesAfterGap suspends writes if Config.GapCount has increased, for example after a pause of this process.
+// holdWritesAfterGap holds writes if Config.GapCount has increased, for example after a stall of this process.
 // Entries that aren't written yet then need a new packet from their client. The caller holds r.mu.
-func (r *Recorder) pauseWritesAfterGap() {
+func (r *Recorder) holdWritesAfterGap() {
 	gaps := r.cfg.GapCount()
 	if gaps == r.lastHandledGapCount {
 		return
 	}
-	r.lastHandledGapCount, r.writesPaused = gaps, true
-	r.metrics.pausesAndLeaseLosses.Inc()
+	r.lastHandledGapCount, r.areWritesHeld = gaps, true
+	r.metrics.stallsAndLeaseLosses.Inc()
 	r.cfg.Logger.Warn("This process was suspended, or cut off from etcd. It writes nothing until it has read what changed there")
-	clear(r.awaitingPacketSince) // start the wait again, because a reconnect proves nothing to a process that keeps pausing
+	clear(r.awaitingPacketSince) // start the wait again, because a reconnect proves nothing to a process that keeps stalling
 	for c := range r.clientEntries.compactEntries.all() {
 		c.lastPacketRevision = 0
 	}
 	for e := range r.clientEntries.all() {
-		e.onPauseOrLeaseLoss()
+		e.onStallOrLeaseLoss()
 		r.reconcileEntry(e)
 	}
 }
 
-// IsCatchingUp reports whether writes are suspended until the watch has caught up, for example after a pause
+// IsCatchingUp reports whether writes are held until the watch has caught up, for example after a stall
 // of this process.
 func (r *Recorder) IsCatchingUp() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.writesPaused || r.lastHandledGapCount != r.cfg.GapCount()
+	return r.areWritesHeld || r.lastHandledGapCount != r.cfg.GapCount()
 }
 
 // awaitWatchCatchUp waits until the watch has reached the store's current revision. It returns false after an
@@ -303,13 +303,13 @@ func (r *Recorder) awaitWatchCatchUp(ctx context.Context) bool {
 }
 
 // resumeWrites allows writes again. It does nothing if Config.GapCount no longer equals gaps, which means
-// that this process was paused or lost its lease again.
+// that this process stalled or lost its lease again.
 func (r *Recorder) resumeWrites(gaps uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.pauseWritesAfterGap()
+	r.holdWritesAfterGap()
 	if r.lastHandledGapCount == gaps {
-		r.writesPaused = false
+		r.areWritesHeld = false
 		r.cfg.Logger.Info("The watch has caught up, writing changes again", "waiting", r.queuedCount)
 	}
 }
@@ -317,7 +317,7 @@ func (r *Recorder) resumeWrites(gaps uint32) {
 func (r *Recorder) wakeWriterIfQueued() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.queuedCount > 0 && !r.writesPaused {
+	if r.queuedCount > 0 && !r.areWritesHeld {
 		timing.Wake(r.wakeWriter)
 	}
 }

@@ -6,12 +6,12 @@ import "time"
 // limit, a server that stays late would never report a dead client.
 const MaxPostponement = time.Minute
 
-// Excuses describes periods in which a running client may have looked silent because a server was paused or slow. Each
+// Excuses describes periods in which a running client may have looked silent because a server stalled or was slow. Each
 // field is the end of the latest period of one kind, or zero if there was none. The client's lease starts again at that
 // time.
 type Excuses struct {
 	// GapUntil is Clock.LastGapEnd. It is the only excuse for sessions that aren't Arrival.Excusable.
-	// MaxPostponement doesn't limit it, because a server that keeps pausing can't tell which clients run.
+	// MaxPostponement doesn't limit it, because a server that keeps stalling can't tell which clients run.
 	// For Arrival.MaySleep, sleeperDeadline does.
 	GapUntil Tick
 	// LateUntil is when this server last made clients wait. Their heartbeats may be unread, or they may have
@@ -33,7 +33,7 @@ func (e Excuses) leaseStart(lastHeartbeat Tick, isConnected bool) Tick {
 }
 
 // sleeperDeadline returns the latest end of a session if its client may sleep. Its lease can be longer than the
-// time between two pauses, so all pauses together add only one lease. After the last pause, the client still has
+// time between two stalls, so all stalls together add only one lease. After the last stall, the client still has
 // MaxPostponement to repeat its wake-up.
 func (e Excuses) sleeperDeadline(lastHeartbeat, lease Tick) Tick {
 	return maxTick(lastHeartbeat+2*lease, e.GapUntil) + Ticks(MaxPostponement) + 1

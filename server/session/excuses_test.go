@@ -7,7 +7,7 @@ import (
 
 func TestExcusesPostponeExpiryWithinALimit(t *testing.T) {
 	const lease = 10 * time.Second
-	paused := func(e *Excuses, now Tick) { e.GapUntil = now }
+	stalled := func(e *Excuses, now Tick) { e.GapUntil = now }
 	late := func(e *Excuses, now Tick) { e.LateUntil = now }
 	othersLate := func(e *Excuses, now Tick) { e.OthersLateUntil = now }
 	for _, c := range []struct {
@@ -19,12 +19,12 @@ func TestExcusesPostponeExpiryWithinALimit(t *testing.T) {
 	}{
 		{name: "the lease starts again when the server is no longer late", excuse: late, lasts: 30 * time.Second, want: 30*time.Second + lease},
 		{name: "a server that stays late ends the session at the limit", excuse: late, lasts: time.Hour, want: MaxPostponement + lease},
-		{name: "pauses have no limit", excuse: paused, lasts: time.Hour, want: time.Hour + lease},
+		{name: "stalls have no limit", excuse: stalled, lasts: time.Hour, want: time.Hour + lease},
 		{name: "a client that hung up may be at another late server", excuse: othersLate, lasts: 30 * time.Second, hungUp: true, want: 30*time.Second + lease},
 		{name: "another server that stays late has the same limit", excuse: othersLate, lasts: time.Hour, hungUp: true, want: MaxPostponement + lease},
 		{name: "another late server doesn't excuse a connected client", excuse: othersLate, lasts: time.Hour, want: lease},
 		{name: "a late server doesn't excuse an agent", excuse: late, lasts: time.Hour, isAgent: true, want: lease},
-		{name: "a pause excuses an agent", excuse: paused, lasts: 5 * time.Second, isAgent: true, want: 5*time.Second + lease},
+		{name: "a stall excuses an agent", excuse: stalled, lasts: 5 * time.Second, isAgent: true, want: 5*time.Second + lease},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			const start Tick = 1000
@@ -52,9 +52,9 @@ func TestExcusesPostponeExpiryWithinALimit(t *testing.T) {
 	}
 }
 
-func TestPausesAddOneLeaseToASleep(t *testing.T) {
+func TestStallsAddOneLeaseToASleep(t *testing.T) {
 	const start, lease = Tick(1000), 18 * time.Hour
-	for lastPause, want := range map[time.Duration]time.Duration{
+	for lastStall, want := range map[time.Duration]time.Duration{
 		12 * time.Hour: 12*time.Hour + lease,
 		30 * time.Hour: 2*lease + MaxPostponement,
 		50 * time.Hour: 50*time.Hour + MaxPostponement,
@@ -65,9 +65,9 @@ func TestPausesAddOneLeaseToASleep(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		end, gap := start+Ticks(want), start+Ticks(lastPause)
+		end, gap := start+Ticks(want), start+Ticks(lastStall)
 		if len(table.ExpireSilent(end, Excuses{GapUntil: gap}, nil)) != 0 || len(table.ExpireSilent(end+1, Excuses{GapUntil: gap}, nil)) != 1 {
-			t.Errorf("with a pause until %v, the session doesn't end a tick after %v", lastPause, want)
+			t.Errorf("with a stall until %v, the session doesn't end a tick after %v", lastStall, want)
 		}
 	}
 }

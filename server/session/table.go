@@ -146,7 +146,7 @@ type Arrival[L any] struct {
 	Rights uint8
 	// Excusable lets the session last longer while servers are late (see Excuses).
 	Excusable bool
-	// MaySleep limits how long pauses of this process keep the session (see Excuses.GapUntil).
+	// MaySleep limits how long stalls of this process keep the session (see Excuses.GapUntil).
 	MaySleep bool
 }
 

@@ -227,7 +227,7 @@ func TestSessionIsReusedOnlyAfterRelease(t *testing.T) {
 	t.Error("a released session was never reused")
 }
 
-func TestSuspendedTimeDoesntEndSessions(t *testing.T) {
+func TestAStallDoesntEndSessions(t *testing.T) {
 	now := time.Duration(0)
 	clock := NewClock(func() time.Duration { return now })
 	table := NewTable[fakeLink]()
@@ -238,7 +238,7 @@ func TestSuspendedTimeDoesntEndSessions(t *testing.T) {
 	patrol := func() int {
 		return len(table.ExpireSilent(clock.Advance().Tick, Excuses{GapUntil: clock.LastGapEnd()}, nil))
 	}
-	now = 800 * time.Millisecond // the process was busy, but not suspended
+	now = 800 * time.Millisecond // the process was busy, but didn't stall
 	if patrol(); clock.Gaps() != 0 {
 		t.Fatal("a gap of 0.8 s counts as a suspension")
 	}

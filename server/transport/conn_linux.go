@@ -23,10 +23,10 @@ type loopConn struct {
 	// Only the loop's goroutine uses the fields from generation to discardedReads.
 
 	generation uint32
-	// pauseEpochAtLastDrain detects stale data: if this process was paused after the socket was last emptied,
-	// the next bytes may be old. The value is the process's pause count at that time plus 1, or 0 if the
+	// stallEpochAtLastDrain detects stale data: if this process stalled after the socket was last emptied,
+	// the next bytes may be old. The value is the process's stall count at that time plus 1, or 0 if the
 	// socket was never emptied.
-	pauseEpochAtLastDrain uint32
+	stallEpochAtLastDrain uint32
 	isClosed              bool
 	readsSuspended        bool // true while Link.Aside checks the first packet in the background
 	hasSession            bool

@@ -120,9 +120,9 @@ func TestSplitPacketsAreAnsweredAndFreed(t *testing.T) {
 	}
 }
 
-// pauseTestSteps are packets at different times. After this process was suspended, the first one may
+// stallTestSteps are packets at different times. After this process stalled, the first one may
 // have waited in the socket for long.
-var pauseTestSteps = []struct {
+var stallTestSteps = []struct {
 	name    string
 	elapsed time.Duration
 	want    bool
@@ -136,7 +136,7 @@ var pauseTestSteps = []struct {
 func TestFirstReadAfterSuspensionIsNotTrusted(t *testing.T) {
 	now := time.Second
 	l, c, client := newTestLoop(t, session.NewClock(func() time.Duration { return now }))
-	for _, step := range pauseTestSteps {
+	for _, step := range stallTestSteps {
 		now += step.elapsed
 		l.beginEventBatch()
 		unix.Write(client, mqtt.PingReq)

@@ -62,7 +62,7 @@ func (l *eventLoop) admitFD(fd int, from netip.AddrPort) {
 		return
 	}
 	if isPastStaleAcceptWindow(l.batchReadInfo.Stamp, l.cfg.Clock) {
-		c.pauseEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1
+		c.stallEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1
 	}
 	l.registerConn(c, l.batchReadInfo.Read.Add(l.limits.pending.connectTimeout()))
 }
@@ -107,15 +107,15 @@ func (l *eventLoop) readConn(c *loopConn) {
 	n, errno := rawRead(c.fd, buf)
 	switch {
 	case errno == unix.EAGAIN:
-		c.pauseEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1
+		c.stallEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1
 		return
 	case errno != 0 || n == 0:
 		l.closeConn(c)
 		return
 	}
-	l.batchReadInfo.Trusted = c.pauseEpochAtLastDrain == l.batchReadInfo.Stamp.Gaps+1
+	l.batchReadInfo.Trusted = c.stallEpochAtLastDrain == l.batchReadInfo.Stamp.Gaps+1
 	if n < len(buf) {
-		c.pauseEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1 // the socket is empty now, and later data causes another epoll event
+		c.stallEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1 // the socket is empty now, and later data causes another epoll event
 	} else {
 		l.batchReadInfo.Last = false
 		l.connsToReadAgain = append(l.connsToReadAgain, c)

@@ -15,9 +15,9 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// staleAcceptWindowAfterPause is how long after a pause of this process newly accepted connections are
-// treated as possibly stale. They may have waited in the kernel's accept queue during the pause.
-const staleAcceptWindowAfterPause = 5 * time.Second
+// staleAcceptWindowAfterStall is how long after a stall of this process newly accepted connections are
+// treated as possibly stale. They may have waited in the kernel's accept queue during the stall.
+const staleAcceptWindowAfterStall = 5 * time.Second
 
 // tcpSocket is a TCP connection that a goroutine reads. It is also the Link of a client that
 // uses plain TCP. The Links for TLS and WebSocket embed it.
@@ -33,10 +33,10 @@ type tcpSocket struct {
 	// Only the reading goroutine uses the fields below, except remainingReadBytes.
 
 	remainingReadBytes atomic.Int64
-	// pauseCountAtLastDrain detects stale data: if this process was paused after the socket was last emptied,
-	// the next bytes may be old. The value is the process's pause count at that time, or -1 if the socket was
+	// stallCountAtLastDrain detects stale data: if this process stalled after the socket was last emptied,
+	// the next bytes may be old. The value is the process's stall count at that time, or -1 if the socket was
 	// never emptied.
-	pauseCountAtLastDrain int64
+	stallCountAtLastDrain int64
 	partialProxyHeader    []byte
 	tryReadFunc           func(fd uintptr) bool
 	readBuf               []byte // arguments and results of tryRead
@@ -46,19 +46,19 @@ type tcpSocket struct {
 }
 
 func newTCPSocket(listener *tcpListener, c *net.TCPConn, raw syscall.RawConn, e *connAdmission) *tcpSocket {
-	s := &tcpSocket{listener: listener, conn: c, rawConn: raw, admission: e, pauseCountAtLastDrain: -1}
+	s := &tcpSocket{listener: listener, conn: c, rawConn: raw, admission: e, stallCountAtLastDrain: -1}
 	s.tryReadFunc = s.tryRead // allocate the method value once, not for every read
 	s.remainingReadBytes.Store(math.MaxInt64)
 	if now := listener.cfg.Clock.Stamp(); isPastStaleAcceptWindow(now, listener.cfg.Clock) {
-		s.pauseCountAtLastDrain = int64(now.Gaps)
+		s.stallCountAtLastDrain = int64(now.Gaps)
 	}
 	return s
 }
 
-// isPastStaleAcceptWindow reports whether the last pause of this process is so long ago that a connection accepted
+// isPastStaleAcceptWindow reports whether the last stall of this process is so long ago that a connection accepted
 // now must have been opened after it.
 func isPastStaleAcceptWindow(now session.Stamp, clock *session.Clock) bool {
-	return now.Gaps == 0 || now.Tick-clock.LastGapEnd() > session.Ticks(staleAcceptWindowAfterPause)
+	return now.Gaps == 0 || now.Tick-clock.LastGapEnd() > session.Ticks(staleAcceptWindowAfterStall)
 }
 
 // read waits for bytes from the client. It consumes a PROXY protocol header first, and doesn't return it.
@@ -107,7 +107,7 @@ func (s *tcpSocket) readFromKernel(b []byte) (int, ReadInfo, error) {
 	if s.lastReadBytes <= 0 {
 		return 0, ReadInfo{}, io.EOF
 	}
-	s.readInfo.Trusted = s.pauseCountAtLastDrain == int64(s.readInfo.Stamp.Gaps)
+	s.readInfo.Trusted = s.stallCountAtLastDrain == int64(s.readInfo.Stamp.Gaps)
 	s.readInfo.Read = time.Now()
 	return s.lastReadBytes, s.readInfo, nil
 }
@@ -118,7 +118,7 @@ func (s *tcpSocket) tryRead(fd uintptr) bool {
 	s.readInfo.Stamp, s.readInfo.Revision = s.listener.cfg.Clock.Stamp(), s.listener.cfg.Revision()
 	s.lastReadBytes, s.readErr = readNonblocking(fd, s.readBuf)
 	if errors.Is(s.readErr, syscall.EAGAIN) {
-		s.pauseCountAtLastDrain = int64(s.readInfo.Stamp.Gaps)
+		s.stallCountAtLastDrain = int64(s.readInfo.Stamp.Gaps)
 		return false
 	}
 	return true

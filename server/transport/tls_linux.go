@@ -94,7 +94,7 @@ func (c *loopConn) takeOverSocketFD(h *streamConn) error {
 	if err := h.socket.rawConn.Control(func(own uintptr) { fd, dupErr = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); err != nil || dupErr != nil {
 		return fmt.Errorf("hand over: %w", errors.Join(err, dupErr))
 	}
-	c.fd, c.pauseEpochAtLastDrain = int32(fd), uint32(h.socket.pauseCountAtLastDrain+1)
+	c.fd, c.stallEpochAtLastDrain = int32(fd), uint32(h.socket.stallCountAtLastDrain+1)
 	c.optionalState.tlsUnderlyingConn = tlsUnderlyingConn{loopConn: c, lastRead: h.messageFirstReadInfo}
 	return nil
 }
@@ -183,7 +183,7 @@ func (b *tlsUnderlyingConn) Read(p []byte) (int, error) {
 	gaps := now.Stamp.Gaps + 1
 	switch {
 	case errno == unix.EAGAIN:
-		b.socketDrained, b.loopConn.pauseEpochAtLastDrain = true, gaps
+		b.socketDrained, b.loopConn.stallEpochAtLastDrain = true, gaps
 		return 0, errWouldBlock
 	case errno != 0:
 		return 0, errno
@@ -191,9 +191,9 @@ func (b *tlsUnderlyingConn) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	b.lastRead = now
-	b.lastRead.Trusted = b.loopConn.pauseEpochAtLastDrain == gaps
+	b.lastRead.Trusted = b.loopConn.stallEpochAtLastDrain == gaps
 	if n < len(p) {
-		b.socketDrained, b.loopConn.pauseEpochAtLastDrain = true, gaps
+		b.socketDrained, b.loopConn.stallEpochAtLastDrain = true, gaps
 	}
 	return n, nil
 }

@@ -182,7 +182,7 @@ func TestSplitTLSRecordDoesntBlockLoop(t *testing.T) {
 func TestFirstTLSReadAfterSuspensionIsNotTrusted(t *testing.T) {
 	now := time.Second
 	l, c, client := newTLSTestLoop(t, session.NewClock(func() time.Duration { return now }))
-	for _, step := range pauseTestSteps {
+	for _, step := range stallTestSteps {
 		now += step.elapsed
 		l.beginEventBatch()
 		sendPings(t, client, 1)

@@ -92,8 +92,8 @@ type ReadInfo struct {
 	// at that time.
 	Stamp    session.Stamp
 	Revision int64
-	// Trusted reports that the bytes arrived after this process last resumed from a pause. Bytes that waited
-	// in the kernel during a pause don't prove that their client is still there.
+	// Trusted reports that the bytes arrived after this process last resumed from a stall. Bytes that waited
+	// in the kernel during a stall don't prove that their client is still there.
 	Trusted bool
 	// Last reports that the client has hung up, and that these are the last bytes it sent. Only the event
 	// loops detect that.

@@ -176,7 +176,7 @@ func New(cfg Config) (*Sampler, error) {
 	stallsTotal := prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
-	}, func() float64 { return float64(s.stallDetector.PauseCount()) })
+	}, func() float64 { return float64(s.stallDetector.StallCount()) })
 	s.requestMetrics, s.traffic, s.movable = newRequestMetrics(cfg.Logger), newNodeTraffic(), newMovableGauge()
 	for _, c := range []prometheus.Collector{s.fullScansTotal, s.podsByProbeResult, s.podsByPressure, stallsTotal, s.requestMetrics, s.movable} {
 		if err := cfg.Registerer.Register(c); err != nil {
@@ -193,7 +193,7 @@ func New(cfg Config) (*Sampler, error) {
 		Node: wire.KernelObserverName(cfg.Node), Zone: func() string { return cfg.Zone }, BootTime: time.Now().UnixNano(),
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
 		Collector: s.collector, Endpoints: func() []report.ServerEndpoint { return nil },
-		PauseDetector: &s.stallDetector, Logger: cfg.Logger, Registerer: cfg.Registerer,
+		StallDetector: &s.stallDetector, Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("sampler: %w", err)
@@ -391,8 +391,8 @@ func (s *Sampler) newWatcher(t Target) *podWatcher {
 func (s *Sampler) checkForOwnStall(due, now time.Time) {
 	s.mu.Lock() // hold the lock, so that an older health score can't overwrite a newer one
 	defer s.mu.Unlock()
-	s.stallDetector.CheckForPause(due, now)
-	s.collector.SetObserverHealthScore(s.stallDetector.RecentPausePenalty(now))
+	s.stallDetector.CheckForStall(due, now)
+	s.collector.SetObserverHealthScore(s.stallDetector.RecentStallPenalty(now))
 }
 
 func (s *Sampler) publishObservation(podKey string, o wire.Observation) {

@@ -292,7 +292,7 @@ func (d *databaseServer) checkHangIsDetected(t *testing.T, protocol prober.Proto
 	p, err := prober.New(prober.Config{
 		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
 		Protocol: protocol, Interval: wire.ServiceProbeInterval(3),
-		OnObservation: func(o wire.Observation) { lastResult.Store(o.Result) }, PauseDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		OnObservation: func(o wire.Observation) { lastResult.Store(o.Result) }, StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)

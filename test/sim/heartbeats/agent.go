@@ -184,7 +184,7 @@ func (a *simAgent) updateOwnHealth() {
 	if cl.now-a.lastUnhealthyAt < report.UnreliableAfterStall {
 		networkPenalty = 1
 	}
-	a.reportCollector.SetObserverHealthScore(max(networkPenalty, a.pauseDetector.RecentPausePenalty(a.clock())))
+	a.reportCollector.SetObserverHealthScore(max(networkPenalty, a.pauseDetector.RecentStallPenalty(a.clock())))
 	a.reportCollector.SetGossipHealthScore(networkPenalty)
 	a.scheduleReport()
 }

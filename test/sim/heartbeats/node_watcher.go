@@ -43,9 +43,9 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 		return
 	}
 	now := s.agent.clock()
-	if s.agent.pauseDetector.CheckForPause(s.nextWakeup, now) {
+	if s.agent.pauseDetector.CheckForStall(s.nextWakeup, now) {
 		for _, o := range s.agent.nodeWatchers {
-			o.RecordProcessPause(now)
+			o.RecordProcessStall(now)
 		}
 		s.agent.onPauseDetected()
 	}

@@ -72,11 +72,11 @@ func (p *serverProber) runLoopStepWhenResumed(f func(now time.Time)) {
 // be nil.
 func (p *serverProber) runLoopStep(f func(now time.Time)) {
 	now := p.agent.clock()
-	if p.agent.pauseDetector.CheckForPause(p.sessions.NextWakeup(), now) {
+	if p.agent.pauseDetector.CheckForStall(p.sessions.NextWakeup(), now) {
 		p.agent.onPauseDetected()
 	}
-	if last := p.agent.pauseDetector.LastPauseEnd(); !last.IsZero() {
-		p.probeHistory.RecordProcessPause(last)
+	if last := p.agent.pauseDetector.LastStallEnd(); !last.IsZero() {
+		p.probeHistory.RecordProcessStall(last)
 	}
 	if f != nil {
 		f(now)

@@ -38,7 +38,7 @@ func newAgent(in *installation, node int) (*agent, error) {
 	a := &agent{reporter: newReporter(in, nodeName(node)), node: node, probers: map[*pod]*podProber{}, base: prober.Config{
 		Protocol: &prober.HTTPProbe{}, Interval: wire.ServiceProbeInterval(int(overload.Observers)),
 		Limits:        probe.Limits{MaxAnswerTime: overload.AnswerTime.Duration, OverloadWindow: overload.Window.Duration},
-		PauseDetector: &report.StallDetector{}, Logger: in.logger("agent", node), Metrics: metrics,
+		StallDetector: &report.StallDetector{}, Logger: in.logger("agent", node), Metrics: metrics,
 	}}
 	if interval := spec.Probe.Interval; interval != nil {
 		a.base.Rare = prober.RareSchedule{Interval: interval.Duration, BatchOffset: in.source.DurationN(time.Second)}

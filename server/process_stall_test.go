@@ -61,7 +61,7 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 
 	a.signal(syscall.SIGSTOP)
 	stopped := time.Now()
-	// While the server is suspended, its sockets receive heartbeats of clients that have left
+	// While the server stalls, its sockets receive heartbeats of clients that have left
 	// since, and a CONNECT.
 	beat()
 	ghost := dialRaw(t, a.addr)
@@ -121,7 +121,7 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 	again := waits(4)
 	again.expectConnack(0)
 	eventually(t, "the client that connected during the stop is recorded", func() bool {
-		again.send(pingreqPacket) // on a busy machine, the server may have been suspended once more
+		again.send(pingreqPacket) // on a busy machine, the server may have stalled once more
 		got, _ := readSession(t, b.store, "phone", "waits-4")
 		return got.Incarnation == "child.1" && !got.Offline
 	})
