@@ -1,10 +1,10 @@
 // Package agent runs on each node and observes the other nodes. It gossips with their agents, probes the
-// servers and pings the agents that are assigned to it, and reports the results to the heartbeat servers. The
+// pods and pings the agents that are assigned to it, and reports the results to the heartbeat servers. The
 // controller makes the decisions.
 //
-// Package verdict computes which agent observes which server or node. For nodes, and for the servers in the
+// Package verdict computes which agent observes which pod or node. For nodes, and for the pods in the
 // installation's namespace, agents and the controller use the same data, so they agree without messages. For all
-// other servers, the controller publishes the result: see pods.ProbeTarget.
+// other pods, the controller publishes the result: see pods.ProbeTarget.
 package agent
 
 import (
@@ -33,13 +33,13 @@ import (
 // DefaultKubeletPort is the default port of the kubelet.
 const DefaultKubeletPort = 10250
 
-// Cluster provides the nodes, agents and servers that the Kubernetes API knows. It keeps the last known state
+// Cluster provides the nodes, agents and pods that the Kubernetes API knows. It keeps the last known state
 // while the API is down. Its methods don't block, and callers must not modify the results. See NewCluster.
 type Cluster interface {
 	Nodes() []Node
 	Agents() []Peer
-	Servers() []Target
-	// Changed returns a channel that signals when the nodes, agents or servers have changed. Several changes
+	Targets() []Target
+	// Changed returns a channel that signals when the nodes, agents or pods have changed. Several changes
 	// may cause one signal. Only one goroutine may read the channel.
 	Changed() <-chan struct{}
 }
@@ -62,13 +62,13 @@ type Peer struct {
 	Ending bool
 }
 
-// Target is a server that agents probe.
+// Target is a pod that agents probe.
 type Target struct {
 	prober.Target
-	Node     string // Node is the node on which the server runs.
-	Presence string // Presence is the "namespace/name" of the server's Presence.
+	Node     string // Node is the node on which the pod runs.
+	Presence string // Presence is the "namespace/name" of the pod's Presence.
 
-	// assignedTurn is this agent's place among the server's observers, if the controller has chosen them. If it
+	// assignedTurn is this agent's place among the pod's observers, if the controller has chosen them. If it
 	// is zero, the agent computes the observers.
 	assignedTurn metricsScrapeTurn
 }
@@ -137,7 +137,7 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Agent runs on one node. It probes servers and other nodes, and reports the results.
+// Agent runs on one node. It probes pods and other nodes, and reports the results.
 type Agent struct {
 	cfg             Config
 	stallDetector   report.StallDetector
@@ -146,10 +146,10 @@ type Agent struct {
 	nodeObserver    *peerWatcher
 	reporter        *reporter.Reporter
 
-	reportEndpoints     atomic.Pointer[[]report.ServerEndpoint]
-	scrapeTurnsByServer atomic.Pointer[map[string]metricsScrapeTurn]
-	probers             *prober.Group // used only by the goroutine that runs applyAssignments
-	secretCache         *secretCache
+	reportEndpoints  atomic.Pointer[[]report.ServerEndpoint]
+	scrapeTurnsByPod atomic.Pointer[map[string]metricsScrapeTurn]
+	probers          *prober.Group // used only by the goroutine that runs applyAssignments
+	secretCache      *secretCache
 
 	// isStarved is what monitorOwnHealth last found. It signals each change on starvationChanged.
 	isStarved         atomic.Bool
@@ -163,7 +163,7 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a := &Agent{cfg: cfg, reportCollector: report.NewCollector(), starvationChanged: make(chan struct{}, 1)}
 	a.reportEndpoints.Store(&[]report.ServerEndpoint{})
-	a.scrapeTurnsByServer.Store(&map[string]metricsScrapeTurn{})
+	a.scrapeTurnsByPod.Store(&map[string]metricsScrapeTurn{})
 	metrics, err := prober.NewMetrics(cfg.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
@@ -178,18 +178,18 @@ func New(cfg Config) (*Agent, error) {
 			StallDetector: &a.stallDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
 		OnObservation: func(t prober.Target, o wire.Observation) {
-			a.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, withPodUID(t, withProbePortAdvice(t, o)))
+			a.reportCollector.SetObservation(t.Pod, t.Limits.MaxAnswerTime, withPodUID(t, withProbePortAdvice(t, o)))
 		},
-		OnServerRemoved: a.reportCollector.RemoveServer,
-		ProtocolFor:     func(t prober.Target) prober.Protocol { return probeProtocolFor(t, a.secretCache) },
-		IntervalOffsetFor: func(server string, interval time.Duration) time.Duration {
-			return probeTimeOffsetFor(cfg.Node, server, interval)
+		OnPodRemoved: a.reportCollector.RemovePod,
+		ProtocolFor:  func(t prober.Target) prober.Protocol { return probeProtocolFor(t, a.secretCache) },
+		IntervalOffsetFor: func(podName string, interval time.Duration) time.Duration {
+			return probeTimeOffsetFor(cfg.Node, podName, interval)
 		},
 		ScraperFor: func(t prober.Target, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
 			return progressProbeFor(t, a.secretCache, onProgress)
 		},
-		ObserverIndex: func(server string) (index, observerCount int) {
-			t := (*a.scrapeTurnsByServer.Load())[server]
+		ObserverIndex: func(podName string) (index, observerCount int) {
+			t := (*a.scrapeTurnsByPod.Load())[podName]
 			return t.observerIndex, t.observerCount
 		},
 	})

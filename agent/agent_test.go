@@ -154,7 +154,7 @@ func (r *storeView) waitUntil(what string, ok func() bool) time.Duration {
 // countObservations counts the observers that report a probe result for a server.
 func (r *storeView) countObservations(server string, result wire.ProbeResult) (n int) {
 	for k, o := range r.observations {
-		if k.Server == server && o.Result == result {
+		if k.Pod == server && o.Result == result {
 			n++
 		}
 	}
@@ -221,14 +221,14 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		runInBackground(t, name, s.Run)
-		c.servers = append(c.servers, Target{
-			Target: prober.Target{Server: "rc/" + name, Address: s.Addr().String(), Limits: limits, ObserverCount: 3},
+		c.targets = append(c.targets, Target{
+			Target: prober.Target{Pod: "rc/" + name, Address: s.Addr().String(), Limits: limits, ObserverCount: 3},
 			Node:   fmt.Sprintf("n%d", i), Presence: "rc/servers",
 		})
 	}
 	chat := agenttest.NewServer(t, "im/chat-0")
-	c.servers = append(c.servers, Target{
-		Target: prober.Target{Server: "im/chat-0", Address: chat.Address, Limits: limits, ObserverCount: 3},
+	c.targets = append(c.targets, Target{
+		Target: prober.Target{Pod: "im/chat-0", Address: chat.Address, Limits: limits, ObserverCount: 3},
 		Node:   "n2", Presence: "im/chat",
 	})
 	// n5 and n6 never answer, so the agents can't know whether they are dead.
@@ -238,7 +238,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		c.nodes = append(c.nodes, Node{Name: n, Zone: fmt.Sprintf("z%d", i%3), Address: fmt.Sprintf("127.0.0.%d", i+1)})
 		c.agents = append(c.agents, Peer{Node: n, GossipAddress: fmt.Sprintf("127.0.0.%d:%d", i+1, testport.For(t))})
 	}
-	c.servers[0].ObserverCount = 6 // every agent except the one on the server's node; n5 and n6 run no agent
+	c.targets[0].ObserverCount = 6 // every agent except the one on the pod's node; n5 and n6 run no agent
 	var end []func()
 	for i := range 5 {
 		host, port, err := net.SplitHostPort(c.agents[i].GossipAddress)
@@ -251,7 +251,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		}
 		agentCluster := &fakeCluster{clusterSnapshot: c.clusterSnapshot, changed: make(chan struct{})}
 		a, err := New(Config{
-			Node: c.nodes[i].Name, Cluster: agentCluster, Servers: []string{c.servers[0].Address, c.servers[1].Address},
+			Node: c.nodes[i].Name, Cluster: agentCluster, Servers: []string{c.targets[0].Address, c.targets[1].Address},
 			Presence: "rc/nodes", Token: func(context.Context) (string, error) { return agentPassword, nil },
 			Gossip: gossip, KubeletPort: kubelet,
 			Logger: testLogger().With("self", c.nodes[i].Name), Registerer: prometheus.NewRegistry(),
@@ -268,8 +268,8 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	watchers := map[string]int{}
 	for i := range 5 {
 		a := computeAssignment(c.nodes[i].Name, "rc", c, func(string) bool { return false })
-		for _, s := range a.serversToProbe {
-			watchers[s.Server]++
+		for _, s := range a.podsToProbe {
+			watchers[s.Pod]++
 		}
 		for _, n := range a.nodesToPing {
 			watchers[n.Node]++
@@ -279,8 +279,8 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 
 	took := rec.waitUntil("all reports are recorded", func() bool {
 		ok := rec.countSuspicions("n5", wire.NodeSilent) == watchers["n5"] && rec.countSuspicions("n6", wire.NodeSilent) == watchers["n6"]
-		for _, s := range c.servers {
-			ok = ok && rec.countObservations(s.Server, wire.ProbeOK) == watchers[s.Server]
+		for _, s := range c.targets {
+			ok = ok && rec.countObservations(s.Pod, wire.ProbeOK) == watchers[s.Pod]
 		}
 		for _, n := range c.nodes[:5] {
 			ok = ok && rec.countSuspicions(n.Name, wire.NodeAlive) == watchers[n.Name]
@@ -289,7 +289,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	})
 	t.Logf("all reports are recorded after %v", took)
 	for k, o := range rec.observations {
-		if o.Zone != c.nodes[k.Observer[1]-'0'].Zone || o.ObserverBootTime == 0 || o.Incarnation == "" && !strings.HasPrefix(k.Server, "im/") {
+		if o.Zone != c.nodes[k.Observer[1]-'0'].Zone || o.ObserverBootTime == 0 || o.Incarnation == "" && !strings.HasPrefix(k.Pod, "im/") {
 			t.Errorf("%v: %+v", k, o)
 		}
 	}

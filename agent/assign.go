@@ -15,16 +15,16 @@ import (
 // observersPerNode is the number of agents that ping each node.
 const observersPerNode = 3
 
-// observerAssignment lists the servers and nodes that one agent observes, and the peers and servers that it
+// observerAssignment lists the pods and nodes that one agent observes, and the peers and servers that it
 // talks to.
 type observerAssignment struct {
 	*nodeAssignment
-	serversToProbe      []Target
-	reportEndpoints     []report.ServerEndpoint
-	scrapeTurnsByServer map[string]metricsScrapeTurn
+	podsToProbe      []Target
+	reportEndpoints  []report.ServerEndpoint
+	scrapeTurnsByPod map[string]metricsScrapeTurn
 }
 
-// nodeAssignment is the part of an observerAssignment that doesn't depend on servers. It is immutable.
+// nodeAssignment is the part of an observerAssignment that doesn't depend on pods. It is immutable.
 type nodeAssignment struct {
 	nodesToPing []watchedPeer
 	gossipPeers []gossip.Peer
@@ -46,32 +46,32 @@ type assigner struct {
 	lastNodes *nodeAssignment
 }
 
-// compute returns the servers and nodes that the agent observes.
+// compute returns the pods and nodes that the agent observes.
 func (r *assigner) compute(c Cluster) observerAssignment {
 	if nodes, agents := c.Nodes(), c.Agents(); !r.canReuseNodes(nodes, agents) {
 		r.lastNodes = r.assignNodes(nodes, agents)
 	}
-	a := observerAssignment{nodeAssignment: r.lastNodes, scrapeTurnsByServer: map[string]metricsScrapeTurn{}}
-	for _, s := range c.Servers() {
+	a := observerAssignment{nodeAssignment: r.lastNodes, scrapeTurnsByPod: map[string]metricsScrapeTurn{}}
+	for _, s := range c.Targets() {
 		isOwnInstallation := strings.HasPrefix(s.Presence, r.namespace+"/")
 		if isOwnInstallation && s.ProbeSpec == "" {
-			a.reportEndpoints = append(a.reportEndpoints, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == r.localNode})
+			a.reportEndpoints = append(a.reportEndpoints, report.ServerEndpoint{Server: s.Pod, Address: s.Address, IsOnLocalNode: s.Node == r.localNode})
 		}
 		turn := r.turnFor(&s, a.pool)
 		if turn.observerIndex < 0 {
 			continue
 		}
 		s.OutsideRollcallNamespace = !isOwnInstallation
-		a.serversToProbe = append(a.serversToProbe, s)
+		a.podsToProbe = append(a.podsToProbe, s)
 		if s.MetricsAddress != "" || s.RareInterval > 0 {
-			a.scrapeTurnsByServer[s.Server] = turn
+			a.scrapeTurnsByPod[s.Pod] = turn
 		}
 	}
 	return a
 }
 
-// turnFor returns the agent's position among the observers of a server. The index is negative if the agent doesn't
-// observe the server.
+// turnFor returns the agent's position among the observers of a pod. The index is negative if the agent doesn't
+// observe the pod.
 func (r *assigner) turnFor(s *Target, pool *verdict.ObserverPool) metricsScrapeTurn {
 	if s.assignedTurn.observerCount > 0 {
 		return s.assignedTurn
@@ -80,7 +80,7 @@ func (r *assigner) turnFor(s *Target, pool *verdict.ObserverPool) metricsScrapeT
 	if s.ProbeSpec != "" {
 		assign = pool.AssignWithLocalFallback
 	}
-	observers := assign(s.Server, s.Node, s.ObserverCount)
+	observers := assign(s.Pod, s.Node, s.ObserverCount)
 	return metricsScrapeTurn{r.ownIndex(observers), len(observers)}
 }
 
@@ -135,7 +135,7 @@ func (r *assigner) assignNodes(nodes []Node, agents []Peer) *nodeAssignment {
 }
 
 // applyAssignments starts the probes and pings that are assigned to this agent, and updates them when the
-// cluster changes. A starved agent probes no server, and so withdraws its observations.
+// cluster changes. A starved agent probes no pod, and so withdraws its observations.
 func (a *Agent) applyAssignments(ctx context.Context) error {
 	defer a.probers.Close()
 	namespace, _, err := wire.ParseUserName(a.cfg.Presence)
@@ -150,16 +150,16 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 		lastNodes := r.lastNodes
 		current := r.compute(a.cfg.Cluster)
 		a.reportEndpoints.Store(&current.reportEndpoints)
-		a.scrapeTurnsByServer.Store(&current.scrapeTurnsByServer)
+		a.scrapeTurnsByPod.Store(&current.scrapeTurnsByPod)
 		if current.nodeAssignment != lastNodes {
 			a.gossip.SetPeers(current.gossipPeers)
 			a.nodeObserver.SetTargets(current.nodesToPing)
 		}
 		if a.isStarved.Load() {
-			current.serversToProbe = nil
+			current.podsToProbe = nil
 		}
-		targets := make([]prober.Target, len(current.serversToProbe))
-		for i, s := range current.serversToProbe {
+		targets := make([]prober.Target, len(current.podsToProbe))
+		for i, s := range current.podsToProbe {
 			targets[i] = s.Target
 		}
 		a.probers.SetTargets(ctx, targets)

@@ -16,7 +16,7 @@ type fakeCluster struct {
 
 func (f *fakeCluster) Nodes() []Node            { return f.nodes }
 func (f *fakeCluster) Agents() []Peer           { return f.agents }
-func (f *fakeCluster) Servers() []Target        { return f.servers }
+func (f *fakeCluster) Targets() []Target        { return f.targets }
 func (f *fakeCluster) Changed() <-chan struct{} { return f.changed }
 
 // computeAssignment returns the first assignment of an agent.
@@ -34,7 +34,7 @@ func TestNodesAreAssignedAgainOnlyIfTheirInputsChange(t *testing.T) {
 		wantReused bool
 		wantPings  int
 	}{
-		{"a new server", func() { c.servers = []Target{{Presence: "shop/web"}} }, true, 1},
+		{"a new server", func() { c.targets = []Target{{Presence: "shop/web"}} }, true, 1},
 		{"gossip forgets an agent", func() { isRemembered = false }, false, 0},
 		{"a new agent", func() { c.agents = []Peer{{Node: "n0"}, {Node: "n1"}} }, false, 1},
 		{"a deleted node", func() { c.nodes = c.nodes[:1] }, false, 0},
@@ -57,27 +57,27 @@ func TestAssign(t *testing.T) {
 		}
 	}
 	for i := range 4 {
-		c.servers = append(c.servers, Target{
-			Target: prober.Target{Server: fmt.Sprintf("rc/s-%d", i), Address: fmt.Sprintf("10.2.0.%d:1883", i), ObserverCount: 3},
+		c.targets = append(c.targets, Target{
+			Target: prober.Target{Pod: fmt.Sprintf("rc/s-%d", i), Address: fmt.Sprintf("10.2.0.%d:1883", i), ObserverCount: 3},
 			Node:   fmt.Sprintf("n%d", i), Presence: "rc/servers",
 		})
 	}
-	c.servers = append(c.servers,
-		Target{Target: prober.Target{Server: "im/chat-0", Address: "10.2.1.0:9000", ObserverCount: 2}, Node: "n0", Presence: "im/chat"},
-		Target{Target: prober.Target{Server: "rc/web-0", Address: "10.2.1.1:8080", ObserverCount: 1, ProbeSpec: "{}"}, Node: "n1", Presence: "rc/web"})
+	c.targets = append(c.targets,
+		Target{Target: prober.Target{Pod: "im/chat-0", Address: "10.2.1.0:9000", ObserverCount: 2}, Node: "n0", Presence: "im/chat"},
+		Target{Target: prober.Target{Pod: "rc/web-0", Address: "10.2.1.1:8080", ObserverCount: 1, ProbeSpec: "{}"}, Node: "n1", Presence: "rc/web"})
 
 	observers, reporting := map[string][]string{}, map[string][]string{}
 	zones := map[string]map[string]bool{}
 	for i, n := range c.nodes {
 		a := computeAssignment(n.Name, "rc", c, func(string) bool { return false })
-		for _, s := range a.serversToProbe {
+		for _, s := range a.podsToProbe {
 			if s.Node == n.Name {
-				t.Errorf("the agent of %s probes %s on its own node", n.Name, s.Server)
+				t.Errorf("the agent of %s probes %s on its own node", n.Name, s.Pod)
 			}
 			if s.OutsideRollcallNamespace != (s.Presence == "im/chat") {
-				t.Errorf("%s: got Foreign %v, want %v", s.Server, s.OutsideRollcallNamespace, !s.OutsideRollcallNamespace)
+				t.Errorf("%s: got Foreign %v, want %v", s.Pod, s.OutsideRollcallNamespace, !s.OutsideRollcallNamespace)
 			}
-			observers[s.Server] = append(observers[s.Server], n.Name)
+			observers[s.Pod] = append(observers[s.Pod], n.Name)
 		}
 		for _, s := range a.nodesToPing {
 			if s.Node == n.Name || s.Node == "n8" || s.Agent == "" || s.Address == "" {
@@ -92,8 +92,8 @@ func TestAssign(t *testing.T) {
 		if len(a.gossipPeers) != 8 {
 			t.Errorf("%s has %d peers, want 8", n.Name, len(a.gossipPeers))
 		}
-		if i == 8 && len(a.serversToProbe)+len(a.nodesToPing) > 0 {
-			t.Errorf("a node without an agent got the servers %v and the nodes %v to observe", a.serversToProbe, a.nodesToPing)
+		if i == 8 && len(a.podsToProbe)+len(a.nodesToPing) > 0 {
+			t.Errorf("a node without an agent got the servers %v and the nodes %v to observe", a.podsToProbe, a.nodesToPing)
 		}
 		if len(a.reportEndpoints) != 4 {
 			t.Errorf("%s can report to %d servers, want the installation's 4", n.Name, len(a.reportEndpoints))
@@ -104,9 +104,9 @@ func TestAssign(t *testing.T) {
 			}
 		}
 	}
-	for _, s := range c.servers {
-		if got := len(observers[s.Server]); got != s.ObserverCount {
-			t.Errorf("%s has the observers %v, want %d", s.Server, observers[s.Server], s.ObserverCount)
+	for _, s := range c.targets {
+		if got := len(observers[s.Pod]); got != s.ObserverCount {
+			t.Errorf("%s has the observers %v, want %d", s.Pod, observers[s.Pod], s.ObserverCount)
 		}
 	}
 	for _, n := range c.nodes[:8] {
@@ -140,17 +140,17 @@ func TestAssignmentsOutliveTheRestartOfAnAgent(t *testing.T) {
 	}
 }
 
-// If there is only one node, its agent probes servers on it, except heartbeat servers.
+// If there is only one node, its agent probes pods on it, except heartbeat servers.
 func TestAssignOnASingleNode(t *testing.T) {
 	c := &fakeCluster{}
 	c.nodes = []Node{{Name: "n0", Address: "10.0.0.1"}}
 	c.agents = []Peer{{Node: "n0", GossipAddress: "10.1.0.1:7946"}}
-	c.servers = []Target{
-		{Target: prober.Target{Server: "rc/s-0", Address: "10.2.0.1:1883", ObserverCount: 3}, Node: "n0", Presence: "rc/servers"},
-		{Target: prober.Target{Server: "shop/web-0", Address: "10.2.0.2:80", ObserverCount: 3, ProbeSpec: "{}"}, Node: "n0", Presence: "shop/web"},
+	c.targets = []Target{
+		{Target: prober.Target{Pod: "rc/s-0", Address: "10.2.0.1:1883", ObserverCount: 3}, Node: "n0", Presence: "rc/servers"},
+		{Target: prober.Target{Pod: "shop/web-0", Address: "10.2.0.2:80", ObserverCount: 3, ProbeSpec: "{}"}, Node: "n0", Presence: "shop/web"},
 	}
 	a := computeAssignment("n0", "rc", c, func(string) bool { return false })
-	if len(a.serversToProbe) != 1 || a.serversToProbe[0].Server != "shop/web-0" || len(a.nodesToPing) != 0 {
-		t.Errorf("the only agent observes servers %+v and nodes %+v, want shop/web-0 and no node", a.serversToProbe, a.nodesToPing)
+	if len(a.podsToProbe) != 1 || a.podsToProbe[0].Pod != "shop/web-0" || len(a.nodesToPing) != 0 {
+		t.Errorf("the only agent observes servers %+v and nodes %+v, want shop/web-0 and no node", a.podsToProbe, a.nodesToPing)
 	}
 }

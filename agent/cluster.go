@@ -44,9 +44,9 @@ type KubeCluster struct {
 	listedPresences atomic.Pointer[map[types.NamespacedName]bool]
 
 	// Each part of the snapshot is computed again only if an object that it depends on has changed. Only
-	// refreshSnapshot uses ownServers, which are those in the installation's namespace, and listedServers.
-	nodesFreshness, agentsFreshness, ownServersFreshness, listedServersFreshness kube.Freshness
-	ownServers, listedServers                                                    []Target
+	// refreshSnapshot uses ownTargets, which are those in the installation's namespace, and listedTargets.
+	nodesFreshness, agentsFreshness, ownTargetsFreshness, listedTargetsFreshness kube.Freshness
+	ownTargets, listedTargets                                                    []Target
 
 	currentSnapshot atomic.Pointer[clusterSnapshot]
 	changed         chan struct{}
@@ -83,11 +83,11 @@ func (k *KubeCluster) Nodes() []Node { return k.currentSnapshot.Load().nodes }
 // Agents returns the agents of all nodes.
 func (k *KubeCluster) Agents() []Peer { return k.currentSnapshot.Load().agents }
 
-// Servers returns all servers in the installation's namespace, and the others that the controller has assigned
+// Targets returns all targets in the installation's namespace, and the others that the controller has assigned
 // to this agent.
-func (k *KubeCluster) Servers() []Target { return k.currentSnapshot.Load().servers }
+func (k *KubeCluster) Targets() []Target { return k.currentSnapshot.Load().targets }
 
-// Changed returns a channel that signals when the nodes, agents or servers have changed.
+// Changed returns a channel that signals when the nodes, agents or pods have changed.
 func (k *KubeCluster) Changed() <-chan struct{} { return k.changed }
 
 // Secret reads a Secret from the API. It isn't cached, so the agent only needs the permission to
@@ -107,7 +107,7 @@ func (k *KubeCluster) Run(ctx context.Context) error {
 	defer cancel()
 	err := errors.Join(
 		kube.OnChange(ctx, k.clusterCache, func(_, _ *corev1.Node) { k.cacheChanges.Invalidate(&k.nodesFreshness) }),
-		kube.OnChange(ctx, k.clusterCache, func(_, _ *corev1.Pod) { k.cacheChanges.Invalidate(&k.agentsFreshness, &k.ownServersFreshness) }),
+		kube.OnChange(ctx, k.clusterCache, func(_, _ *corev1.Pod) { k.cacheChanges.Invalidate(&k.agentsFreshness, &k.ownTargetsFreshness) }),
 		kube.OnChange(ctx, k.clusterCache, k.onPresenceChange))
 	if err != nil {
 		return err
@@ -132,9 +132,9 @@ func (k *KubeCluster) Run(ctx context.Context) error {
 func (k *KubeCluster) onPresenceChange(before, after *v1alpha1.Presence) {
 	switch p := cmp.Or(after, before); {
 	case p.Namespace == k.installation.Namespace:
-		k.cacheChanges.Invalidate(&k.ownServersFreshness)
+		k.cacheChanges.Invalidate(&k.ownTargetsFreshness)
 	case (*k.listedPresences.Load())[client.ObjectKeyFromObject(p)]:
-		k.cacheChanges.Invalidate(&k.listedServersFreshness)
+		k.cacheChanges.Invalidate(&k.listedTargetsFreshness)
 	}
 }
 
@@ -167,7 +167,7 @@ func (k *KubeCluster) setProbeList(list *corev1.ConfigMap) {
 			return
 		}
 	}
-	// Ignore listed pods in the installation's namespace. Servers there receive the agent's credential, so a ConfigMap
+	// Ignore listed pods in the installation's namespace. Pods there receive the agent's credential, so a ConfigMap
 	// must not be able to add one.
 	listed = slices.DeleteFunc(listed, func(p pods.ProbeTarget) bool { return p.Namespace == k.installation.Namespace })
 	presences := map[types.NamespacedName]bool{}
@@ -176,7 +176,7 @@ func (k *KubeCluster) setProbeList(list *corev1.ConfigMap) {
 	}
 	k.listedPresences.Store(&presences)
 	k.listedPods.Store(&listed)
-	k.cacheChanges.Invalidate(&k.listedServersFreshness)
+	k.cacheChanges.Invalidate(&k.listedTargetsFreshness)
 }
 
 func presenceOf(p *pods.ProbeTarget) types.NamespacedName {
@@ -200,17 +200,17 @@ func (k *KubeCluster) refreshSnapshot(ctx context.Context) (err error) {
 		}
 		next.agents = peersOf(agents.Items)
 	}
-	if k.ownServersFreshness.Renew() {
-		if k.ownServers, err = k.readOwnServers(ctx); err != nil {
+	if k.ownTargetsFreshness.Renew() {
+		if k.ownTargets, err = k.readOwnTargets(ctx); err != nil {
 			return err
 		}
 	}
-	if k.listedServersFreshness.Renew() {
-		if k.listedServers, err = k.readListedServers(ctx); err != nil {
+	if k.listedTargetsFreshness.Renew() {
+		if k.listedTargets, err = k.readListedTargets(ctx); err != nil {
 			return err
 		}
 	}
-	next.servers = sortServers(slices.Concat(k.ownServers, k.listedServers))
+	next.targets = sortTargets(slices.Concat(k.ownTargets, k.listedTargets))
 	if !next.equal(k.currentSnapshot.Load()) {
 		k.currentSnapshot.Store(&next)
 		timing.Wake(k.changed)
@@ -218,8 +218,8 @@ func (k *KubeCluster) refreshSnapshot(ctx context.Context) (err error) {
 	return nil
 }
 
-// readOwnServers returns the servers in the installation's namespace.
-func (k *KubeCluster) readOwnServers(ctx context.Context) ([]Target, error) {
+// readOwnTargets returns the targets in the installation's namespace.
+func (k *KubeCluster) readOwnTargets(ctx context.Context) ([]Target, error) {
 	var presences v1alpha1.PresenceList
 	if err := k.clusterCache.List(ctx, &presences, client.InNamespace(k.installation.Namespace), client.UnsafeDisableDeepCopy); err != nil {
 		return nil, fmt.Errorf("list Presences: %w", err)
@@ -241,9 +241,9 @@ func (k *KubeCluster) readOwnServers(ctx context.Context) ([]Target, error) {
 	return targetsOf(groups), nil
 }
 
-// readListedServers returns the servers in the controller's list. It leaves out the pods of a Presence that is
+// readListedTargets returns the targets in the controller's list. It leaves out the pods of a Presence that is
 // gone, or that now belongs to another installation.
-func (k *KubeCluster) readListedServers(ctx context.Context) ([]Target, error) {
+func (k *KubeCluster) readListedTargets(ctx context.Context) ([]Target, error) {
 	var targets []Target
 	for _, pod := range *k.listedPods.Load() {
 		var p v1alpha1.Presence

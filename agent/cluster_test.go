@@ -70,7 +70,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 			select {
 			case <-k.Changed():
 			case <-timeout:
-				t.Fatalf("%s: nodes %v, agents %v, servers %v", what, k.Nodes(), k.Agents(), k.Servers())
+				t.Fatalf("%s: nodes %v, agents %v, servers %v", what, k.Nodes(), k.Agents(), k.Targets())
 			}
 		}
 	}
@@ -109,8 +109,8 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	if got, want := k.Nodes()[0], (Node{node.Name, "z1", "10.0.0.1"}); got != want {
 		t.Errorf("node %+v, want %+v", got, want)
 	}
-	if len(k.Servers()) != 0 {
-		t.Errorf("servers without a Presence: %v", k.Servers())
+	if len(k.Targets()) != 0 {
+		t.Errorf("servers without a Presence: %v", k.Targets())
 	}
 
 	presence := &v1alpha1.Presence{
@@ -121,34 +121,34 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 		}},
 	}
 	create(presence, nil)
-	waitUntil("a server", func() bool { return len(k.Servers()) == 1 })
+	waitUntil("a server", func() bool { return len(k.Targets()) == 1 })
 	want := Target{
 		Target: prober.Target{
-			Server: namespace + "/s-0", PodUID: string(s0.UID), Address: "10.2.0.0:1883", ObserverCount: 3,
+			Pod: namespace + "/s-0", PodUID: string(s0.UID), Address: "10.2.0.0:1883", ObserverCount: 3,
 			Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
 		},
 		Node: node.Name, Presence: namespace + "/servers",
 	}
-	if got := k.Servers()[0]; got != want {
+	if got := k.Targets()[0]; got != want {
 		t.Errorf("server %+v, want %+v", got, want)
 	}
 
 	s1 := pod("s-1", "server", "10.2.0.1", corev1.ContainerPort{Name: "mqtt", ContainerPort: 1883})
-	waitUntil("two servers", func() bool { return len(k.Servers()) == 2 })
+	waitUntil("two servers", func() bool { return len(k.Targets()) == 2 })
 	s1.Status.PodIP = "10.2.0.99"
 	s1.Status.PodIPs = nil
 	if err := api.Status().Update(ctx, s1); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("its new address", func() bool { return len(k.Servers()) == 2 && k.Servers()[1].Address == "10.2.0.99:1883" })
+	waitUntil("its new address", func() bool { return len(k.Targets()) == 2 && k.Targets()[1].Address == "10.2.0.99:1883" })
 	if err := api.Delete(ctx, s0, client.GracePeriodSeconds(0)); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("only s-1", func() bool { return len(k.Servers()) == 1 && k.Servers()[0].Server == namespace+"/s-1" })
+	waitUntil("only s-1", func() bool { return len(k.Targets()) == 1 && k.Targets()[0].Pod == namespace+"/s-1" })
 	if err := api.Delete(ctx, presence); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("no servers", func() bool { return len(k.Servers()) == 0 })
+	waitUntil("no servers", func() bool { return len(k.Targets()) == 0 })
 }
 
 // secretFixture is a Secret in a real API server, and an agent that can't read it yet.
@@ -252,13 +252,13 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	group := prober.NewGroup(prober.GroupConfig{
 		BaseConfig:        prober.Config{StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:     func(_ prober.Target, o wire.Observation) { observed <- o },
-		OnServerRemoved:   func(string) {},
+		OnPodRemoved:      func(string) {},
 		ProtocolFor:       func(t prober.Target) prober.Protocol { return probeProtocolFor(t, secrets) },
 		IntervalOffsetFor: func(string, time.Duration) time.Duration { return 0 },
 	})
 	t.Cleanup(group.Close)
 	group.SetTargets(t.Context(), []prober.Target{{
-		Server: g.secret.Namespace + "/web-0", Address: web.Listener.Addr().String(), ObserverCount: 1,
+		Pod: g.secret.Namespace + "/web-0", Address: web.Listener.Addr().String(), ObserverCount: 1,
 		Limits: probe.Limits{MaxAnswerTime: waitTimeout, OverloadWindow: time.Second},
 		ProbeSpec: encodeProbeSpec(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
 			HeadersFrom: &v1alpha1.HTTPHeadersFrom{SecretRef: v1alpha1.HTTPSecretRef{Name: g.secret.Name}},

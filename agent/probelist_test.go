@@ -99,7 +99,7 @@ func (f *listFixture) publish(targets ...pods.ProbeTarget) {
 func (f *listFixture) waitForAddresses(what string, want ...string) {
 	f.t.Helper()
 	harness.Eventually(f.t, what, func() bool {
-		return slices.EqualFunc(f.cluster.Servers(), want, func(t Target, address string) bool { return t.Address == address })
+		return slices.EqualFunc(f.cluster.Targets(), want, func(t Target, address string) bool { return t.Address == address })
 	})
 }
 
@@ -112,7 +112,7 @@ func TestAgentOpensFourWatchesForAnyNumberOfPresences(t *testing.T) {
 			pods = append(pods, f.createPresence(f.shop, fmt.Sprint("web-", len(pods))))
 		}
 		f.publish(pods...)
-		harness.Eventually(t, "the agent knows all servers", func() bool { return len(f.cluster.Servers()) == count && f.watches.Load() >= 4 })
+		harness.Eventually(t, "the agent knows all servers", func() bool { return len(f.cluster.Targets()) == count && f.watches.Load() >= 4 })
 		if got := f.watches.Load(); got != 4 {
 			t.Errorf("with %d Presences: got %d watches, want 4", count, got)
 		}
@@ -126,8 +126,8 @@ func TestAgentCombinesItsListWithThePresences(t *testing.T) {
 	f.publish(web, f.createPresence(f.namespace, "own"))
 	f.waitForAddresses("the pod of the shop is a server, and the entry for the agent's own namespace is ignored", "10.0.0.1:80")
 	a := computeAssignment("n1", f.namespace, f.cluster, func(string) bool { return false })
-	if len(a.serversToProbe) != 1 || !a.serversToProbe[0].OutsideRollcallNamespace || a.serversToProbe[0].PodUID != "u1" {
-		t.Errorf("the agent probes %+v, want the foreign pod u1", a.serversToProbe)
+	if len(a.podsToProbe) != 1 || !a.podsToProbe[0].OutsideRollcallNamespace || a.podsToProbe[0].PodUID != "u1" {
+		t.Errorf("the agent probes %+v, want the foreign pod u1", a.podsToProbe)
 	}
 
 	patch := func(text string) {
@@ -141,7 +141,7 @@ func TestAgentCombinesItsListWithThePresences(t *testing.T) {
 	patch(`{"spec": {"servers": {"probe": {"port": "admin", "progress": {"preset": "vllm"}}}}}`)
 	f.waitForAddresses("a changed Presence applies to the last valid list", "10.0.0.1:81")
 	a = computeAssignment("n1", f.namespace, f.cluster, func(string) bool { return false })
-	if got, want := a.scrapeTurnsByServer[web.Server()], (metricsScrapeTurn{1, 3}); got != want {
+	if got, want := a.scrapeTurnsByPod[web.NamespacedName()], (metricsScrapeTurn{1, 3}); got != want {
 		t.Errorf("got the turn %v, want %v from the list", got, want)
 	}
 
@@ -163,11 +163,11 @@ func TestAgentIgnoresPresencesOfPodsThatItDoesNotProbe(t *testing.T) {
 		namespace, name     string
 		wantOwn, wantListed bool
 	}{{"shop", "web", false, true}, {"shop", "cart", false, false}, {"rc", "servers", true, false}} {
-		k.ownServersFreshness.Renew()
-		k.listedServersFreshness.Renew()
+		k.ownTargetsFreshness.Renew()
+		k.listedTargetsFreshness.Renew()
 		p := serverPresence(tt.namespace, tt.name, intstr.FromInt32(80))
 		k.onPresenceChange(p, p)
-		if own, listed := k.ownServersFreshness.Renew(), k.listedServersFreshness.Renew(); own != tt.wantOwn || listed != tt.wantListed {
+		if own, listed := k.ownTargetsFreshness.Renew(), k.listedTargetsFreshness.Renew(); own != tt.wantOwn || listed != tt.wantListed {
 			t.Errorf("%+v: the agent computes its own servers again: %v, and the listed ones: %v", tt, own, listed)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// metricsScrapeTurn is this agent's zero-based position among a server's observers, and the number of observers. The
-// observers take turns to scrape the server's metrics.
+// metricsScrapeTurn is this agent's zero-based position among a pod's observers, and the number of observers. The
+// observers take turns to scrape the pod's metrics.
 type metricsScrapeTurn struct{ observerIndex, observerCount int }
 
 // metricsAddress returns the address of a pod's metrics. It is empty if there is no progress probe, or if
@@ -37,7 +37,7 @@ func metricsAddress(spec *v1alpha1.ServersSpec, pod *pods.ProbeTarget) string {
 	return address
 }
 
-// progressProbeFor returns the probe that reads a server's metrics, and how long the server may make no
+// progressProbeFor returns the probe that reads a pod's metrics, and how long the pod may make no
 // progress. The probe is nil if the Presence has no progress probe. If the Presence has invalid settings, the
 // returned probe reports why.
 func progressProbeFor(t prober.Target, secrets *secretCache, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
@@ -96,7 +96,7 @@ func buildMetricsScraper(spec *v1alpha1.ProgressProbe, t prober.Target, secrets 
 		if config == nil || config.InsecureSkipVerify {
 			return nil, fmt.Errorf("%s.headersFrom needs tls.serverName: without it, the agent doesn't check the server's certificate, and the Secret could leak", field)
 		}
-		namespace, _, _ := strings.Cut(t.Server, "/")
+		namespace, _, _ := strings.Cut(t.Pod, "/")
 		s.Credentials = secrets.credentialsFor(types.NamespacedName{Namespace: namespace, Name: from.SecretRef.Name})
 	}
 	return s, nil

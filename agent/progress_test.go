@@ -42,7 +42,7 @@ func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
 			v1alpha1.ProgressProbe{Preset: "vllm", TLS: &v1alpha1.ProbeTLS{}, HeadersFrom: &v1alpha1.HTTPHeadersFrom{}}, "", time.Minute, "needs tls.serverName"},
 	} {
 		servers := &v1alpha1.ServersSpec{Port: intstr.FromString("http"), Probe: v1alpha1.ProbeSpec{Progress: &c.spec}}
-		target := prober.Target{Server: "ns/a", ProbeSpec: encodeProbeSpec(servers.Probe), MetricsAddress: metricsAddress(servers, pod), ObserverCount: 3}
+		target := prober.Target{Pod: "ns/a", ProbeSpec: encodeProbeSpec(servers.Probe), MetricsAddress: metricsAddress(servers, pod), ObserverCount: 3}
 		protocol, after := progressProbeFor(target, secrets, func(progress.WorkStatus) {})
 		if after != c.after {
 			t.Errorf("%s: stalled after %v, want %v", name, after, c.after)

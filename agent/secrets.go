@@ -26,7 +26,7 @@ import (
 const (
 	// secretRefreshInterval is how often the agent reads a Secret that is in use.
 	secretRefreshInterval = time.Minute
-	// secretRetryDelay is the wait before the next read if a Secret can't be read, or a server refuses its
+	// secretRetryDelay is the wait before the next read if a Secret can't be read, or a pod refuses its
 	// headers. After a failed read, a jitter of up to 50 % is added.
 	secretRetryDelay = 5 * time.Second
 	// secretReadTimeout limits one request for a Secret.
@@ -105,7 +105,7 @@ func (c *secretCredentials) Headers() (http.Header, *probe.InconclusiveError) {
 	return entry.headers, entry.unavailableReason
 }
 
-// RecordAuthFailure records that a server refused the headers from the Secret, and schedules an early refresh
+// RecordAuthFailure records that a pod refused the headers from the Secret, and schedules an early refresh
 // of the Secret.
 func (c *secretCredentials) RecordAuthFailure(code int) *probe.InconclusiveError {
 	s := c.cache

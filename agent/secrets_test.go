@@ -147,7 +147,7 @@ func TestUnreadableSecretErrorGivesReason(t *testing.T) {
 	})
 }
 
-func TestSecretIsReadAgainAfterServerRefusesIt(t *testing.T) {
+func TestSecretIsReadAgainAfterPodRefusesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &fakeSecretAPI{data: map[string][]byte{"Authorization": []byte("Bearer one")}}
 		c := startSecretCache(t, v.get).credentialsFor(probeSecretName)

@@ -31,15 +31,15 @@ func encodeProbeSpec(spec v1alpha1.ProbeSpec) string {
 	return string(b)
 }
 
-// probeProtocolFor returns the protocol with which to probe a server. If its Presence has invalid settings, the
-// probe reports why, and the server's status shows the reason. probeProtocolFor returns nil if the server has no
+// probeProtocolFor returns the protocol with which to probe a pod. If its Presence has invalid settings, the
+// probe reports why, and the pod's status shows the reason. probeProtocolFor returns nil if the pod has no
 // health check.
 func probeProtocolFor(t prober.Target, secrets *secretCache) prober.Protocol {
 	w, err := buildProbeProtocol(t, secrets)
 	if err != nil {
 		return prober.MisconfiguredProbe{Reason: err.Error()}
 	}
-	return w // nil if the server has only a progress probe
+	return w // nil if the pod has only a progress probe
 }
 
 // withProbePortAdvice returns the observation with advice that names servers.probe.port, if the health check
@@ -107,7 +107,7 @@ func buildHTTPProtocol(spec *v1alpha1.HTTPProbe, t prober.Target, secrets *secre
 		if config == nil || config.InsecureSkipVerify {
 			return nil, errors.New("servers.probe.http.headersFrom needs tls.serverName: without it, the agent doesn't check the server's certificate, and the Secret could leak")
 		}
-		namespace, _, _ := strings.Cut(t.Server, "/")
+		namespace, _, _ := strings.Cut(t.Pod, "/")
 		w.Credentials = secrets.credentialsFor(types.NamespacedName{Namespace: namespace, Name: from.SecretRef.Name})
 	}
 	return w, nil
@@ -164,10 +164,10 @@ func probeTLSConfig(spec *v1alpha1.ProbeTLS) (*tls.Config, error) {
 	return config, nil
 }
 
-// probeTimeOffsetFor returns the offset within each interval at which this agent probes a server. It depends on
-// both names, so that the observers of a server probe at different times.
-func probeTimeOffsetFor(node, server string, interval time.Duration) time.Duration {
+// probeTimeOffsetFor returns the offset within each interval at which this agent probes a pod. It depends on
+// both names, so that the observers of a pod probe at different times.
+func probeTimeOffsetFor(node, podName string, interval time.Duration) time.Duration {
 	h := fnv.New64a()
-	_, _ = h.Write([]byte(node + " " + server)) // Write of a hash never fails
+	_, _ = h.Write([]byte(node + " " + podName)) // Write of a hash never fails
 	return time.Duration(h.Sum64() % uint64(interval))
 }

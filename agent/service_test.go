@@ -15,7 +15,7 @@ func protocolForSpec(t *testing.T, spec v1alpha1.ProbeSpec) (prober.Protocol, er
 	if q == "" {
 		t.Fatalf("%+v uses heartbeats, want a probe of a service", spec)
 	}
-	return buildProbeProtocol(prober.Target{Server: "im/web-0", Address: "10.0.0.1:8080", ProbeSpec: q}, &secretCache{})
+	return buildProbeProtocol(prober.Target{Pod: "im/web-0", Address: "10.0.0.1:8080", ProbeSpec: q}, &secretCache{})
 }
 
 func TestDefaultAndMQTTProbesUseHeartbeats(t *testing.T) {
@@ -104,7 +104,7 @@ func TestInvalidProbeErrorNamesField(t *testing.T) {
 	}
 }
 
-func TestObserversProbeServerAtDifferentTimes(t *testing.T) {
+func TestObserversProbePodAtDifferentTimes(t *testing.T) {
 	interval := wire.ServiceProbeInterval(3)
 	seen := map[int64]bool{}
 	for _, node := range []string{"a", "b", "c"} {

@@ -21,14 +21,14 @@ import (
 type clusterSnapshot struct {
 	nodes   []Node
 	agents  []Peer
-	servers []Target
+	targets []Target
 }
 
 func (s *clusterSnapshot) equal(o *clusterSnapshot) bool {
-	return slices.Equal(s.nodes, o.nodes) && slices.Equal(s.agents, o.agents) && slices.Equal(s.servers, o.servers)
+	return slices.Equal(s.nodes, o.nodes) && slices.Equal(s.agents, o.agents) && slices.Equal(s.targets, o.targets)
 }
 
-// presenceWithPods is a Presence together with the server pods that it selects.
+// presenceWithPods is a Presence together with the pods that it selects.
 type presenceWithPods struct {
 	presence *v1alpha1.Presence
 	pods     []corev1.Pod
@@ -57,7 +57,7 @@ func peersOf(agents []corev1.Pod) (all []Peer) {
 	return all
 }
 
-// targetsOf returns the servers of Presences. groups must be sorted by the precedence of their Presences. If two
+// targetsOf returns the pods of Presences. groups must be sorted by the precedence of their Presences. If two
 // Presences select the same pod, the second one is ignored.
 func targetsOf(groups []presenceWithPods) (all []Target) {
 	claimedPods := map[string]bool{}
@@ -77,9 +77,9 @@ func targetsOf(groups []presenceWithPods) (all []Target) {
 	return all
 }
 
-// sortServers sorts servers by name, and returns them.
-func sortServers(all []Target) []Target {
-	slices.SortFunc(all, func(a, b Target) int { return strings.Compare(a.Server, b.Server) })
+// sortTargets sorts targets by name, and returns them.
+func sortTargets(all []Target) []Target {
+	slices.SortFunc(all, func(a, b Target) int { return strings.Compare(a.Pod, b.Pod) })
 	return all
 }
 
@@ -97,7 +97,7 @@ func targetForPod(p *v1alpha1.Presence, pod *pods.ProbeTarget) (Target, bool) {
 	o := p.Spec.Servers.Overload
 	return Target{
 		Target: prober.Target{
-			Server: pod.Server(), PodUID: string(pod.UID), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
+			Pod: pod.NamespacedName(), PodUID: string(pod.UID), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
 			MetricsAddress: metricsAddress(p.Spec.Servers, pod), LacksProbePort: !hasProbePort,
 			Limits: probe.Limits{
 				MaxAnswerTime:  cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),

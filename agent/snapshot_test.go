@@ -42,10 +42,10 @@ func serverPresence(namespace, name string, port intstr.IntOrString) *v1alpha1.P
 }
 
 func buildSnapshot(nodes []corev1.Node, agents []corev1.Pod, groups []presenceWithPods) *clusterSnapshot {
-	return &clusterSnapshot{nodesOf(nodes), peersOf(agents), sortServers(targetsOf(groups))}
+	return &clusterSnapshot{nodesOf(nodes), peersOf(agents), sortTargets(targetsOf(groups))}
 }
 
-func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
+func TestSnapshotListsNodesAgentsAndPods(t *testing.T) {
 	mqtt := corev1.ContainerPort{Name: "mqtt", ContainerPort: 1883}
 	gossip := corev1.ContainerPort{Name: "gossip", ContainerPort: 7946}
 	pending := testPod("rc", "agent-3", "n3", "10.1.0.3", gossip)
@@ -79,10 +79,10 @@ func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
 	want := &clusterSnapshot{
 		nodes:  []Node{{"n1", "z1", "10.0.0.1"}, {"n2", "z2", "1.2.3.4"}, {"n3", "", ""}},
 		agents: []Peer{{Node: "n1", GossipAddress: "[fd00::1]:7946"}, {Node: "n2", GossipAddress: "10.1.0.2:7946"}},
-		servers: []Target{
-			{Target: prober.Target{Server: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second}, ObserverCount: 3}, Node: "n3", Presence: "im/chat"},
-			{Target: prober.Target{Server: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, Node: "n1", Presence: "rc/servers"},
-			{Target: prober.Target{Server: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, Node: "n2", Presence: "rc/servers"},
+		targets: []Target{
+			{Target: prober.Target{Pod: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second}, ObserverCount: 3}, Node: "n3", Presence: "im/chat"},
+			{Target: prober.Target{Pod: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, Node: "n1", Presence: "rc/servers"},
+			{Target: prober.Target{Pod: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, Node: "n2", Presence: "rc/servers"},
 		},
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -99,8 +99,8 @@ func TestSnapshotIsSameForStrippedObjects(t *testing.T) {
 		return []presenceWithPods{{serverPresence("rc", "servers", intstr.FromString("mqtt")), pods}}
 	}
 	want := buildSnapshot([]corev1.Node{node}, nil, groups(pod, sidecar))
-	if len(want.servers) != 2 {
-		t.Fatalf("servers %v", want.servers)
+	if len(want.targets) != 2 {
+		t.Fatalf("servers %v", want.targets)
 	}
 	strip := func(p *corev1.Pod) corev1.Pod {
 		o, err := pods.StripUnusedFields(p)

@@ -21,8 +21,8 @@ func TestStarvedAgentConnectsButObservesOnlyAfterwards(t *testing.T) {
 	heartbeats, chat := agenttest.NewServer(t, "rc/s-0"), agenttest.NewServer(t, "im/chat-0")
 	c := &fakeCluster{}
 	c.nodes, c.agents = []Node{{Name: "n0"}}, []Peer{{Node: "n0"}}
-	c.servers = []Target{{
-		Target: prober.Target{Server: chat.Name, Address: chat.Address, Limits: probe.Limits{MaxAnswerTime: time.Minute, OverloadWindow: time.Minute}, ObserverCount: 3},
+	c.targets = []Target{{
+		Target: prober.Target{Pod: chat.Name, Address: chat.Address, Limits: probe.Limits{MaxAnswerTime: time.Minute, OverloadWindow: time.Minute}, ObserverCount: 3},
 		Node:   "n1", Presence: "im/chat",
 	}}
 	a, err := New(Config{

@@ -13,7 +13,7 @@ import (
 // failoverFreezeReasons are the reasons why failover can be stopped.
 var failoverFreezeReasons = []string{verdict.BrakePaused, verdict.BrakeStoreUnavailable, verdict.BrakeWarmingUp, verdict.BrakeTooManyLost, verdict.BrakeTooFewHealthy}
 
-// connImbalanceReasons are the reasons why connections can be unevenly distributed across servers.
+// connImbalanceReasons are the reasons why connections can be unevenly distributed across pods.
 var connImbalanceReasons = []string{
 	v1alpha1.ReasonUneven, v1alpha1.ReasonRebalancing, v1alpha1.ReasonRebalanceAdvised, v1alpha1.ReasonMovedRecently,
 	v1alpha1.ReasonRolloutInProgress, v1alpha1.ReasonServerNotAlive, v1alpha1.ReasonFailoverInProgress, v1alpha1.ReasonFailoverStopped,

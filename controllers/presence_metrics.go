@@ -134,7 +134,7 @@ func awaitsImpact(fo *v1alpha1.Failover, now time.Time) bool {
 	return fo.Spec.Reason == v1alpha1.FailoverOverloaded && impact != nil && impact.After == nil && now.Sub(impact.StartedAt.Time) < maxImpactDelay
 }
 
-// needsUserAction reports whether a Failover has ended, and has left clients on a server that they must leave.
+// needsUserAction reports whether a Failover has ended, and has left clients on a pod that they must leave.
 func needsUserAction(fo *v1alpha1.Failover) bool {
 	switch failover.ProcessingReason(fo) {
 	case v1alpha1.ReasonUndone:
@@ -157,7 +157,7 @@ func failoverStops(r *assess.Result) map[stopLabels]bool {
 	for key, g := range r.Groups {
 		switch b := g.FailoverBrake(r); {
 		case !countsAsFrozen(g, b):
-		case isStoppedByOwnServers(g, b):
+		case isStoppedByOwnPods(g, b):
 			stops[stopLabels{key.Namespace, key.Name, string(g.Presence.Spec.Servers.Failover.Mode), b.Reason}] = true
 		default:
 			stops[stopLabels{reason: b.Reason}] = true
@@ -166,8 +166,8 @@ func failoverStops(r *assess.Result) map[stopLabels]bool {
 	return stops
 }
 
-// isStoppedByOwnServers compares the messages, because the brake of the nodes has the same reasons.
-func isStoppedByOwnServers(g *assess.MemberGroup, b verdict.Brake) bool {
+// isStoppedByOwnPods compares the messages, because the brake of the nodes has the same reasons.
+func isStoppedByOwnPods(g *assess.MemberGroup, b verdict.Brake) bool {
 	isThreshold := b.Reason == verdict.BrakeTooManyLost || b.Reason == verdict.BrakeTooFewHealthy
 	return isThreshold && g.MemberKind == v1alpha1.SubjectServers && b.Message == g.Judgement.Brake.Message
 }

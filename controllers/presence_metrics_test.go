@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// judgementOfShop has two Presences of servers, each with the given brake.
+// judgementOfShop has two Presences of pods, each with the given brake.
 func judgementOfShop(b verdict.Brake) *assess.Result {
 	p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}}}}
 	g := &assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: p}, Judgement: verdict.Judgement{Brake: b}}

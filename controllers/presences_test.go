@@ -223,7 +223,7 @@ func TestTheControllerExplainsServersAndFindsClients(t *testing.T) {
 		for _, z := range o.Zones {
 			nodes += z.Nodes
 		}
-		for _, s := range o.Servers {
+		for _, s := range o.Pods {
 			states[s.Name] = s.State
 		}
 		return nodes >= len(env.nodes) && len(states) == 3 && states[server.name()] == "Suspect" && o.Controller == "one"

@@ -12,14 +12,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// reportProbeNotSent makes the agents of some zones report why they can't probe a server.
+// reportProbeNotSent makes the agents of some zones report why they can't probe a pod.
 func (env *testEnv) reportProbeNotSent(s *fakeServer, reason string, zones ...string) {
 	env.t.Helper()
 	for _, zone := range zones {
 		node := env.namespace + "-" + zone
 		r := env.reportsByNode[node]
 		r.Observations = maps.Clone(r.Observations)
-		r.Observations[s.name()] = wire.Observation{Result: wire.ProbeMisconfigured, Address: s.record.Address, ServerHasAnswered: true, Detail: reason}
+		r.Observations[s.name()] = wire.Observation{Result: wire.ProbeMisconfigured, Address: s.record.Address, PodHasAnswered: true, Detail: reason}
 		env.reportSeq++
 		r.Seq = env.reportSeq
 		env.reportsByNode[node] = r
@@ -29,7 +29,7 @@ func (env *testEnv) reportProbeNotSent(s *fakeServer, reason string, zones ...st
 	}
 }
 
-func TestServerRefusingProbeIsReportedButNotFailed(t *testing.T) {
+func TestPodRefusingProbeIsReportedButNotFailed(t *testing.T) {
 	env := newTestEnv(t, 3)
 	var pods []*fakeServer
 	for i := range 3 {

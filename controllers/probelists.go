@@ -24,8 +24,8 @@ func (c *Controllers) newProbeListPublisher() (*probelists.Publisher, error) {
 }
 
 // findCachedPod returns the pod "namespace/name" from the cache, or nil.
-func (c *Controllers) findCachedPod(ctx context.Context, server string) *corev1.Pod {
-	namespace, name, _ := strings.Cut(server, "/")
+func (c *Controllers) findCachedPod(ctx context.Context, podName string) *corev1.Pod {
+	namespace, name, _ := strings.Cut(podName, "/")
 	var pod corev1.Pod
 	if c.manager.GetCache().Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &pod) != nil {
 		return nil

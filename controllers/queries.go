@@ -5,21 +5,21 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// Explain returns the state of a server and what it is based on. It returns false if no Presence selects the
-// server.
-func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
+// Explain returns the state of a pod and what it is based on. It returns false if no Presence selects the
+// pod.
+func (c *Controllers) Explain(podName string) (explain.Explanation, bool) {
 	r := c.loop.loadLatestJudgement()
 	if r == nil {
 		return explain.Explanation{}, false
 	}
 	for key, p := range r.Groups {
-		if e, ok := p.Evidence[server]; ok {
+		if e, ok := p.Evidence[podName]; ok {
 			world := p.ControllerState
 			world.Now = r.Controller.Now // a quiet group may come from an earlier result
-			ruling := p.PlanDecision.Rulings[server]
+			ruling := p.PlanDecision.Rulings[podName]
 			return explain.Explanation{
 				Presence: key.String(), Mode: string(p.Presence.Spec.Servers.Failover.Mode),
-				World: world, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
+				World: world, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[podName],
 				Brake: p.FailoverBrake(r), Obstacle: ruling.Obstacle, ObstacleFix: ruling.Fix,
 			}, true
 		}
@@ -27,7 +27,7 @@ func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
 	return explain.Explanation{}, false
 }
 
-// Overview summarizes the nodes, servers and failovers that this controller watches. It returns false before
+// Overview summarizes the nodes, pods and failovers that this controller watches. It returns false before
 // the controller's first decision.
 func (c *Controllers) Overview() (explain.Overview, bool) {
 	r := c.loop.loadLatestJudgement()
@@ -64,11 +64,11 @@ func (c *Controllers) Paused() *record.FailoverPause {
 
 // Forgotten reports whether a pod was left out of service: no failover directive exists for it, so nothing
 // would put it back. It implements execute.ForgottenPods.
-func (c *Controllers) Forgotten(server string) bool {
+func (c *Controllers) Forgotten(podName string) bool {
 	r := c.loop.loadLatestJudgement()
 	if r == nil {
 		return false
 	}
-	_, hasDirective := r.Directives[server]
-	return r.Controller.WarmedUp && r.Controller.StoreUnavailableFor == 0 && r.Inventory.PresenceByPod[server] == "" && !hasDirective
+	_, hasDirective := r.Directives[podName]
+	return r.Controller.WarmedUp && r.Controller.StoreUnavailableFor == 0 && r.Inventory.PresenceByPod[podName] == "" && !hasDirective
 }

@@ -22,7 +22,7 @@ func TestOverwrittenPresenceStatusIsRepaired(t *testing.T) {
 	}
 	serversHealthy := func() bool { return isHealthy(env.getPresence("servers")) }
 	env.eventually("all servers are Alive", serversHealthy)
-	// corrupt overwrites the status, as another program would. No server changes its state, so only a repair
+	// corrupt overwrites the status, as another program would. No pod changes its state, so only a repair
 	// can correct the status.
 	corrupt := func() (written bool) {
 		t.Helper()

@@ -19,7 +19,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// reportFromSeverer makes the severer of a node report what the kernel knows about a server's connections.
+// reportFromSeverer makes the severer of a node report what the kernel knows about a pod's connections.
 func (env *testEnv) reportFromSeverer(node string, seq int64, s *fakeServer, result wire.ProbeResult, connections int) {
 	env.t.Helper()
 	name := wire.KernelObserverName(node)
@@ -241,7 +241,7 @@ func TestNoClientsAreMovedWhileAllPodsHang(t *testing.T) {
 }
 
 // Eviction is the last resort. A PodDisruptionBudget can prevent it for a while.
-func TestAServerThatStaysOverloadedIsEvicted(t *testing.T) {
+func TestAPodThatStaysOverloadedIsEvicted(t *testing.T) {
 	env := newTestEnv(t, 0)
 	var pods []*fakeServer
 	for i := range 3 {

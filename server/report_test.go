@@ -37,7 +37,7 @@ func TestAgentReportIsStoredBeforeAcknowledgement(t *testing.T) {
 		if code, err := report("n1", int64(seq+1), band); err != nil || code != 0 {
 			t.Fatalf("report %d: %#x, %v", seq, code, err)
 		}
-		got := (<-a.store.WatchObservations(ctx)).Put[record.ObservationKey{Server: a.name, Observer: "n1"}]
+		got := (<-a.store.WatchObservations(ctx)).Put[record.ObservationKey{Pod: a.name, Observer: "n1"}]
 		if got.Result != band || got.Seq != int64(seq+1) {
 			t.Errorf("the store has %+v after report %d was acknowledged", got, seq+1)
 		}

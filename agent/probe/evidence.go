@@ -1,7 +1,7 @@
-// Package probe derives from the answers to probe requests whether a server works. It does no I/O.
+// Package probe derives from the answers to probe requests whether a pod works. It does no I/O.
 // agent/prober sends the requests, and test/sim/heartbeats simulates them.
 //
-// Each request gets two replies. The kernel of the server's machine acknowledges the packet, and the server
+// Each request gets two replies. The kernel of the pod's machine acknowledges the packet, and the application
 // process answers. Evidence records both. Judge turns them into a probe result, such as ok, slow or hung.
 // decision/verdict then decides from the results of several observers.
 package probe
@@ -15,11 +15,11 @@ import (
 
 const (
 	// PacketLossWindow is the time after a lost packet during which missing answers are attributed to the
-	// network instead of the server.
+	// network instead of the pod.
 	PacketLossWindow = 3 * time.Second
 
 	// maxPendingRequests limits the unanswered requests per connection. More of them would only fill the
-	// server's receive buffer.
+	// application's receive buffer.
 	maxPendingRequests = 64
 	// maxAnswerSamples is the number of recent answers that are kept to compute the median latency.
 	maxAnswerSamples = 64
@@ -33,7 +33,7 @@ const (
 	KindConnect        RequestKind = iota // CONNECT, answered by CONNACK
 	KindPing                              // PINGREQ, answered by PINGRESP
 	KindHeartbeat                         // PUBLISH of a heartbeat with QoS 1, answered by PUBACK
-	KindServiceRequest                    // a health check, such as HTTP or gRPC, of a server that isn't a heartbeat server
+	KindServiceRequest                    // a health check, such as HTTP or gRPC, of a pod that isn't a heartbeat server
 )
 
 // TCPStats holds the kernel's counters for one TCP connection.
@@ -53,7 +53,7 @@ const (
 	DialConnected  DialResult = iota
 	DialRefused               // the connection was reset: the machine is up, but no process listens on the port
 	DialFailed                // no answer, or an error message from a router
-	DialLocalError            // the dial failed on the probing machine, which says nothing about the server
+	DialLocalError            // the dial failed on the probing machine, which says nothing about the pod
 )
 
 type pendingRequest struct {
@@ -70,16 +70,16 @@ type answerSample struct {
 
 // connState is the evidence about one connection.
 type connState struct {
-	id                int
-	dialedAt          time.Time
-	hasServerAnswered bool
-	pendingRequests   []pendingRequest // oldest first
-	bytesWritten      uint64
-	tcpStats          TCPStats
-	lastAckAt         time.Time // when TCPStats.BytesAcked last grew
+	id              int
+	dialedAt        time.Time
+	hasPodAnswered  bool
+	pendingRequests []pendingRequest // oldest first
+	bytesWritten    uint64
+	tcpStats        TCPStats
+	lastAckAt       time.Time // when TCPStats.BytesAcked last grew
 }
 
-// Evidence records what the probes of one server have observed: dials, answers and TCP acknowledgements. Its
+// Evidence records what the probes of one pod have observed: dials, answers and TCP acknowledgements. Its
 // memory use is bounded. It isn't safe for concurrent use.
 type Evidence struct {
 	probeStartedAt time.Time
@@ -91,33 +91,33 @@ type Evidence struct {
 	processStallEndedAt time.Time
 
 	conns []*connState
-	// lastPacketLossAt is when packet loss was last seen on any connection to the server. It is kept across
+	// lastPacketLossAt is when packet loss was last seen on any connection to the pod. It is kept across
 	// connections, because a new connection has no history that could distinguish a bad network from a hung
-	// server.
+	// pod.
 	lastPacketLossAt time.Time
 
 	lastTimelyAnswerAt, lastLateAnswerAt time.Time
 	consecutiveLateAnswers               int
 	recentAnswers                        []answerSample // the last maxAnswerSamples, oldest first
 
-	// lastHeardFromServerAt is when the server's machine last sent anything: a handshake, a TCP
+	// lastHeardFromPodAt is when the pod's machine last sent anything: a handshake, a TCP
 	// acknowledgement, an answer or a reset.
-	lastHeardFromServerAt time.Time
-	// dialFailingSince is the start of the first dial that failed after lastHeardFromServerAt. It is zero if none has
+	lastHeardFromPodAt time.Time
+	// dialFailingSince is the start of the first dial that failed after lastHeardFromPodAt. It is zero if none has
 	// failed.
 	dialFailingSince time.Time
 	// isRefusingConns reports whether the last dials were refused. consecutiveUnansweredCloses counts the
-	// consecutive connections that the server closed without answering.
+	// consecutive connections that the pod closed without answering.
 	isRefusingConns             bool
 	consecutiveUnansweredCloses int
 	// hasLocalDialError reports whether the last dial failed because of a problem on this machine.
 	hasLocalDialError bool
-	// consecutiveBlockedDials counts the dials in a row that failed while the server's kernel still
+	// consecutiveBlockedDials counts the dials in a row that failed while the pod's kernel still
 	// acknowledged packets on an existing connection.
 	consecutiveBlockedDials int
-	// lastServerError is the last error that the server answered with, such as "503". The next successful
+	// lastApplicationError is the last error that the pod answered with, such as "503". The next successful
 	// answer in time clears it.
-	lastServerError string
+	lastApplicationError string
 	inconclusiveState
 }
 
@@ -201,7 +201,7 @@ func (e *Evidence) completeRequest(conn *connState, i int, limit time.Duration, 
 	e.consecutiveUnansweredCloses = 0
 	e.recordContact(now)
 	if kind == KindConnect || kind == KindServiceRequest {
-		conn.hasServerAnswered = true
+		conn.hasPodAnswered = true
 	}
 	took := now.Sub(req.sentAt)
 	if req.sentAt.Before(e.processStallEndedAt) {
@@ -209,10 +209,10 @@ func (e *Evidence) completeRequest(conn *connState, i int, limit time.Duration, 
 	}
 	if took <= limit {
 		if !e.HasAnsweredInTime() {
-			// The late answers so far were the server's start. They aren't a failure from which it must recover.
+			// The late answers so far were the pod's start. They aren't a failure from which it must recover.
 			e.lastLateAnswerAt = time.Time{}
 		}
-		e.lastTimelyAnswerAt, e.consecutiveLateAnswers, e.lastServerError = now, 0, ""
+		e.lastTimelyAnswerAt, e.consecutiveLateAnswers, e.lastApplicationError = now, 0, ""
 	} else {
 		e.lastLateAnswerAt = now
 		e.consecutiveLateAnswers++
@@ -224,18 +224,18 @@ func (e *Evidence) completeRequest(conn *connState, i int, limit time.Duration, 
 	return took
 }
 
-// RecordServerError records an answer that reports an error of the server, such as HTTP 503. It is treated
+// RecordApplicationError records an answer that reports an error of the application, such as HTTP 503. It is treated
 // like a late answer.
-func (e *Evidence) RecordServerError(id int, kind RequestKind, message string, now time.Time) (time.Duration, bool) {
+func (e *Evidence) RecordApplicationError(id int, kind RequestKind, message string, now time.Time) (time.Duration, bool) {
 	took, ok := e.RecordAnswer(id, kind, 0, -1, now)
 	if ok {
-		e.lastServerError = message
+		e.lastApplicationError = message
 	}
 	return took, ok
 }
 
-// RecordBlockedDial records that a dial failed while the server's kernel still acknowledges packets on an
-// existing connection. Either the server's accept queue is full, or a firewall blocks new connections only.
+// RecordBlockedDial records that a dial failed while the pod's kernel still acknowledges packets on an
+// existing connection. Either the pod's accept queue is full, or a firewall blocks new connections only.
 func (e *Evidence) RecordBlockedDial() { e.consecutiveBlockedDials++ }
 
 // RecordTCPStats records the kernel's current counters for a connection.
@@ -254,9 +254,9 @@ func (e *Evidence) RecordTCPStats(id int, stats TCPStats, now time.Time) {
 	conn.tcpStats = stats
 }
 
-// RecordClose records that a connection has ended. byPeer is true if the server closed it. If the server
+// RecordClose records that a connection has ended. byPeer is true if the pod closed it. If the pod
 // closes two consecutive connections without answering, it is treated as refusing connections. A connection
-// during which this process stalled doesn't count, because the server may have given up waiting for it.
+// during which this process stalled doesn't count, because the pod may have given up waiting for it.
 func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
 	conn := e.connByID(id)
 	if conn == nil {
@@ -267,7 +267,7 @@ func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
 		return
 	}
 	e.recordContact(now)
-	if !conn.hasServerAnswered && !conn.dialedAt.Before(e.processStallEndedAt) {
+	if !conn.hasPodAnswered && !conn.dialedAt.Before(e.processStallEndedAt) {
 		e.consecutiveUnansweredCloses++
 		if e.consecutiveUnansweredCloses >= 2 {
 			e.isRefusingConns = true
@@ -275,7 +275,7 @@ func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
 	}
 }
 
-// IsTCPAckOverdue reports whether the server's kernel has left data on a connection unacknowledged for at
+// IsTCPAckOverdue reports whether the pod's kernel has left data on a connection unacknowledged for at
 // least timeout.
 func (e *Evidence) IsTCPAckOverdue(id int, timeout time.Duration, now time.Time) bool {
 	conn := e.connByID(id)
@@ -286,9 +286,9 @@ func (e *Evidence) IsTCPAckOverdue(id int, timeout time.Duration, now time.Time)
 	return !since.IsZero() && now.Sub(timing.Latest(since, conn.lastAckAt, e.processStallEndedAt)) >= timeout
 }
 
-// TimeSinceContact returns how long ago the server's machine last sent anything.
+// TimeSinceContact returns how long ago the pod's machine last sent anything.
 func (e *Evidence) TimeSinceContact(now time.Time) time.Duration {
-	return now.Sub(e.lastHeardFromServerAt)
+	return now.Sub(e.lastHeardFromPodAt)
 }
 
 // OldestRequestAge returns the age of the oldest unanswered request of a connection. It returns 0 if there
@@ -318,7 +318,7 @@ func (e *Evidence) MedianLatency(window time.Duration, now time.Time) time.Durat
 }
 
 func (e *Evidence) recordContact(now time.Time) {
-	e.lastHeardFromServerAt = timing.Latest(e.lastHeardFromServerAt, now)
+	e.lastHeardFromPodAt = timing.Latest(e.lastHeardFromPodAt, now)
 	e.dialFailingSince = time.Time{}
 }
 

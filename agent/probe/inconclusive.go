@@ -6,31 +6,31 @@ import (
 )
 
 // minInconclusiveDuration is how long the probe result stays inconclusive after the last rejected request, if
-// the server alternately accepts and rejects requests, as a rate limiter does. Without this delay the result
+// the pod alternately accepts and rejects requests, as a rate limiter does. Without this delay the result
 // would flap, and each change is written to etcd.
 const minInconclusiveDuration = 30 * time.Second
 
-// InconclusiveError explains why the probe can't judge the server: the probe can't send its request, or the
-// server rejects the request.
+// InconclusiveError explains why the probe can't judge the pod: the probe can't send its request, or the
+// pod rejects the request.
 type InconclusiveError struct {
 	// Reason describes the problem and names the setting that fixes it. It is shown to users after the name
-	// of the server, so it refers to the server as "it", as in "it speaks TLS: …".
+	// of the pod, so it refers to the pod as "it", as in "it speaks TLS: …".
 	Reason string
 	// DedupKey is set if the text of Reason varies between requests although the problem is the same. Errors
 	// with the same key count as the same problem. If the key is empty, Reason is compared instead.
 	DedupKey string
-	// ServerAnswered is true if the server itself rejected the request, which shows that it doesn't hang.
-	ServerAnswered bool
+	// PodAnswered is true if the pod itself rejected the request, which shows that it doesn't hang.
+	PodAnswered bool
 	// ConnClosed is true if the connection was closed without an answer, probably because of the problem that
-	// Reason describes. If the server was silent for a long time before the close, that still counts as a
+	// Reason describes. If the pod was silent for a long time before the close, that still counts as a
 	// hang.
 	ConnClosed bool
 }
 
 func (e *InconclusiveError) Error() string { return e.Reason }
 
-// inconclusiveState records why the probe currently can't tell whether the server is healthy, for example
-// because the server rejects the probe's requests. The zero value means that the probe works normally.
+// inconclusiveState records why the probe currently can't tell whether the pod is healthy, for example
+// because the pod rejects the probe's requests. The zero value means that the probe works normally.
 type inconclusiveState struct {
 	// inconclusiveReason and inconclusiveDedupKey are copied from an InconclusiveError. The reason is empty
 	// while the probe works normally.
@@ -44,8 +44,8 @@ type inconclusiveState struct {
 	inconclusiveFlapCount int
 }
 
-// RecordInconclusive records that the observer couldn't probe the server. That is no evidence for or against
-// the server.
+// RecordInconclusive records that the observer couldn't probe the pod. That is no evidence for or against
+// the pod.
 func (e *Evidence) RecordInconclusive(cause *InconclusiveError, now time.Time) {
 	switch {
 	case e.inconclusiveReason != "":
@@ -60,8 +60,8 @@ func (e *Evidence) RecordInconclusive(cause *InconclusiveError, now time.Time) {
 	e.lastInconclusiveAt = now
 }
 
-// RecordRejectedRequest records that the server answered the oldest request on a connection by refusing it,
-// for example with HTTP 401. Such an answer counts against the server only if it took longer than limit.
+// RecordRejectedRequest records that the pod answered the oldest request on a connection by refusing it,
+// for example with HTTP 401. Such an answer counts against the pod only if it took longer than limit.
 func (e *Evidence) RecordRejectedRequest(id int, cause *InconclusiveError, limit time.Duration, now time.Time) {
 	if conn := e.connByID(id); conn != nil {
 		if i := slices.IndexFunc(conn.pendingRequests, func(req pendingRequest) bool { return req.kind == KindServiceRequest }); i >= 0 {
@@ -71,10 +71,10 @@ func (e *Evidence) RecordRejectedRequest(id int, cause *InconclusiveError, limit
 	e.RecordInconclusive(cause, now)
 }
 
-// HasAnsweredInTime reports whether the server has ever answered this probe in time.
+// HasAnsweredInTime reports whether the pod has ever answered this probe in time.
 func (e *Evidence) HasAnsweredInTime() bool { return !e.lastTimelyAnswerAt.IsZero() }
 
-// maybeClearInconclusive clears the inconclusive state after a valid answer. It keeps the state if the server
+// maybeClearInconclusive clears the inconclusive state after a valid answer. It keeps the state if the pod
 // has recently alternated between accepting and rejecting requests.
 func (e *Evidence) maybeClearInconclusive(now time.Time) {
 	if e.inconclusiveReason == "" || e.inconclusiveFlapCount > 1 && now.Sub(e.lastInconclusiveAt) < minInconclusiveDuration {

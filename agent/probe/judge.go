@@ -8,20 +8,20 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Limits define when a server is overloaded. They come from its Presence.
+// Limits define when a pod is overloaded. They come from its Presence.
 type Limits struct {
-	// MaxAnswerTime is the longest time that a healthy server takes to answer.
+	// MaxAnswerTime is the longest time that a healthy pod takes to answer.
 	MaxAnswerTime time.Duration
-	// OverloadWindow is how long answers must be late before the server counts as slow. To recover, the
-	// server must answer in time for the same duration.
+	// OverloadWindow is how long answers must be late before the pod counts as slow. To recover, the
+	// pod must answer in time for the same duration.
 	OverloadWindow time.Duration
 }
 
-// HangTimeout returns how long a request must be unanswered before the server counts as hung. The result is
+// HangTimeout returns how long a request must be unanswered before the pod counts as hung. The result is
 // never shorter than MaxAnswerTime.
 func (l Limits) HangTimeout() time.Duration { return wire.HangTimeout(l.MaxAnswerTime) }
 
-// Judgement is the state of the server, as the probe sees it.
+// Judgement is the state of the pod, as the probe sees it.
 type Judgement struct {
 	Result wire.ProbeResult // empty before anything is known
 	// Since is when the result last changed.
@@ -32,11 +32,11 @@ type Judgement struct {
 	RecheckAt time.Time
 }
 
-// Judge computes the probe result for the server from the recorded evidence. prev is the last Judgement, or
-// the zero value. A failing result stays until answers show that the server has recovered.
+// Judge computes the probe result for the pod from the recorded evidence. prev is the last Judgement, or
+// the zero value. A failing result stays until answers show that the pod has recovered.
 //
 // The order of the checks matters. Unambiguous evidence of a failure is checked first. Network problems are
-// checked before slow answers, because a bad network can look like a slow server.
+// checked before slow answers, because a bad network can look like a slow pod.
 func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	j := Judgement{}
 	withResult := func(result wire.ProbeResult, format string, a ...any) Judgement {
@@ -57,9 +57,9 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 
 	wait := e.longestUnansweredRequest(l, now, recheckAt)
 	suspectSince := e.unreachableSince()
-	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processStallEndedAt)) >= wire.MinHangTimeout
+	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastHeardFromPodAt, e.processStallEndedAt)) >= wire.MinHangTimeout
 	if !suspectSince.IsZero() {
-		recheckAt(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processStallEndedAt).Add(wire.MinHangTimeout))
+		recheckAt(timing.Latest(suspectSince, e.lastHeardFromPodAt, e.processStallEndedAt).Add(wire.MinHangTimeout))
 	}
 	hasLoss := e.hasRecentPacketLoss(now)
 	recheckAt(e.lastPacketLossAt.Add(PacketLossWindow))
@@ -72,8 +72,8 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	case wait.maxAgeWithoutPacketLoss > 0:
 		return withResult(wire.ProbeHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", wait.oldestRequestKind, wait.maxAgeWithoutPacketLoss.Seconds())
 	case e.consecutiveBlockedDials >= blockedDialsUntilUnreachable && !hasLoss:
-		// Either the server's accept queue is full, or a new firewall rule blocks connections. Only the
-		// server's own node can tell which (see decision/policy).
+		// Either the pod's accept queue is full, or a new firewall rule blocks connections. Only the
+		// pod's own node can tell which (see decision/policy).
 		return withResult(wire.ProbeUnreachable, wire.DetailOnlyNewConnections)
 	case e.isRefusingConns && len(e.conns) == 0:
 		if e.consecutiveUnansweredCloses >= 2 {
@@ -81,7 +81,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		}
 		return withResult(wire.ProbeRefused, "connection refused")
 	case isUnreachable:
-		return withResult(wire.ProbeUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt)).Seconds())
+		return withResult(wire.ProbeUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(suspectSince, e.lastHeardFromPodAt)).Seconds())
 	case wait.maxAgeWithPacketLoss > 0:
 		return withResult(wire.ProbePacketLoss, "unanswered for %.2fs, but the network loses packets", wait.maxAgeWithPacketLoss.Seconds())
 	case e.hasLocalDialError:
@@ -94,11 +94,11 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		if hasLoss {
 			return withResult(wire.ProbePacketLoss, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
 		}
-		if e.lastServerError != "" {
+		if e.lastApplicationError != "" {
 			if wire.ErrorResponseOf(prev.Result, prev.Detail) == "" {
-				prev.Result = "" // Reset the previous result, so that Detail is updated with the server's error.
+				prev.Result = "" // Reset the previous result, so that Detail is updated with the pod's error.
 			}
-			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
+			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastApplicationError)
 		}
 		return withResult(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.MaxAnswerTime)
 	}
@@ -115,8 +115,8 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 	switch prev.Result {
 	case wire.ProbeHung, wire.ProbeSlow:
-		if (wasLateRecently || e.consecutiveLateAnswers > 0) && e.lastServerError != "" {
-			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
+		if (wasLateRecently || e.consecutiveLateAnswers > 0) && e.lastApplicationError != "" {
+			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastApplicationError)
 		}
 		if wasLateRecently || e.consecutiveLateAnswers > 0 {
 			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.MaxAnswerTime)
@@ -134,16 +134,16 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	return withResult(wire.ProbeOK, "")
 }
 
-// lateAnswersUntilSlow is the number of consecutive late answers that are needed before a server counts as
+// lateAnswersUntilSlow is the number of consecutive late answers that are needed before a pod counts as
 // slow. Fewer late answers could be caused by a brief network problem.
 const lateAnswersUntilSlow = 3
 
 // blockedDialsUntilUnreachable is the number of consecutive dials that must fail, while an existing
-// connection still works, before the server counts as unreachable. Each dial sends two SYN packets.
+// connection still works, before the pod counts as unreachable. Each dial sends two SYN packets.
 const blockedDialsUntilUnreachable = 2
 
-// unansweredRequestAges holds the ages of the oldest unanswered requests on all connections to a server.
-// maxAgeWithoutPacketLoss covers requests that the server's kernel has acknowledged while no packets were
+// unansweredRequestAges holds the ages of the oldest unanswered requests on all connections to a pod.
+// maxAgeWithoutPacketLoss covers requests that the pod's kernel has acknowledged while no packets were
 // lost, which indicates a hang. maxAgeWithPacketLoss covers all other requests. An age is zero if no such
 // request has exceeded the hang timeout.
 type unansweredRequestAges struct {
@@ -178,7 +178,7 @@ func (e *Evidence) longestUnansweredRequest(l Limits, now time.Time, recheckAt f
 	return s
 }
 
-// unreachableSince returns the time from which the server's machine may have been unreachable. It returns
+// unreachableSince returns the time from which the pod's machine may have been unreachable. It returns
 // zero if all data is acknowledged and no dial has failed.
 func (e *Evidence) unreachableSince() time.Time {
 	first := e.dialFailingSince
@@ -190,7 +190,7 @@ func (e *Evidence) unreachableSince() time.Time {
 	return first
 }
 
-// hasRecentPacketLoss reports whether any connection to the server has lost packets recently.
+// hasRecentPacketLoss reports whether any connection to the pod has lost packets recently.
 func (e *Evidence) hasRecentPacketLoss(now time.Time) bool {
 	return !e.lastPacketLossAt.IsZero() && now.Sub(e.lastPacketLossAt) < PacketLossWindow
 }

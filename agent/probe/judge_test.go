@@ -21,32 +21,32 @@ const (
 
 var testLimits = Limits{MaxAnswerTime: 500 * ms, OverloadWindow: time.Second}
 
-// simPhase describes how the server and the network behave for a time.
+// simPhase describes how the pod and the network behave for a time.
 type simPhase struct {
 	duration time.Duration
-	// With serverHangs, no answers come until a later phase without it.
+	// With podHangs, no answers come until a later phase without it.
 	answerDelay time.Duration
-	serverHangs bool
+	podHangs    bool
 	// With networkCut, no packets arrive. With losesPackets, they arrive after a retransmission.
 	networkCut, losesPackets bool
 	// opensSecondSession takes effect at the start of the phase.
 	opensSecondSession bool
-	// serverDies resets all connections, and refuses new ones.
-	serverDies   bool
+	// podDies resets all connections, and refuses new ones.
+	podDies      bool
 	proberStalls bool
 }
 
 // probeSim simulates phases with one request every RequestInterval.
 type probeSim struct {
-	now          time.Time
-	evidence     *Evidence
-	judgement    Judgement
-	conns        map[int]*simConn
-	dialCount    int
-	isServerDown bool
-	transitions  []string
-	start        time.Time
-	afterStep    func(*probeSim, simPhase)
+	now         time.Time
+	evidence    *Evidence
+	judgement   Judgement
+	conns       map[int]*simConn
+	dialCount   int
+	isPodDown   bool
+	transitions []string
+	start       time.Time
+	afterStep   func(*probeSim, simPhase)
 }
 
 type simConn struct {
@@ -103,17 +103,17 @@ func (s *probeSim) run(phases ...simPhase) {
 
 func (s *probeSim) step(p simPhase) {
 	switch {
-	case p.serverDies:
+	case p.podDies:
 		for id := range s.conns {
 			s.evidence.RecordClose(id, true, s.now)
 			delete(s.conns, id)
 		}
 		s.evidence.RecordDial(0, s.now, s.now, DialRefused, TCPStats{})
-		s.isServerDown = true
-	case s.isServerDown && p.networkCut:
+		s.isPodDown = true
+	case s.isPodDown && p.networkCut:
 		s.evidence.RecordDial(0, s.now, s.now, DialFailed, TCPStats{})
-	case s.isServerDown:
-		s.isServerDown = false
+	case s.isPodDown:
+		s.isPodDown = false
 		s.openConn()
 	}
 	tick := s.now.Sub(s.start)%RequestInterval == 0
@@ -121,7 +121,7 @@ func (s *probeSim) step(p simPhase) {
 		l := s.conns[id]
 		if !p.networkCut {
 			for i := range l.pending {
-				if req := &l.pending[i]; !p.serverHangs && req.answerAt.IsZero() {
+				if req := &l.pending[i]; !p.podHangs && req.answerAt.IsZero() {
 					req.answerAt = timing.Latest(req.sentAt.Add(p.answerDelay), s.now)
 				}
 			}
@@ -165,23 +165,23 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 		"answers that are late but under the limit are ok": {
 			[]simPhase{ok, lasting(4*time.Second, simPhase{answerDelay: 500 * ms})}, "ok@10"},
 		"a stopped server is hung 1.4 s after the first question that it did not answer": {
-			[]simPhase{ok, lasting(4*time.Second, simPhase{serverHangs: true})}, "ok@10 hung@6400"},
+			[]simPhase{ok, lasting(4*time.Second, simPhase{podHangs: true})}, "ok@10 hung@6400"},
 		"a stall below 1.4 s is nothing": {
-			[]simPhase{ok, lasting(1200*ms, simPhase{serverHangs: true}), ok}, "ok@10"},
+			[]simPhase{ok, lasting(1200*ms, simPhase{podHangs: true}), ok}, "ok@10"},
 		"a stopped server that wakes is slow until its old answers are out of the window": {
-			[]simPhase{ok, lasting(3*time.Second, simPhase{serverHangs: true}), ok}, "ok@10 hung@6400 slow@8000 ok@9000"},
+			[]simPhase{ok, lasting(3*time.Second, simPhase{podHangs: true}), ok}, "ok@10 hung@6400 slow@8000 ok@9000"},
 		"a server that stops while the session is being re-made is hung": {
-			[]simPhase{ok, lasting(4*time.Second, simPhase{serverHangs: true, opensSecondSession: true})}, "ok@10 hung@6400"},
+			[]simPhase{ok, lasting(4*time.Second, simPhase{podHangs: true, opensSecondSession: true})}, "ok@10 hung@6400"},
 		"a server that was stopped before the first session is hung": {
-			[]simPhase{lasting(4*time.Second, simPhase{serverHangs: true})}, "hung@1400"},
+			[]simPhase{lasting(4*time.Second, simPhase{podHangs: true})}, "hung@1400"},
 		"a server that starts slowly is ok from its first answer in time": {
 			[]simPhase{lasting(3*time.Second, simPhase{answerDelay: 800 * ms}), ok}, "slow@1000 ok@3600"},
 		"a dead process is refused at once": {
-			[]simPhase{ok, lasting(time.Second, simPhase{serverDies: true}), ok}, "ok@10 refused@5000 ok@6010"},
+			[]simPhase{ok, lasting(time.Second, simPhase{podDies: true}), ok}, "ok@10 refused@5000 ok@6010"},
 		"a path that is cut is unreachable, and never hung": {
 			[]simPhase{ok, lasting(4*time.Second, simPhase{networkCut: true})}, "ok@10 unreachable@6400"},
 		"a server that stops on a path that loses packets is lossy until the path has been quiet": {
-			[]simPhase{ok, lasting(2*time.Second, simPhase{serverHangs: true, losesPackets: true}), lasting(4*time.Second, simPhase{serverHangs: true})},
+			[]simPhase{ok, lasting(2*time.Second, simPhase{podHangs: true, losesPackets: true}), lasting(4*time.Second, simPhase{podHangs: true})},
 			"ok@10 lossy@6400 hung@9800"},
 		"late answers on a path that loses packets are lossy": {
 			[]simPhase{ok, lasting(3*time.Second, simPhase{answerDelay: 800 * ms, losesPackets: true}), ok}, "ok@10 lossy@6200 ok@10800"},
@@ -190,10 +190,10 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 		"an observer that did not run accuses nobody": {
 			[]simPhase{ok, lasting(3*time.Second, simPhase{answerDelay: simStep, proberStalls: true}), ok}, "ok@10"},
 		"an observer that did not run begins to count when it runs again": {
-			[]simPhase{ok, lasting(3*time.Second, simPhase{serverHangs: true, proberStalls: true}), lasting(3*time.Second, simPhase{serverHangs: true})},
+			[]simPhase{ok, lasting(3*time.Second, simPhase{podHangs: true, proberStalls: true}), lasting(3*time.Second, simPhase{podHangs: true})},
 			"ok@10 hung@9400"},
 		"a machine that goes away after its process is unreachable": {
-			[]simPhase{ok, lasting(time.Second, simPhase{serverDies: true}), lasting(3*time.Second, simPhase{networkCut: true})},
+			[]simPhase{ok, lasting(time.Second, simPhase{podDies: true}), lasting(3*time.Second, simPhase{networkCut: true})},
 			"ok@10 refused@5000 unreachable@7400"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -206,7 +206,7 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 	}
 }
 
-func TestServerIsHungOnlyAfterItsAnswerTime(t *testing.T) {
+func TestPodIsHungOnlyAfterItsAnswerTime(t *testing.T) {
 	longLimits := Limits{MaxAnswerTime: 5 * time.Second, OverloadWindow: 10 * time.Second}
 	sentAt := time.Unix(1_000_000, 0)
 	e := NewEvidence(sentAt)
@@ -228,7 +228,7 @@ func TestTheFirstAnswerInTimeEndsAColdStart(t *testing.T) {
 		"late answers": func(e *Evidence, now time.Time) {
 			e.RecordAnswer(1, KindServiceRequest, 0, testLimits.MaxAnswerTime, now)
 		},
-		"errors": func(e *Evidence, now time.Time) { e.RecordServerError(1, KindServiceRequest, "503", now) },
+		"errors": func(e *Evidence, now time.Time) { e.RecordApplicationError(1, KindServiceRequest, "503", now) },
 	} {
 		now := time.Unix(1000, 0)
 		e := NewEvidence(now)
@@ -268,7 +268,7 @@ func TestTwoClosedConnectionsWithoutAnswerMeanRefused(t *testing.T) {
 	}
 }
 
-func TestLocalDialErrorDoesNotBlameServer(t *testing.T) {
+func TestLocalDialErrorDoesNotBlamePod(t *testing.T) {
 	now := time.Unix(1000, 0)
 	e := NewEvidence(now)
 	e.RecordDial(0, now, now, DialLocalError, TCPStats{})
@@ -322,19 +322,19 @@ func TestResultProperties(t *testing.T) {
 			}
 			switch rapid.SampledFrom([]string{"", "", "hang", "cut", "loses", "loses hang", "remake", "remake hang", "dies", "stalled"}).Draw(t, "what") {
 			case "hang":
-				p.serverHangs = true
+				p.podHangs = true
 			case "cut":
 				p.networkCut = true
 			case "loses":
 				p.losesPackets = true
 			case "loses hang":
-				p.losesPackets, p.serverHangs = true, true
+				p.losesPackets, p.podHangs = true, true
 			case "remake":
 				p.opensSecondSession = true
 			case "remake hang":
-				p.opensSecondSession, p.serverHangs = true, true
+				p.opensSecondSession, p.podHangs = true, true
 			case "dies":
-				p.serverDies = true
+				p.podDies = true
 			case "stalled":
 				p.proberStalls = true
 			}
@@ -369,7 +369,7 @@ func TestResultProperties(t *testing.T) {
 	})
 }
 
-// referenceIsHung is a simple definition of a hung server, to compare Judge with.
+// referenceIsHung is a simple definition of a hung pod, to compare Judge with.
 func referenceIsHung(s *probeSim) bool {
 	return slices.ContainsFunc(s.evidence.conns, func(l *connState) bool {
 		if len(l.pendingRequests) == 0 {
@@ -386,7 +386,7 @@ func hasAnsweredAfter(s *probeSim, t time.Time) bool {
 	return s.evidence.lastTimelyAnswerAt.After(t) || s.evidence.lastLateAnswerAt.After(t)
 }
 
-// Users read the reason why a server can't be judged, so a new reason must be reported at once.
+// Users read the reason why a pod can't be judged, so a new reason must be reported at once.
 func TestNewReasonForSkippedProbeIsReported(t *testing.T) {
 	begun := time.Now()
 	e := NewEvidence(begun)
@@ -403,7 +403,7 @@ func TestNewReasonForSkippedProbeIsReported(t *testing.T) {
 	}
 }
 
-func TestDetailChangesIfLateServerReturnsErrors(t *testing.T) {
+func TestDetailChangesIfLatePodReturnsErrors(t *testing.T) {
 	now := time.Now()
 	e := NewEvidence(now)
 	e.RecordDial(1, now, now, DialConnected, TCPStats{})
@@ -413,7 +413,7 @@ func TestDetailChangesIfLateServerReturnsErrors(t *testing.T) {
 		if now = now.Add(testLimits.MaxAnswerTime + 100*ms); i < 3 {
 			e.RecordAnswer(1, KindServiceRequest, 0, testLimits.MaxAnswerTime, now)
 		} else {
-			e.RecordServerError(1, KindServiceRequest, fmt.Sprint(503-i%3), now) // a different error is not reported again
+			e.RecordApplicationError(1, KindServiceRequest, fmt.Sprint(503-i%3), now) // a different error is not reported again
 		}
 		if j = e.Judge(testLimits, j, now); !strings.Contains(j.Detail, want) {
 			t.Errorf("after answer %d it is %s: %s; want %q", i, j.Result, j.Detail, want)
@@ -421,7 +421,7 @@ func TestDetailChangesIfLateServerReturnsErrors(t *testing.T) {
 	}
 }
 
-// If a path loses packets, the server must not look hung. So the acknowledged bytes are compared
+// If a path loses packets, the pod must not look hung. So the acknowledged bytes are compared
 // with those written, TLS included.
 func TestTLSBytesCountForNewestRequest(t *testing.T) {
 	now := time.Unix(1000, 0)
@@ -442,7 +442,7 @@ func TestTLSBytesCountForNewestRequest(t *testing.T) {
 	}
 }
 
-func TestServerThatGivesUpOnStalledProbeIsNotRefusing(t *testing.T) {
+func TestPodThatGivesUpOnStalledProbeIsNotRefusing(t *testing.T) {
 	for hasStalled, want := range map[bool]wire.ProbeResult{false: wire.ProbeRefused, true: ""} {
 		now := time.Unix(1000, 0)
 		e := NewEvidence(now)

@@ -7,16 +7,16 @@ import (
 )
 
 // Pace decides when an observer that usually probes rarely must hurry, that is, probe quickly. The observer hurries
-// while the server may have failed, but for at most wire.MaxHurry after the last change. So a lasting problem, such as
+// while the pod may have failed, but for at most wire.MaxHurry after the last change. So a lasting problem, such as
 // a firewall, causes no lasting load.
 //
-// A server that has never answered in time may still be starting, so the observer hurries only while it can't
+// A pod that has never answered in time may still be starting, so the observer hurries only while it can't
 // connect. The zero value is ready to use.
 type Pace struct {
 	// changedAt is when requests last began to fail, the result last changed, or the controller last reported the
-	// server as Suspect or worse.
+	// pod as Suspect or worse.
 	changedAt time.Time
-	// isSuspected is true while the controller has the server as Suspect or worse.
+	// isSuspected is true while the controller has the pod as Suspect or worse.
 	isSuspected          bool
 	result               wire.ProbeResult
 	answersWithErrors    bool
@@ -26,14 +26,14 @@ type Pace struct {
 	lastFailureAt        time.Time
 }
 
-// RequestOutcome is how a request to a server has ended.
+// RequestOutcome is how a request to a pod has ended.
 type RequestOutcome uint8
 
 // The outcomes of a request.
 const (
-	RequestAnswered     RequestOutcome = iota // in time, and without an error of the server
+	RequestAnswered     RequestOutcome = iota // in time, and without an error of the application
 	RequestFailed                             // late, with an error, or without an answer
-	RequestNotConnected                       // the server hasn't seen the request
+	RequestNotConnected                       // the pod hasn't seen the request
 )
 
 // RecordOutcome records how a request has ended.
@@ -56,7 +56,7 @@ func (p *Pace) RecordJudgement(j Judgement, now time.Time) {
 	p.result, p.answersWithErrors = j.Result, wire.ErrorResponseOf(j.Result, j.Detail) != ""
 }
 
-// RecordStatus records that the controller has changed the state of the server.
+// RecordStatus records that the controller has changed the state of the pod.
 func (p *Pace) RecordStatus(isSuspected bool, now time.Time) {
 	p.isSuspected = isSuspected
 	if isSuspected {
@@ -74,7 +74,7 @@ func (p *Pace) IsHurried(now time.Time) bool {
 	case p.isSuspected:
 		return true
 	case p.answersWithErrors && p.hasLastRequestFailed:
-		// The controller knows about the errors already. If they count as a failure, it marks the server as Suspect,
+		// The controller knows about the errors already. If they count as a failure, it marks the pod as Suspect,
 		// and the case above applies.
 		return false
 	}
@@ -84,9 +84,9 @@ func (p *Pace) IsHurried(now time.Time) bool {
 // TimeSinceFailure returns how long ago a request last failed.
 func (p *Pace) TimeSinceFailure(now time.Time) time.Duration { return now.Sub(p.lastFailureAt) }
 
-// NextTurnAt returns an observer's first turn to probe after now. The observers of a server take turns, one in each
+// NextTurnAt returns an observer's first turn to probe after now. The observers of a pod take turns, one in each
 // interval. The turns follow the wall clock, so the restart of an observer adds no request. total is the number of
-// observers, index is the position of this one, and offset shifts all turns of the server.
+// observers, index is the position of this one, and offset shifts all turns of the pod.
 func NextTurnAt(now time.Time, interval, offset time.Duration, index, total int) time.Time {
 	round := interval * time.Duration(max(1, total))
 	sinceTurn := (time.Duration(now.UnixNano()) - interval*time.Duration(index) - offset) % round

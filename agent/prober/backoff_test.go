@@ -14,8 +14,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// simulatedServer answers one observer in simulated time.
-type simulatedServer struct {
+// simulatedPod answers one observer in simulated time.
+type simulatedPod struct {
 	t           *testing.T
 	prober      *Simulated
 	now         time.Time
@@ -24,19 +24,19 @@ type simulatedServer struct {
 	reports     []wire.Observation
 }
 
-func (*simulatedServer) Stats() (uint64, probe.TCPStats) { return 1, probe.TCPStats{BytesAcked: 1} }
-func (*simulatedServer) CloseWrite()                     {}
-func (*simulatedServer) Close()                          {}
+func (*simulatedPod) Stats() (uint64, probe.TCPStats) { return 1, probe.TCPStats{BytesAcked: 1} }
+func (*simulatedPod) CloseWrite()                     {}
+func (*simulatedPod) Close()                          {}
 
-func newSimulatedServer(t *testing.T) *simulatedServer {
+func newSimulatedPod(t *testing.T) *simulatedPod {
 	t.Helper()
-	s := &simulatedServer{t: t, now: time.Unix(1e9, 0)}
+	s := &simulatedPod{t: t, now: time.Unix(1e9, 0)}
 	metrics, err := NewMetrics(prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
 	cfg := Config{
-		Server: "ns/web-0", Address: "127.0.0.1:80", Protocol: &HTTPProbe{}, Interval: wire.ServiceProbeInterval(3),
+		Pod: "ns/web-0", Address: "127.0.0.1:80", Protocol: &HTTPProbe{}, Interval: wire.ServiceProbeInterval(3),
 		Limits:        probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: 2 * time.Second},
 		OnObservation: func(o wire.Observation) { s.reports = append(s.reports, o) },
 		StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
@@ -53,8 +53,8 @@ func newSimulatedServer(t *testing.T) *simulatedServer {
 	return s
 }
 
-// serve answers each request after answerTime. It returns how long the server had a request, and the last result.
-func (s *simulatedServer) serve(period, answerTime time.Duration) (busy time.Duration, result wire.ProbeResult) {
+// serve answers each request after answerTime. It returns how long the pod had a request, and the last result.
+func (s *simulatedPod) serve(period, answerTime time.Duration) (busy time.Duration, result wire.ProbeResult) {
 	const step = 10 * time.Millisecond
 	s.reports = nil
 	for end := s.now.Add(period); s.now.Before(end); s.now = s.now.Add(step) {
@@ -74,9 +74,9 @@ func (s *simulatedServer) serve(period, answerTime time.Duration) (busy time.Dur
 	return busy, s.reports[len(s.reports)-1].Result
 }
 
-func TestObserverLeavesASlowServerToItsClients(t *testing.T) {
+func TestObserverLeavesASlowPodToItsClients(t *testing.T) {
 	for _, answerTime := range []time.Duration{700 * time.Millisecond, 1200 * time.Millisecond, 2500 * time.Millisecond} {
-		s := newSimulatedServer(t)
+		s := newSimulatedPod(t)
 		s.serve(20*time.Second, answerTime)
 		if busy, _ := s.serve(5*time.Minute, answerTime); busy > 105*time.Second {
 			t.Errorf("answers take %v: the server had a probe for %v of five minutes, want a third", answerTime, busy)
@@ -93,7 +93,7 @@ func TestObserverLeavesASlowServerToItsClients(t *testing.T) {
 }
 
 func TestEndOfAHangCausesNoBackoff(t *testing.T) {
-	s := newSimulatedServer(t)
+	s := newSimulatedPod(t)
 	if _, result := s.serve(20*time.Second, time.Hour); result != wire.ProbeHung {
 		t.Fatalf("the result during the hang is %s", result)
 	}

@@ -23,8 +23,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// startTCPServer runs a server that calls serve for each connection.
-func startTCPServer(t *testing.T, serve func(net.Conn)) string {
+// startTCPApp runs an application that calls serve for each connection.
+func startTCPApp(t *testing.T, serve func(net.Conn)) string {
 	t.Helper()
 	l := listen(t, 128)
 	t.Cleanup(func() { l.Close() })
@@ -72,7 +72,7 @@ func TestHTTPAnswersAreClassified(t *testing.T) {
 	const good, long = "", 200 << 10
 	for _, c := range []struct {
 		name, answer string
-		// refusal is part of the reason why the server can't be judged, and failure part of the
+		// refusal is part of the reason why the application can't be judged, and failure part of the
 		// error that it reports.
 		refusal, failure string
 	}{
@@ -95,9 +95,9 @@ func TestHTTPAnswersAreClassified(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			err := probeOnce(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, startTCPServer(t, respondWith(c.answer)))
+			err := probeOnce(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, startTCPApp(t, respondWith(c.answer)))
 			inconclusive, _ := errors.AsType[*probe.InconclusiveError](err)
-			if (inconclusive != nil) != (c.refusal != good) || isServerError(err) != (c.failure != good) || !strings.Contains(fmt.Sprint(err), c.refusal+c.failure) {
+			if (inconclusive != nil) != (c.refusal != good) || isApplicationError(err) != (c.failure != good) || !strings.Contains(fmt.Sprint(err), c.refusal+c.failure) {
 				t.Errorf("%v; want %q", err, c.refusal+c.failure)
 			}
 		})
@@ -106,14 +106,14 @@ func TestHTTPAnswersAreClassified(t *testing.T) {
 
 func TestErrorNamesTargetOfRedirect(t *testing.T) {
 	t.Parallel()
-	address := startTCPServer(t, respondWith("HTTP/1.1 302 Found\r\nLocation: https://login.example/in?state=4711\r\n\r\n"))
+	address := startTCPApp(t, respondWith("HTTP/1.1 302 Found\r\nLocation: https://login.example/in?state=4711\r\n\r\n"))
 	err := probeOnce(t, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 200}}}, address)
 	if want := `it redirects to "https://login.example/in". Set servers.probe.http.path`; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("%v; want %q", err, want)
 	}
 }
 
-// Some servers only accept HEAD, some only GET, and some send too much after a GET.
+// Some applications only accept HEAD, some only GET, and some send too much after a GET.
 func TestHTTPProbeChoosesGETOrHEAD(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -195,7 +195,7 @@ func TestErrorQuotesUnexpectedTCPAnswer(t *testing.T) {
 		{"and waits", "-NOAUTH Authentication required.\r\n", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			address := startTCPServer(t, func(conn net.Conn) {
+			address := startTCPApp(t, func(conn net.Conn) {
 				_, _ = io.WriteString(conn, c.answer)
 				if !c.ends {
 					_, _ = io.Copy(io.Discard, conn)
@@ -203,17 +203,17 @@ func TestErrorQuotesUnexpectedTCPAnswer(t *testing.T) {
 			})
 			err := probeOnce(t, &TCPProbe{Send: []byte("PING\r\n"), Expect: []byte("+PONG")}, address)
 			text := strings.TrimSpace(c.answer[strings.IndexAny(c.answer, "H-"):])
-			if inconclusive, ok := errors.AsType[*probe.InconclusiveError](err); !ok || !inconclusive.ServerAnswered || !strings.Contains(inconclusive.Reason, text) {
+			if inconclusive, ok := errors.AsType[*probe.InconclusiveError](err); !ok || !inconclusive.PodAnswered || !strings.Contains(inconclusive.Reason, text) {
 				t.Errorf("%v; want a quotation of %q", err, text)
 			}
 		})
 	}
 }
 
-func TestATCPServerThatHangsAfterItsGreetingIsHung(t *testing.T) {
+func TestATCPApplicationThatHangsAfterItsGreetingIsHung(t *testing.T) {
 	t.Parallel()
 	var hangs atomic.Bool
-	address := startTCPServer(t, func(conn net.Conn) {
+	address := startTCPApp(t, func(conn net.Conn) {
 		_, _ = io.WriteString(conn, "220 ready\r\n")
 		lines := bufio.NewScanner(conn)
 		if lines.Scan() && !hangs.Load() {
@@ -232,7 +232,7 @@ func TestATCPServerThatHangsAfterItsGreetingIsHung(t *testing.T) {
 func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
 	t.Parallel()
 	var n atomic.Int32
-	address := startTCPServer(t, func(conn net.Conn) {
+	address := startTCPApp(t, func(conn net.Conn) {
 		if n.Add(1)%3 == 1 {
 			respondWith("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")(conn)
 			return
@@ -240,7 +240,7 @@ func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
 		respondWith("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")(conn)
 	})
 	w := startServiceProber(t, address, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, 1)
-	w.waitFor("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeMisconfigured && o.ServerHasAnswered })
+	w.waitFor("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeMisconfigured && o.PodHasAnswered })
 	began, changes, last := time.Now(), 0, wire.ProbeMisconfigured
 	w.waitFor("some more questions", func(o wire.Observation) bool {
 		if o.Result != last {
@@ -256,12 +256,12 @@ func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
 	}
 }
 
-// A service mesh that requires mutual TLS resets plain connections. But if the server is silent, it
+// A service mesh that requires mutual TLS resets plain connections. But if the application is silent, it
 // hangs.
 func TestAServiceThatResetsConnectionsIsNotGone(t *testing.T) {
 	t.Parallel()
 	var mode atomic.Int32 // 0: answers, 1: resets, 2: is silent
-	address := startTCPServer(t, func(conn net.Conn) {
+	address := startTCPApp(t, func(conn net.Conn) {
 		switch mode.Load() {
 		case 0:
 			respondWith("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")(conn)
@@ -282,9 +282,9 @@ func TestAServiceThatResetsConnectionsIsNotGone(t *testing.T) {
 	w.waitForResult(wire.ProbeHung)
 }
 
-// startSingleWorkerServer runs a web server such as Python's http.server: it serves one connection at a time,
+// startSingleWorkerApp runs a web server such as Python's http.server: it serves one connection at a time,
 // until the client closes it.
-func startSingleWorkerServer(t *testing.T) string {
+func startSingleWorkerApp(t *testing.T) string {
 	t.Helper()
 	l := listen(t, 5)
 	t.Cleanup(func() { l.Close() })
@@ -310,9 +310,9 @@ func startSingleWorkerServer(t *testing.T) string {
 	return l.Addr().String()
 }
 
-func TestProbesDoNotBlockServerWithOneWorker(t *testing.T) {
+func TestProbesDoNotBlockApplicationWithOneWorker(t *testing.T) {
 	t.Parallel()
-	address := startSingleWorkerServer(t)
+	address := startSingleWorkerApp(t)
 	var all []*observationRecorder
 	for range 3 {
 		all = append(all, startServiceProber(t, address, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, 3))
@@ -333,7 +333,7 @@ func TestProbesDoNotBlockServerWithOneWorker(t *testing.T) {
 }
 
 // A connection that a probe abandons still takes the place of a client in the accept queue.
-func TestObserverKeepsOneConnectionToSilentServer(t *testing.T) {
+func TestObserverKeepsOneConnectionToSilentApplication(t *testing.T) {
 	t.Parallel()
 	l := listen(t, 128).(*net.TCPListener)
 	defer l.Close()
@@ -363,9 +363,9 @@ func TestObserverKeepsOneConnectionToSilentServer(t *testing.T) {
 	}
 }
 
-// Servers may close connections of a certain age (MaxConnectionAge in gRPC). This doesn't mean that
+// Applications may close connections of a certain age (MaxConnectionAge in gRPC). This doesn't mean that
 // they refuse the probe.
-func TestGRPCServerMayCloseOldConnections(t *testing.T) {
+func TestGRPCApplicationMayCloseOldConnections(t *testing.T) {
 	t.Parallel()
 	l := listen(t, 128)
 	s, h := grpc.NewServer(grpc.KeepaliveParams(grpckeepalive.ServerParameters{MaxConnectionAge: 500 * time.Millisecond, MaxConnectionAgeGrace: 100 * time.Millisecond})), health.NewServer()
@@ -376,14 +376,14 @@ func TestGRPCServerMayCloseOldConnections(t *testing.T) {
 	w.waitForResult(wire.ProbeOK)
 	began := time.Now()
 	w.waitFor("some connections have ended", func(o wire.Observation) bool {
-		if o.Result == wire.ProbeMisconfigured || o.Result == wire.ProbeRefused { // the server may be slow on a busy machine
+		if o.Result == wire.ProbeMisconfigured || o.Result == wire.ProbeRefused { // the application may be slow on a busy machine
 			t.Errorf("%s: %s", o.Result, o.Detail)
 		}
 		return time.Since(began) > 4*time.Second
 	})
 }
 
-func isServerError(err error) bool {
-	_, wrong := errors.AsType[*ServerError](err)
+func isApplicationError(err error) bool {
+	_, wrong := errors.AsType[*ApplicationError](err)
 	return wrong
 }

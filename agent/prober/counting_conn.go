@@ -38,7 +38,7 @@ func (c *byteCountingConn) recordStats(e *probe.Evidence, id int, now time.Time)
 	}
 }
 
-// closeWrite signals to the server that no more requests follow. The connection stays open for an answer.
+// closeWrite signals to the pod that no more requests follow. The connection stays open for an answer.
 func (c *byteCountingConn) closeWrite() {
 	if halfCloser, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		_ = halfCloser.CloseWrite() // A failure means that the connection has ended, which the reading goroutine reports.

@@ -17,11 +17,11 @@ const databaseUser = "rollcall"
 
 // SQLSTATE codes of PostgreSQL.
 const (
-	postgresCannotConnectNow   = "57P03" // the server starts, recovers or shuts down, or is a standby that serves no queries
+	postgresCannotConnectNow   = "57P03" // the application starts, recovers or shuts down, or is a standby that serves no queries
 	postgresTooManyConnections = "53300"
 )
 
-// NewPostgreSQLProbe returns a probe that begins a login. The server then starts a backend, which reads
+// NewPostgreSQLProbe returns a probe that begins a login. The application then starts a backend, which reads
 // pg_hba.conf and the catalogue, and asks for a password. The user doesn't have to exist. PostgreSQL logs
 // nothing if a client disconnects at this point.
 func NewPostgreSQLProbe(tlsConfig *tls.Config) *TCPProbe {
@@ -48,7 +48,7 @@ func errorFromPostgreSQLResponse(answer []byte) error {
 	case message == nil:
 		return unexpectedAnswerError(answer, ": check servers.port and servers.probe.tcp.preset")
 	case string(code) == postgresCannotConnectNow:
-		return &ServerError{Status: quotePrintable(message)}
+		return &ApplicationError{Status: quotePrintable(message)}
 	case string(code) == postgresTooManyConnections:
 		return unexpectedAnswerError(message, connectionLimitAdvice("max_connections"))
 	case bytes.Contains(message, []byte("pg_hba.conf")):
@@ -59,19 +59,19 @@ func errorFromPostgreSQLResponse(answer []byte) error {
 
 // connectionLimitAdvice returns the advice for a database that has reached its limit of connections. That
 // isn't a failure: the database serves the clients that it has. Moving them would abort their work, and could
-// push the other servers to their limits.
+// push the other pods to their limits.
 func connectionLimitAdvice(setting string) string {
 	return ", but still serves the clients that it has: raise " + setting + ", or make their pools smaller"
 }
 
 // MySQLProbe logs in to MySQL or MariaDB as a user without a password, and then quits. It completes the login
-// because these servers block a client's address after 100 connections that end earlier (max_connect_errors).
+// because these databases block a client's address after 100 connections that end earlier (max_connect_errors).
 type MySQLProbe struct{ TLS *tls.Config }
 
-// Multiplexes returns false: an open connection occupies a thread of the server.
+// Multiplexes returns false: an open connection occupies a thread of the application.
 func (m *MySQLProbe) Multiplexes() bool { return false }
 
-// Open sends nothing, because the server speaks first.
+// Open sends nothing, because the application speaks first.
 func (m *MySQLProbe) Open(_ context.Context, conn net.Conn) (ProbeFunc, error) {
 	return func(ctx context.Context) error {
 		s := mysqlSession{conn: conn}
@@ -92,13 +92,13 @@ const (
 	// smaller.
 	mysqlMaxPacketBytes = 4096
 
-	// The first byte of a packet from the server.
+	// The first byte of a packet from the application.
 	mysqlOK           = 0x00
 	mysqlAuthMoreData = 0x01 // more authentication data; the result of the login comes in the next packet
-	mysqlAuthSwitch   = 0xfe // the server asks to switch to another authentication plugin
+	mysqlAuthSwitch   = 0xfe // the application asks to switch to another authentication plugin
 	mysqlError        = 0xff
 
-	// Capability flags that the client and the server exchange in the MySQL handshake.
+	// Capability flags that the client and the application exchange in the MySQL handshake.
 	mysqlCapabilityTLS = 1 << 11
 	mysqlCapabilities  = 1<<0 | 1<<9 | 1<<15 | 1<<19 // long passwords, protocol 4.1, secure authentication, plugins
 
@@ -152,7 +152,7 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 				err = s.runEmptyStatement()
 			}
 			s.sequenceID = 0
-			_ = s.writePacket([]byte{mysqlCommandQuit}) // The server has answered, so an error no longer matters.
+			_ = s.writePacket([]byte{mysqlCommandQuit}) // The application has answered, so an error no longer matters.
 			sendTLSCloseNotify(s.conn)
 			return err
 		case mysqlAuthMoreData:
@@ -169,13 +169,14 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 }
 
 // mayBeGaleraNode reports whether the version in a greeting has a suffix, as with MariaDB and Percona XtraDB Cluster.
-// The probe sends no SQL statement to other servers, because a proxy would forward the statement to a server behind it.
+// The probe sends no SQL statement to other applications, because a proxy would forward the statement to a database
+// behind it.
 func mayBeGaleraNode(greeting []byte) bool {
 	version, _, _ := bytes.Cut(greeting, []byte{0})
 	return bytes.Contains(version, []byte("-"))
 }
 
-// runEmptyStatement returns a ServerError if the server accepts logins but no statements, as a Galera node
+// runEmptyStatement returns an ApplicationError if the application accepts logins but no statements, as a Galera node
 // does that has lost its cluster. Such a node still answers COM_PING and SELECT 1. DO needs no rights.
 func (s *mysqlSession) runEmptyStatement() error {
 	s.sequenceID = 0
@@ -186,7 +187,7 @@ func (s *mysqlSession) runEmptyStatement() error {
 	if err != nil || answer[0] != mysqlError {
 		return err
 	}
-	if failure, ok := errors.AsType[*ServerError](errorFromMySQLPacket(answer)); ok {
+	if failure, ok := errors.AsType[*ApplicationError](errorFromMySQLPacket(answer)); ok {
 		return failure
 	}
 	return nil // Other errors, such as an expired password, concern only the probe's user.
@@ -194,15 +195,15 @@ func (s *mysqlSession) runEmptyStatement() error {
 
 var (
 	errNotMySQL = errors.New("it isn't a packet of MySQL")
-	errNoTLS    = &probe.InconclusiveError{ServerAnswered: true, Reason: "it doesn't support TLS: remove tls from servers.probe.tcp"}
+	errNoTLS    = &probe.InconclusiveError{PodAnswered: true, Reason: "it doesn't support TLS: remove tls from servers.probe.tcp"}
 )
 
-// parseMySQLGreeting returns the capabilities of a server, and the plugin that checks passwords by default.
+// parseMySQLGreeting returns the capabilities of an application, and the plugin that checks passwords by default.
 func parseMySQLGreeting(greeting []byte) (capabilities uint16, plugin []byte, err error) {
 	if greeting[0] == mysqlError {
 		return 0, nil, errorFromMySQLPacket(greeting)
 	}
-	// Skip the server version, which is a zero-terminated string. It is followed by the thread ID, 8 random
+	// Skip the application's version, which is a zero-terminated string. It is followed by the thread ID, 8 random
 	// bytes, a zero byte and then the capability flags.
 	_, rest, ok := bytes.Cut(greeting, []byte{0})
 	if greeting[0] != 10 || !ok || len(rest) < 15 {
@@ -212,7 +213,7 @@ func parseMySQLGreeting(greeting []byte) (capabilities uint16, plugin []byte, er
 	return binary.LittleEndian.Uint16(rest[13:]), plugin[bytes.LastIndexByte(plugin, 0)+1:], nil
 }
 
-// errorFromMySQLPacket returns an error that quotes the server's error packet. It is a ServerError if all
+// errorFromMySQLPacket returns an error that quotes the application's error packet. It is an ApplicationError if all
 // clients get this answer. Otherwise it has advice on how to fix the problem.
 func errorFromMySQLPacket(packet []byte) error {
 	if len(packet) < 3 {
@@ -224,15 +225,15 @@ func errorFromMySQLPacket(packet []byte) error {
 	}
 	var advice string
 	switch binary.LittleEndian.Uint16(packet[1:]) {
-	case 1047, 1053, 3032: // a Galera node isn't ready, the server shuts down, or it is in offline_mode
-		return &ServerError{Status: quotePrintable(message)}
+	case 1047, 1053, 3032: // a Galera node isn't ready, the application shuts down, or it is in offline_mode
+		return &ApplicationError{Status: quotePrintable(message)}
 	case 1040:
 		advice = connectionLimitAdvice("max_connections")
 	case 1045, 1130, 1698: // access denied
 		advice = ": create the user " + databaseUser + " without a password and without rights"
 	case 1129: // blocked after too many failed logins
 		advice = ": unblock the address with FLUSH HOSTS"
-	case 3159: // the server requires TLS (require_secure_transport)
+	case 3159: // the application requires TLS (require_secure_transport)
 		advice = ": set servers.probe.tcp.tls"
 	}
 	return unexpectedAnswerError(message, advice)

@@ -28,13 +28,13 @@ func TestOnlyErrorsThatAllClientsGetAreFailures(t *testing.T) {
 		"PostgreSQL recovers":            {errorFromPostgreSQLResponse([]byte("E\x00\x00\x00MSFATAL\x00C57P03\x00Min recovery mode\x00\x00")), true},
 		"PostgreSQL sends half a header": {errorFromPostgreSQLResponse([]byte("E\x00")), false},
 	} {
-		if _, isFailure := errors.AsType[*ServerError](c.err); isFailure != c.isFailure || c.err == nil {
+		if _, isFailure := errors.AsType[*ApplicationError](c.err); isFailure != c.isFailure || c.err == nil {
 			t.Errorf("%s: got %#v, want a failure: %v", name, c.err, c.isFailure)
 		}
 	}
 }
 
-// This test only fuzzes the parser. The tests in test/databases probe real servers.
+// This test only fuzzes the parser. The tests in test/databases probe real databases.
 func FuzzMySQL(f *testing.F) {
 	greeting := "\x0a9.6.0\x00\x01\x00\x00\x00saltsalt\x00\xff\xff\xff\x02\x00\xff\xdf\x15" + "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00moresaltsalt\x00caching_sha2_password\x00"
 	greetingPacket := string([]byte{byte(len(greeting)), 0, 0, 0}) + greeting

@@ -8,7 +8,7 @@ import (
 )
 
 // The detail of an observation ends up in conditions, Events and recordings, which users share. It may quote a
-// server's answer, and servers often repeat parts of the request. These may be credentials.
+// application's answer, and applications often repeat parts of the request. These may be credentials.
 
 const (
 	hiddenText = "(hidden)"

@@ -47,13 +47,13 @@ func TestNoReasonQuotesASecretOfTheProbe(t *testing.T) {
 		{"an echo of a command", &TCPProbe{Send: []byte("AUTH " + secret + "\r\n"), Expect: []byte("+OK")}, func(r string) string { return "-ERR unknown " + r }, "-ERR unknown"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			conn, server := net.Pipe()
+			conn, app := net.Pipe()
 			defer conn.Close()
 			go func() {
-				defer server.Close()
+				defer app.Close()
 				request := make([]byte, 4096)
-				n, _ := server.Read(request)
-				_, _ = server.Write([]byte(tt.answer(string(request[:n]))))
+				n, _ := app.Read(request)
+				_, _ = app.Write([]byte(tt.answer(string(request[:n]))))
 			}()
 			send, err := tt.protocol.Open(t.Context(), conn)
 			if err != nil {

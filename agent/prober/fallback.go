@@ -125,9 +125,9 @@ func (f *Fallback) probeAssignedServers(ctx context.Context) error {
 			StallDetector: &f.stallDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
 		},
 		OnObservation: func(t Target, o wire.Observation) {
-			f.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, o)
+			f.reportCollector.SetObservation(t.Pod, t.Limits.MaxAnswerTime, o)
 		},
-		OnServerRemoved: f.reportCollector.RemoveServer,
+		OnPodRemoved: f.reportCollector.RemovePod,
 	})
 	defer func() {
 		probers.SetTargets(ctx, nil) // Remove all targets, so that the probe results of all servers are withdrawn.
@@ -141,7 +141,7 @@ func (f *Fallback) probeAssignedServers(ctx context.Context) error {
 		for server, a := range u.Put {
 			delete(targetsByServer, server)
 			if f.isAssignedToSelf(a) {
-				targetsByServer[server] = Target{Server: server, Address: a.Address, Limits: probe.Limits{
+				targetsByServer[server] = Target{Pod: server, Address: a.Address, Limits: probe.Limits{
 					MaxAnswerTime: time.Duration(a.MaxAnswerTimeMillis) * time.Millisecond, OverloadWindow: time.Duration(a.OverloadWindowMillis) * time.Millisecond,
 				}}
 			}

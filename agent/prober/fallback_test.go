@@ -43,7 +43,7 @@ type observationWatcher struct {
 
 func (s *observationWatcher) waitFor(what string, done func(o record.Observation, exists bool) bool) {
 	s.t.Helper()
-	key := record.ObservationKey{Server: "im/a", Observer: "server:im:b"}
+	key := record.ObservationKey{Pod: "im/a", Observer: "server:im:b"}
 	deadline := time.After(waitTimeout)
 	for {
 		if o, exists := s.observations[key]; done(o, exists) {
@@ -100,7 +100,7 @@ func TestObserverProbesOnlyAssignedServers(t *testing.T) {
 
 	assign("server:im:somebody", "server:im:b")
 	s.waitFor("the server is reported as OK", hasResult(wire.ProbeOK))
-	if o := s.observations[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.ObserverBootTime != 7 || o.Zone != "z1" {
+	if o := s.observations[record.ObservationKey{Pod: "im/a", Observer: "server:im:b"}]; o.ObserverBootTime != 7 || o.Zone != "z1" {
 		t.Errorf("got observation %+v", o)
 	}
 	for _, c := range a.ConnectPackets() {

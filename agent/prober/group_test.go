@@ -21,12 +21,12 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 	g := NewGroup(GroupConfig{
 		BaseConfig:        Config{StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		OnObservation:     func(Target, wire.Observation) {},
-		OnServerRemoved:   func(string) { forgotten++ },
+		OnPodRemoved:      func(string) { forgotten++ },
 		ProtocolFor:       func(Target) Protocol { return MisconfiguredProbe{Reason: "this test asks nothing"} },
 		IntervalOffsetFor: func(string, time.Duration) time.Duration { return 0 },
 	})
 	defer g.Close()
-	target := Target{Server: "ns/web-0", Address: "127.0.0.1:1", Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3}
+	target := Target{Pod: "ns/web-0", Address: "127.0.0.1:1", Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3}
 	other := target
 	other.ProbeSpec = `{"http":{}}`
 	moved := other

@@ -60,7 +60,7 @@ func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 		resp, err := cc.RoundTrip(req)
 		if err != nil {
 			if s := cc.State(); hasAnswered && (s.Closing || s.Closed) {
-				err = io.EOF // Treat this as a normal close, because many servers close connections after a maximum age.
+				err = io.EOF // Treat this as a normal close, because many applications close connections after a maximum age.
 			}
 			return classifyConnError(conn, err)
 		}
@@ -75,7 +75,7 @@ func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 }
 
 // frameCoalescingConn sends the HTTP/2 HEADERS and DATA frames of a request in one packet, although the
-// HTTP/2 transport writes them separately. If the server hangs, two small packets in flight cause a
+// HTTP/2 transport writes them separately. If the application hangs, two small packets in flight cause a
 // retransmission. That would look like packet loss and hide the hang (see minTimeBetweenRequests in package
 // probe). The type needs no lock, because the transport makes one write at a time.
 type frameCoalescingConn struct {
@@ -98,15 +98,15 @@ func (c *frameCoalescingConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// classifyResponse returns nil if a gRPC health response says SERVING, and otherwise a ServerError or an
+// classifyResponse returns nil if a gRPC health response says SERVING, and otherwise an ApplicationError or an
 // InconclusiveError. The gRPC status is in the trailer, or in the header if the response has no message.
 func (g *GRPCProbe) classifyResponse(resp *http.Response, body []byte) error {
 	rejected := func(format string, a ...any) error {
-		return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf(format, a...)}
+		return &probe.InconclusiveError{PodAnswered: true, Reason: fmt.Sprintf(format, a...)}
 	}
 	switch code := resp.StatusCode; {
 	case code >= 500:
-		return &ServerError{"HTTP " + strconv.Itoa(code)}
+		return &ApplicationError{"HTTP " + strconv.Itoa(code)}
 	case code != http.StatusOK:
 		return rejected("it answers HTTP %s, not gRPC: check servers.port, and what stands between the agents and the server", statusLine(code))
 	}
@@ -121,7 +121,7 @@ func (g *GRPCProbe) classifyResponse(resp *http.Response, body []byte) error {
 	switch code := codes.Code(n); code {
 	case codes.OK:
 	case codes.Unknown, codes.DeadlineExceeded, codes.Internal, codes.Unavailable, codes.DataLoss:
-		return &ServerError{"status " + code.String()}
+		return &ApplicationError{"status " + code.String()}
 	case codes.Unimplemented:
 		return rejected("it has no health service: register grpc.health.v1.Health in the server, or use another kind of servers.probe")
 	case codes.NotFound:
@@ -139,7 +139,7 @@ func (g *GRPCProbe) classifyResponse(resp *http.Response, body []byte) error {
 	case healthpb.HealthCheckResponse_SERVING:
 		return nil
 	case healthpb.HealthCheckResponse_NOT_SERVING:
-		return &ServerError{answer.Status.String()}
+		return &ApplicationError{answer.Status.String()}
 	}
 	return rejected("its health service reports %v for service %q: set servers.probe.grpc.service to one that it reports", answer.Status, g.Service)
 }

@@ -154,7 +154,7 @@ func (c mqttTransport) handleDial(a dialAttempt, now time.Time) {
 	}
 	c.cfg.Metrics.connectAttempts.WithLabelValues(dialOutcomeLabel(a.result)).Inc()
 	if a.result == probe.DialLocalError {
-		c.cfg.Logger.Warn("Can't probe from this node", "server", c.cfg.Server, "error", a.err)
+		c.cfg.Logger.Warn("Can't probe from this node", "server", c.cfg.Pod, "error", a.err)
 	}
 	var initialStats probe.TCPStats
 	if a.conn != nil {
@@ -185,17 +185,17 @@ func (h *mqttProbeDriver) readAnswers(s *mqttConn) {
 func (h *mqttProbeDriver) handlePacket(id int, pkt *answerPacket, receivedAt, now time.Time) {
 	switch {
 	case pkt.isDisconnect:
-		h.cfg.Logger.Info("Server ended a probe", "server", h.cfg.Server, "reason", pkt.reasonCode)
+		h.cfg.Logger.Info("Server ended a probe", "server", h.cfg.Pod, "reason", pkt.reasonCode)
 		return // The server closes the connection next, which handleConnLost handles.
 	case pkt.kind == probe.KindConnect && pkt.reasonCode != 0:
 		h.cfg.Metrics.connectAttempts.WithLabelValues("notAdmitted").Inc()
-		h.cfg.Logger.Warn("Server refuses probes", "server", h.cfg.Server, "reason", pkt.reasonCode)
+		h.cfg.Logger.Warn("Server refuses probes", "server", h.cfg.Pod, "reason", pkt.reasonCode)
 		h.sessions.HandleConnectRefused(id, pkt.retryAfter, receivedAt, now)
 		return
 	}
 	took, ok := h.sessions.HandleAnswer(id, pkt.kind, pkt.packetID, receivedAt, now)
 	if !ok {
-		h.cfg.Logger.Warn("Server sent an answer without a question", "server", h.cfg.Server, "kind", pkt.kind)
+		h.cfg.Logger.Warn("Server sent an answer without a question", "server", h.cfg.Pod, "kind", pkt.kind)
 		return
 	}
 	h.cfg.Metrics.answerSeconds.Observe(took.Seconds())
@@ -213,8 +213,8 @@ func (h *mqttProbeDriver) handlePacket(id int, pkt *answerPacket, receivedAt, no
 // handleConnLost handles the end of a connection that the prober didn't close.
 func (h *mqttProbeDriver) handleConnLost(id int, err error, now time.Time) {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		h.cfg.Logger.Warn("Server has an invalid certificate", "server", h.cfg.Server, "error", err)
+		h.cfg.Logger.Warn("Server has an invalid certificate", "server", h.cfg.Pod, "error", err)
 	}
-	h.cfg.Logger.Debug("Probe session ended", "server", h.cfg.Server, "error", err)
+	h.cfg.Logger.Debug("Probe session ended", "server", h.cfg.Pod, "error", err)
 	h.sessions.HandleConnLost(id, isClosedByPeer(err), now)
 }

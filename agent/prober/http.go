@@ -21,7 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/probe"
 )
 
-// HTTPProbe sends a GET request with HTTP/1.1 on a new connection. It switches to HEAD if the server
+// HTTPProbe sends a GET request with HTTP/1.1 on a new connection. It switches to HEAD if the application
 // only accepts that, or if its answers are long.
 type HTTPProbe struct {
 	// Address is the host:port to connect to. Host is the value of the Host header, and defaults to Address.
@@ -38,15 +38,15 @@ type HTTPProbe struct {
 
 // Values of HTTPProbe.httpMethodMode.
 const (
-	methodTryGET  int32 = iota // use GET, but switch to HEAD if the body is long or the server requires HEAD
-	methodTryHEAD              // use HEAD until the server refuses it
+	methodTryGET  int32 = iota // use GET, but switch to HEAD if the body is long or the application requires HEAD
+	methodTryHEAD              // use HEAD until the application refuses it
 	methodAlwaysGET
 )
 
 // invalidPathAdvice replaces the error of net/url, which quotes the path.
 const invalidPathAdvice = "two hexadecimal digits must follow each %, and control characters aren't allowed"
 
-// Multiplexes returns false: many servers use one thread per connection.
+// Multiplexes returns false: many applications use one thread per connection.
 func (h *HTTPProbe) Multiplexes() bool { return false }
 
 // Open sends nothing, except for a TLS handshake.
@@ -64,14 +64,14 @@ func (h *HTTPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 		if err := req.Write(&request); err != nil {
 			return err
 		}
-		// If the write fails, the server may still have sent an answer before it closed the
+		// If the write fails, the application may still have sent an answer before it closed the
 		// connection.
 		_, writeErr := conn.Write(request.Bytes())
 		err = h.readResponse(conn, req)
 		if err != nil && writeErr != nil && isConnClosed(err) {
 			err = writeErr
 		}
-		if _, isServerErr := errors.AsType[*ServerError](err); isServerErr {
+		if _, isAppErr := errors.AsType[*ApplicationError](err); isAppErr {
 			return err
 		}
 		return classifyConnError(conn, withoutEcho(err, req))
@@ -114,7 +114,7 @@ func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
 	limited := &io.LimitedReader{R: conn, N: 2 * maxAnswerBytes} // one maxAnswerBytes for the header, and one for the body
 	r := bufio.NewReaderSize(limited, 1<<10)
 	if first, err := r.Peek(1); err == nil && first[0] == tlsAlertRecordType && h.TLS == nil {
-		return &probe.InconclusiveError{ServerAnswered: true, Reason: "it speaks TLS: set servers.probe.http.tls"}
+		return &probe.InconclusiveError{PodAnswered: true, Reason: "it speaks TLS: set servers.probe.http.tls"}
 	}
 	var resp *http.Response
 	for {
@@ -135,7 +135,7 @@ func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
 	if !isStreamingResponse(resp) {
 		_, err := io.CopyN(&bodyPrefix, resp.Body, maxAnswerBytes)
 		if err == nil || limited.N <= 0 {
-			h.httpMethodMode.CompareAndSwap(methodTryGET, methodTryHEAD) // a long body is expensive for the server, so try HEAD next
+			h.httpMethodMode.CompareAndSwap(methodTryGET, methodTryHEAD) // a long body is expensive for the application, so try HEAD next
 		} else if !errors.Is(err, io.EOF) && h.SuccessCodes.contains(resp.StatusCode) {
 			return err
 		}
@@ -146,14 +146,14 @@ func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
 // tlsAlertRecordType is the first byte that a TLS server sends when it receives a plain-text request.
 const tlsAlertRecordType = 0x15
 
-// isStreamingResponse reports whether the server keeps sending for as long as the connection is open.
+// isStreamingResponse reports whether the application keeps sending for as long as the connection is open.
 func isStreamingResponse(resp *http.Response) bool {
 	kind, _, err := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	return err == nil && (kind == "text/event-stream" || kind == "multipart/x-mixed-replace")
 }
 
-// classifyResponse returns nil for a good response. It returns a ServerError if the server reports a fault of
-// its own, and an InconclusiveError if the server rejects the request. It returns errRetryLater if the next
+// classifyResponse returns nil for a good response. It returns an ApplicationError if the application reports a fault of
+// its own, and an InconclusiveError if the application rejects the request. It returns errRetryLater if the next
 // request should use another method.
 func (h *HTTPProbe) classifyResponse(resp *http.Response, body []byte) error {
 	code := resp.StatusCode
@@ -168,14 +168,14 @@ func (h *HTTPProbe) classifyResponse(resp *http.Response, body []byte) error {
 		return errRetryLater
 	}
 	if code >= 500 {
-		return &ServerError{strconv.Itoa(code)}
+		return &ApplicationError{strconv.Itoa(code)}
 	}
 	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && h.Credentials != nil {
 		refused := *h.Credentials.RecordAuthFailure(code)
-		refused.ServerAnswered = true
+		refused.PodAnswered = true
 		return &refused
 	}
-	return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf("it answers %s: %s", statusLine(code), h.adviceForStatusCode(resp, body))}
+	return &probe.InconclusiveError{PodAnswered: true, Reason: fmt.Sprintf("it answers %s: %s", statusLine(code), h.adviceForStatusCode(resp, body))}
 }
 
 // statusLine returns a status code with its text, such as "404 Not Found".

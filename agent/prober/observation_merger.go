@@ -9,13 +9,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// observationMerger combines the observations of a server's two Probers: the health check and the metrics
+// observationMerger combines the observations of a pod's two Probers: the health check and the metrics
 // scrape.
 type observationMerger struct {
 	onObservation func(wire.Observation)
 	log           *slog.Logger
-	server        string
-	isMetricsOnly bool // true if the server has no health check
+	podName       string
+	isMetricsOnly bool // true if the pod has no health check
 
 	mu                                   sync.Mutex
 	healthObservation, scrapeObservation wire.Observation
@@ -64,7 +64,7 @@ func (m *observationMerger) reportLocked() {
 		}
 	}
 	if o.Progress != m.lastReported.Progress {
-		m.log.Info("Progress of a server changed", "server", m.server, "from", m.lastReported.Progress.State, "to", o.Progress.State, "detail", o.Progress.Detail)
+		m.log.Info("Progress of a server changed", "server", m.podName, "from", m.lastReported.Progress.State, "to", o.Progress.State, "detail", o.Progress.Detail)
 	}
 	m.lastReported = o
 	m.onObservation(o)

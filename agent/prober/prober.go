@@ -1,5 +1,5 @@
-// Package prober probes servers the way that their clients use them. A Prober probes one
-// server. It records what it sees in a probe.Evidence, which then judges the server.
+// Package prober probes pods the way that their clients use them. A Prober probes one
+// pod. It records what it sees in a probe.Evidence, which then judges the pod.
 package prober
 
 import (
@@ -19,22 +19,22 @@ import (
 )
 
 // tcpKeepAlive enables TCP keepalives on probe connections. A probe stops sending when too many requests are
-// unanswered. Without keepalives it wouldn't notice that the server's machine has rebooted and lost the
-// connection, and the server would seem to hang forever.
+// unanswered. Without keepalives it wouldn't notice that the pod's machine has rebooted and lost the
+// connection, and the pod would seem to hang forever.
 var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: probe.TCPKeepAliveIdle, Interval: probe.TCPKeepAliveIdle, Count: 3}
 
-// Config configures a Prober. The server is a heartbeat server unless Protocol is set.
+// Config configures a Prober. The pod is a heartbeat server unless Protocol is set.
 type Config struct {
-	// Server is the server's name, as "namespace/pod". Address is the "host:port" on which it listens.
-	Server, Address string
-	// Limits come from the server's Presence.
+	// Pod is the pod's name, as "namespace/pod". Address is the "host:port" on which it listens.
+	Pod, Address string
+	// Limits come from the pod's Presence.
 	Limits probe.Limits
 
-	// Protocol is how to probe a server that isn't a heartbeat server. The prober sends such a server two
+	// Protocol is how to probe a pod that isn't a heartbeat server. The prober sends such a pod two
 	// requests per Interval: see wire.ServiceProbeInterval.
 	Protocol Protocol
 	Interval time.Duration
-	// Rare lowers that rate while the server is healthy.
+	// Rare lowers that rate while the pod is healthy.
 	Rare RareSchedule
 
 	// ClientID returns the client ID of session n with a heartbeat server. Sessions that exist
@@ -49,9 +49,9 @@ type Config struct {
 	// SessionLifetime defaults to probe.SessionLifetime. Only tests set it.
 	SessionLifetime time.Duration
 
-	// IntervalOffset is the offset of the requests within each Interval. Each observer of a server should have a
+	// IntervalOffset is the offset of the requests within each Interval. Each observer of a pod should have a
 	// different offset. Probes of heartbeat servers use no offset: all observers send at timing.NextTick, so that the
-	// server wakes up only once for them.
+	// pod wakes up only once for them.
 	IntervalOffset time.Duration
 	// NextRequestAt returns when to send the next request, for observers that must take turns. If it is set,
 	// it overrides Interval and IntervalOffset.
@@ -69,7 +69,7 @@ type Config struct {
 
 func (c *Config) validate() error {
 	if _, _, err := net.SplitHostPort(c.Address); err != nil {
-		return fmt.Errorf("address of %s: %w", c.Server, err)
+		return fmt.Errorf("address of %s: %w", c.Pod, err)
 	}
 	if c.SessionLifetime == 0 {
 		c.SessionLifetime = probe.SessionLifetime
@@ -77,18 +77,18 @@ func (c *Config) validate() error {
 	if c.Protocol == nil {
 		c.Interval = probe.RequestInterval
 	} else if c.Interval < wire.ServiceProbeInterval(1) {
-		return fmt.Errorf("%s: one question every %v is more than %d per second", c.Server, c.Interval, wire.MaxProbesPerSecond)
+		return fmt.Errorf("%s: one question every %v is more than %d per second", c.Pod, c.Interval, wire.MaxProbesPerSecond)
 	}
 	switch {
 	case c.Limits.MaxAnswerTime <= 0 || c.Limits.OverloadWindow <= 0:
-		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Server, c.Limits.MaxAnswerTime, c.Limits.OverloadWindow)
+		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Pod, c.Limits.MaxAnswerTime, c.Limits.OverloadWindow)
 	case c.IntervalOffset < 0 || c.IntervalOffset >= c.Interval:
 		return fmt.Errorf("phase %v is not within %v", c.IntervalOffset, c.Interval)
 	}
 	return nil
 }
 
-// Prober probes one server.
+// Prober probes one pod.
 type Prober struct {
 	cfg           Config
 	loopCallbacks chan func(now time.Time) // callbacks that connections queue for the loop
@@ -105,7 +105,7 @@ type Prober struct {
 	observation        wire.Observation
 	observationChanged bool // true if the observation has changed since OnObservation was last called
 	pace               probe.Pace
-	isRequestWanted    bool // true if the controller suspects the server, and no request has been scheduled for that
+	isRequestWanted    bool // true if the controller suspects the pod, and no request has been scheduled for that
 }
 
 // requestDriver decides when to connect and to send requests. There is one implementation for heartbeat
@@ -180,7 +180,7 @@ func (p *Prober) nextWakeup() time.Time {
 // step is one round of the loop. wakeAt is when its timer was due. event may be nil.
 func (p *Prober) step(ctx context.Context, wakeAt, now time.Time, event func(now time.Time)) {
 	if p.cfg.StallDetector.CheckForStall(wakeAt, now) {
-		p.cfg.Logger.Debug("Probe loop was stalled", "server", p.cfg.Server, "late", now.Sub(wakeAt))
+		p.cfg.Logger.Debug("Probe loop was stalled", "server", p.cfg.Pod, "late", now.Sub(wakeAt))
 	}
 	p.evidence.RecordProcessStall(p.cfg.StallDetector.LastStallEnd())
 	if event != nil {
@@ -200,7 +200,7 @@ func (p *Prober) runInEventLoop(event func(now time.Time)) bool {
 	}
 }
 
-// judgeAndReport judges the server, and reports the result if a request was due or something has changed.
+// judgeAndReport judges the pod, and reports the result if a request was due or something has changed.
 func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	before := p.judgement
 	p.judgement = p.evidence.Judge(p.cfg.Limits, p.judgement, now)
@@ -208,14 +208,14 @@ func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	p.pace.RecordJudgement(j, now)
 	if j.Result != before.Result {
 		p.cfg.Metrics.probeResultChanges.WithLabelValues(string(j.Result)).Inc()
-		p.cfg.Logger.Info("Probe band changed", "server", p.cfg.Server, "from", before.Result, "to", j.Result, "detail", j.Detail)
+		p.cfg.Logger.Info("Probe band changed", "server", p.cfg.Pod, "from", before.Result, "to", j.Result, "detail", j.Detail)
 	}
 	if j.Result == "" || (!wasRequestDue || p.probesRarely()) && !p.observationChanged && j.Result == before.Result && j.Detail == before.Detail {
 		return
 	}
 	p.observationChanged = false
 	p.observation.Result, p.observation.Since, p.observation.Detail, p.observation.Address = j.Result, j.Since, j.Detail, p.cfg.Address
-	p.observation.ServerHasAnswered = p.cfg.Protocol != nil && p.evidence.HasAnsweredInTime()
+	p.observation.PodHasAnswered = p.cfg.Protocol != nil && p.evidence.HasAnsweredInTime()
 	p.observation.AnswerTimeMicros = p.evidence.MedianLatency(p.latencyWindow(now), now).Microseconds()
 	p.cfg.OnObservation(p.observation)
 }

@@ -64,7 +64,7 @@ func startHeartbeatProber(t *testing.T, address string, change func(*Config)) *o
 		t.Fatal(err)
 	}
 	cfg := Config{
-		Server: "ns/server-0", Address: address, Limits: testLimits,
+		Pod: "ns/server-0", Address: address, Limits: testLimits,
 		ClientID:      func(n int) string { return fmt.Sprintf("probe:node-1:%d", n%10) },
 		User:          "rollcall-system/nodes",
 		Token:         func(context.Context) (string, error) { return "secret", nil },

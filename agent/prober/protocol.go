@@ -22,26 +22,26 @@ const (
 	userAgent      = "rollcall-probe"
 )
 
-// Protocol probes servers of one kind, such as HTTP or gRPC.
+// Protocol probes applications of one kind, such as HTTP or gRPC.
 type Protocol interface {
 	// Open prepares a new connection for requests. A TLS handshake, and anything else that Open sends, counts
 	// as part of the first request.
 	Open(ctx context.Context, conn net.Conn) (ProbeFunc, error)
 	// Multiplexes reports whether one connection can carry many requests at a time. If so, an idle connection
-	// doesn't occupy a worker of the server, and the probe keeps a connection open. Otherwise the probe opens
+	// doesn't occupy a worker of the application, and the probe keeps a connection open. Otherwise the probe opens
 	// a new connection for each request.
 	Multiplexes() bool
 }
 
-// ProbeFunc sends one request and waits for the whole answer. It returns a ServerError if the server reports
-// an error of its own, and an InconclusiveError if the outcome doesn't show whether the server works. Any
+// ProbeFunc sends one request and waits for the whole answer. It returns an ApplicationError if the application reports
+// an error of its own, and an InconclusiveError if the outcome doesn't show whether the application works. Any
 // other error means that there was no answer. It returns when ctx or the connection ends.
 type ProbeFunc func(ctx context.Context) error
 
-// ServerError is an answer that reports an error of the server, such as "503".
-type ServerError struct{ Status string }
+// ApplicationError is an answer that reports an error of the application, such as "503".
+type ApplicationError struct{ Status string }
 
-func (e *ServerError) Error() string { return "it answers " + e.Status }
+func (e *ApplicationError) Error() string { return "it answers " + e.Status }
 
 // MisconfiguredProbe is a Protocol that sends nothing. It reports why the settings of the probe don't work.
 type MisconfiguredProbe struct{ Reason string }
@@ -60,7 +60,7 @@ type Credentials interface {
 	// Headers returns the headers to send, or an error that explains why they are unavailable. Both results
 	// are nil while the headers are still being loaded. Callers must not modify the headers.
 	Headers() (http.Header, *probe.InconclusiveError)
-	// RecordAuthFailure records that a server rejected the headers, which may be out of date. It returns the
+	// RecordAuthFailure records that an application rejected the headers, which may be out of date. It returns the
 	// error to report.
 	RecordAuthFailure(code int) *probe.InconclusiveError
 }
@@ -94,11 +94,11 @@ func startTLS(ctx context.Context, conn net.Conn, config *tls.Config, protocols 
 	return s, nil
 }
 
-// isClassified reports whether err is nil, errRetryLater, a ServerError or an InconclusiveError.
+// isClassified reports whether err is nil, errRetryLater, an ApplicationError or an InconclusiveError.
 func isClassified(err error) bool {
-	_, isServerErr := errors.AsType[*ServerError](err)
+	_, isAppErr := errors.AsType[*ApplicationError](err)
 	_, isInconclusive := errors.AsType[*probe.InconclusiveError](err)
-	return isInconclusive || isServerErr || err == nil || errors.Is(err, errRetryLater)
+	return isInconclusive || isAppErr || err == nil || errors.Is(err, errRetryLater)
 }
 
 // classifyConnError turns the error of a connection into an InconclusiveError with advice, unless it is already
@@ -114,20 +114,20 @@ func classifyConnError(conn net.Conn, err error) error {
 	_, isPlaintext := errors.AsType[tls.RecordHeaderError](err)
 	switch {
 	case untrusted:
-		// An untrusted certificate is inconclusive, because the server's clients may trust another
+		// An untrusted certificate is inconclusive, because the application's clients may trust another
 		// certificate authority. Remove the current time from the error message, so that the message is the
 		// same for each request.
 		reason, _, _ := strings.Cut(certErr.Err.Error(), ": current time")
-		return &probe.InconclusiveError{ServerAnswered: true, Reason: "its certificate is not trusted (" + reason + "): change caBundle or serverName in tls of servers.probe"}
+		return &probe.InconclusiveError{PodAnswered: true, Reason: "its certificate is not trusted (" + reason + "): change caBundle or serverName in tls of servers.probe"}
 	case isTLS && s.clientCertRequested.Load() && (alert || isConnClosed(err)):
-		return &probe.InconclusiveError{ServerAnswered: alert, ConnClosed: !alert, Reason: "it requires a client certificate, which observers don't have: " +
+		return &probe.InconclusiveError{PodAnswered: alert, ConnClosed: !alert, Reason: "it requires a client certificate, which observers don't have: " +
 			"let servers.probe ask a port or path that needs none, or make the certificate optional"}
 	case alert:
-		return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf("it refuses the TLS connection (%v): check tls.serverName of servers.probe", opErr.Err)}
+		return &probe.InconclusiveError{PodAnswered: true, Reason: fmt.Sprintf("it refuses the TLS connection (%v): check tls.serverName of servers.probe", opErr.Err)}
 	case isPlaintext:
-		return &probe.InconclusiveError{ServerAnswered: true, Reason: "it doesn't speak TLS on servers.port: remove tls from servers.probe"}
+		return &probe.InconclusiveError{PodAnswered: true, Reason: "it doesn't speak TLS on servers.port: remove tls from servers.probe"}
 	case !isConnClosed(err):
-		return &probe.InconclusiveError{ServerAnswered: true, DedupKey: "nonsense", Reason: "its answer can't be understood (" + quotePrintable([]byte(err.Error())) + "): check servers.port and the kind of servers.probe"}
+		return &probe.InconclusiveError{PodAnswered: true, DedupKey: "nonsense", Reason: "its answer can't be understood (" + quotePrintable([]byte(err.Error())) + "): check servers.port and the kind of servers.probe"}
 	case isTLS:
 		return &probe.InconclusiveError{ConnClosed: true, Reason: "it closes TLS connections without an answer: check tls of servers.probe, and whether a firewall or a service mesh lets the agents in"}
 	}
@@ -135,7 +135,7 @@ func classifyConnError(conn net.Conn, err error) error {
 		"(in Istio, a PeerAuthentication with mode PERMISSIVE for the port). If the server speaks TLS, set tls in servers.probe"}
 }
 
-// isConnClosed reports whether err means that the connection ended. Other errors mean that the server sent
+// isConnClosed reports whether err means that the connection ended. Other errors mean that the application sent
 // something that can't be parsed.
 func isConnClosed(err error) bool {
 	var ne net.Error

@@ -153,7 +153,7 @@ func TestProbeRequestIsSentInOneWrite(t *testing.T) {
 	}
 }
 
-// Servers must not be able to fill the memory of the agent.
+// Applications must not be able to fill the memory of the agent.
 func TestHTTPAnswerSizeIsLimited(t *testing.T) {
 	t.Parallel()
 	const totalBytes = 8 << 20 // many times the limit

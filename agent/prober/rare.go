@@ -17,13 +17,13 @@ const (
 	rareBatchInterval = time.Second
 )
 
-// RareSchedule makes a Prober probe a healthy server rarely. The Prober switches to the shorter Config.Interval only
-// while the server may have failed: see probe.Pace.
+// RareSchedule makes a Prober probe a healthy pod rarely. The Prober switches to the shorter Config.Interval only
+// while the pod may have failed: see probe.Pace.
 type RareSchedule struct {
 	// Interval is the time between two requests of all observers together. Zero: the Prober always uses
 	// Config.Interval.
 	Interval time.Duration
-	// ObserverIndex returns this observer's zero-based index among the observers of the server, and their
+	// ObserverIndex returns this observer's zero-based index among the observers of the pod, and their
 	// number.
 	ObserverIndex func() (index, total int)
 	// BatchOffset is when this process sends its requests within each rareBatchInterval. It differs between
@@ -33,7 +33,7 @@ type RareSchedule struct {
 
 func (p *Prober) probesRarely() bool { return p.cfg.Rare.Interval > 0 }
 
-// SetSuspected tells a Prober with a RareSchedule that the controller has changed the state of the server.
+// SetSuspected tells a Prober with a RareSchedule that the controller has changed the state of the pod.
 // isSuspected is true for Suspect or worse. It doesn't block.
 func (p *Prober) SetSuspected(isSuspected bool) {
 	p.isSuspected.Store(isSuspected)
@@ -61,18 +61,18 @@ func (p *Prober) latencyWindow(now time.Time) time.Duration {
 	return max(window, min(rareLatencyRounds*round-p.cfg.Rare.Interval/2, p.pace.TimeSinceFailure(now)))
 }
 
-// nextTurnAt returns this observer's first turn after a time. Different servers have their turns at different
+// nextTurnAt returns this observer's first turn after a time. Different pods have their turns at different
 // times.
 func (p *Prober) nextTurnAt(after time.Time) time.Time {
 	h := fnv.New64a()
-	_, _ = h.Write([]byte(p.cfg.Server)) // Write of a hash never fails
+	_, _ = h.Write([]byte(p.cfg.Pod)) // Write of a hash never fails
 	index, total := p.cfg.Rare.ObserverIndex()
 	offset := time.Duration(h.Sum64() % uint64(p.cfg.Rare.Interval)).Truncate(rareBatchInterval)
 	return probe.NextTurnAt(after, p.cfg.Rare.Interval, offset+p.cfg.Rare.BatchOffset, index, total)
 }
 
 // adjustPace reschedules the next request if the prober has switched between rare and quick probing, or if the
-// controller has just marked the server as Suspect or worse.
+// controller has just marked the pod as Suspect or worse.
 func (d *serviceProbeDriver) adjustPace(now time.Time) {
 	if !d.probesRarely() {
 		return
@@ -91,13 +91,13 @@ func (d *serviceProbeDriver) adjustPace(now time.Time) {
 // observer's turn.
 func (d *serviceProbeDriver) isResting() bool { return d.probesRarely() && !d.isHurried }
 
-// recordOutcome tells the pace how a request has ended. hasServerAnswered is false for errors of the server.
-func (d *serviceProbeDriver) recordOutcome(sc *serviceConn, hasServerAnswered bool, at time.Time) {
+// recordOutcome tells the pace how a request has ended. hasPodAnswered is false for errors of the application.
+func (d *serviceProbeDriver) recordOutcome(sc *serviceConn, hasPodAnswered bool, at time.Time) {
 	if !d.probesRarely() {
 		return
 	}
 	outcome := probe.RequestFailed
-	if hasServerAnswered && at.Sub(sc.lastRequestAt) <= d.cfg.Limits.MaxAnswerTime {
+	if hasPodAnswered && at.Sub(sc.lastRequestAt) <= d.cfg.Limits.MaxAnswerTime {
 		outcome = probe.RequestAnswered
 	}
 	d.pace.RecordOutcome(outcome, at)

@@ -18,7 +18,7 @@ import (
 // The interval is so long that only a hurried prober can pass.
 func TestSuspicionRaisesPaceWithoutRestartingProber(t *testing.T) {
 	t.Parallel()
-	s := newFakeWebServer(t, (*httptest.Server).Start)
+	s := newFakeWebApp(t, (*httptest.Server).Start)
 	metrics, err := NewMetrics(prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
@@ -32,13 +32,13 @@ func TestSuspicionRaisesPaceWithoutRestartingProber(t *testing.T) {
 		ObserverIndex:     func(string) (int, int) { return 0, 2 },
 	})
 	defer g.Close()
-	target := Target{Server: "ns/web-0", Address: s.address(), Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3, RareInterval: 1000 * time.Hour}
+	target := Target{Pod: "ns/web-0", Address: s.address(), Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3, RareInterval: 1000 * time.Hour}
 	g.SetTargets(t.Context(), []Target{target})
 	target.Suspicion = "Suspect"
 	g.SetTargets(t.Context(), []Target{target})
 	w.waitForResult(wire.ProbeOK)
 	s.hang()
-	if o := w.waitForResult(wire.ProbeHung); !o.ServerHasAnswered {
+	if o := w.waitForResult(wire.ProbeHung); !o.PodHasAnswered {
 		t.Error("the prober has forgotten that the server has answered")
 	}
 	target.Suspicion = ""
@@ -50,10 +50,10 @@ func TestSuspicionRaisesPaceWithoutRestartingProber(t *testing.T) {
 	}
 }
 
-func TestHealthyServerGetsOneRequestInEachTurn(t *testing.T) {
+func TestHealthyPodGetsOneRequestInEachTurn(t *testing.T) {
 	for name, protocol := range map[string]Protocol{"HTTP": &HTTPProbe{}, "gRPC": &GRPCProbe{}} {
 		rare := RareSchedule{Interval: 5 * time.Second, ObserverIndex: func() (int, int) { return 1, 2 }}
-		d := &serviceProbeDriver{Prober: &Prober{cfg: Config{Server: "ns/web-0", Protocol: protocol, Interval: wire.ServiceProbeInterval(3), Rare: rare}}}
+		d := &serviceProbeDriver{Prober: &Prober{cfg: Config{Pod: "ns/web-0", Protocol: protocol, Interval: wire.ServiceProbeInterval(3), Rare: rare}}}
 		d.start(t.Context(), time.Unix(1000, 0))
 		for range 3 {
 			turn := d.nextWakeup()
@@ -69,7 +69,7 @@ func TestRareRequestsGoOutInBatches(t *testing.T) {
 	rare := RareSchedule{Interval: 5 * time.Second, ObserverIndex: func() (int, int) { return 0, 1 }, BatchOffset: 300 * time.Millisecond}
 	batches := map[int64]bool{}
 	for i := range 100 {
-		p := &Prober{cfg: Config{Server: fmt.Sprint("ns/web-", i), Rare: rare}}
+		p := &Prober{cfg: Config{Pod: fmt.Sprint("ns/web-", i), Rare: rare}}
 		batches[p.nextTurnAt(time.Unix(1000, 0)).UnixMilli()] = true
 	}
 	want := []int64{1000_300, 1001_300, 1002_300, 1003_300, 1004_300}

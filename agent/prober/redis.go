@@ -14,23 +14,23 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// redisRetryInterval is how long a server that has refused PING gets only QUIT. Redis counts each refusal in
+// redisRetryInterval is how long an application that has refused PING gets only QUIT. Redis counts each refusal in
 // its error statistics, and keeps a failed login in ACL LOG.
 const redisRetryInterval = 10 * time.Minute
 
 // RedisProbe probes Redis or Valkey with PING. The answers BUSY, LOADING and MASTERDOWN are failures, because
-// the server then refuses the commands of all clients.
+// the application then refuses the commands of all clients.
 //
-// A server with a password answers NOAUTH before it looks at its own state, and the commands that need no
+// An application with a password answers NOAUTH before it looks at its own state, and the commands that need no
 // password work in every state. So the probe logs in as a user without a password. If that user doesn't
-// exist, the probe sends QUIT, which only shows whether the server answers at all.
+// exist, the probe sends QUIT, which only shows whether the application answers at all.
 //
-// The probe doesn't see CLUSTERDOWN, because it names no key. Clients of a cluster choose their server by the
+// The probe doesn't see CLUSTERDOWN, because it names no key. Clients of a cluster choose their pod by the
 // key, so moving them wouldn't help.
 type RedisProbe struct {
 	TLS *tls.Config
 
-	// lastRequest is the request that the server has accepted last. nil: none yet.
+	// lastRequest is the request that the application has accepted last. nil: none yet.
 	lastRequest atomic.Pointer[redisRequest]
 }
 
@@ -41,10 +41,10 @@ type redisRequest struct {
 	expiresAt  time.Time // when to try PING again. Zero: never.
 }
 
-// NewRedisProbe returns a probe for one server.
+// NewRedisProbe returns a probe for one pod.
 func NewRedisProbe(tlsConfig *tls.Config) *RedisProbe { return &RedisProbe{TLS: tlsConfig} }
 
-// Multiplexes returns false: each request also shows whether the server accepts connections.
+// Multiplexes returns false: each request also shows whether the application accepts connections.
 func (r *RedisProbe) Multiplexes() bool { return false }
 
 // Open sends nothing, except for a TLS handshake.
@@ -59,7 +59,7 @@ func (r *RedisProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error)
 	}, nil
 }
 
-// check sends the request that worked last. If the server refuses it, check tries the next best one.
+// check sends the request that worked last. If the application refuses it, check tries the next best one.
 func (r *RedisProbe) check(s redisSession, now time.Time) error {
 	request := redisRequest{command: "PING"}
 	if last := r.lastRequest.Load(); last != nil && (last.expiresAt.IsZero() || now.Before(last.expiresAt)) {
@@ -76,7 +76,7 @@ func (r *RedisProbe) check(s redisSession, now time.Time) error {
 			return nil
 		case code == wire.RedisBusyError, code == "LOADING", code == "MASTERDOWN":
 			r.lastRequest.Store(&request)
-			return &ServerError{Status: code}
+			return &ApplicationError{Status: code}
 		case strings.Contains(refusal, "max number of clients"):
 			return unexpectedAnswerError([]byte(refusal), connectionLimitAdvice("maxclients"))
 		case code == "DENIED", request.command == "QUIT": // DENIED is protected mode, which closes the connection.
@@ -85,7 +85,7 @@ func (r *RedisProbe) check(s redisSession, now time.Time) error {
 		case (code == "NOAUTH" || code == "NOPERM") && !request.needsLogin:
 			request.needsLogin = true
 		case code == "MISCONF" && request.command == "PING":
-			// A server that can't write to its disk refuses PING, but serves reads. DBSIZE is a cheap one.
+			// An application that can't write to its disk refuses PING, but serves reads. DBSIZE is a cheap one.
 			request.command = "DBSIZE"
 		default:
 			request = redisRequest{command: "QUIT", expiresAt: now.Add(redisRetryInterval)}
@@ -99,7 +99,7 @@ type redisSession struct {
 	answers *bufio.Reader
 }
 
-// send returns the server's error message, or "" if the server has accepted the request.
+// send returns the application's error message, or "" if the application has accepted the request.
 func (s redisSession) send(request redisRequest) (refusal string, err error) {
 	if request.needsLogin {
 		// A user without a password accepts any password.
@@ -111,7 +111,7 @@ func (s redisSession) send(request redisRequest) (refusal string, err error) {
 }
 
 func (s redisSession) run(command string) (refusal string, err error) {
-	// A server that refuses the connection sends the reason and closes it. Read the reason even if the
+	// An application that refuses the connection sends the reason and closes it. Read the reason even if the
 	// write fails.
 	_, _ = io.WriteString(s.conn, command+"\r\n")
 	first, err := s.answers.Peek(1)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// The tests in test/databases show that real servers give these answers.
-func TestRedisProbeRemembersWhatTheServerAccepts(t *testing.T) {
+// The tests in test/databases show that real instances of Redis give these answers.
+func TestRedisProbeRemembersWhatTheApplicationAccepts(t *testing.T) {
 	const login = "AUTH rollcall none"
 	type exchange struct {
 		after                   time.Duration
@@ -39,8 +39,8 @@ func TestRedisProbeRemembersWhatTheServerAccepts(t *testing.T) {
 				var sent strings.Builder
 				err := p.check(redisSession{&sent, bufio.NewReader(strings.NewReader(lines(e.answers)))}, time.Unix(0, 0).Add(e.after))
 				var failure string
-				if serverErr, ok := errors.AsType[*ServerError](err); ok {
-					failure, err = serverErr.Status, nil
+				if appErr, ok := errors.AsType[*ApplicationError](err); ok {
+					failure, err = appErr.Status, nil
 				}
 				if err != nil || failure != e.wantFail || sent.String() != lines(e.sent) {
 					t.Errorf("request %d: sent %q, and got the failure %q (%v); want %q and %q", i+1, sent.String(), failure, err, e.sent, e.wantFail)

@@ -19,8 +19,8 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/progress"
 )
 
-// MetricsScraper reads a server's metrics, as Prometheus does. It never returns a ServerError, because
-// unusable metrics are no evidence against the server.
+// MetricsScraper reads a pod's metrics, as Prometheus does. It never returns an ApplicationError, because
+// unusable metrics are no evidence against the pod.
 type MetricsScraper struct {
 	Address, Path string
 	// Credentials and TLS may be nil.
@@ -71,7 +71,7 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 			}
 		}
 		if p, ok := errors.AsType[progress.MetricsError](err); ok {
-			return &probe.InconclusiveError{ServerAnswered: true, Reason: string(p)}
+			return &probe.InconclusiveError{PodAnswered: true, Reason: string(p)}
 		}
 		return rewriteAdviceForScrape(classifyConnError(conn, withoutEcho(errors.Join(err, writeErr), req)))
 	}, nil
@@ -106,7 +106,7 @@ func (s *MetricsScraper) readMetricsBody(conn net.Conn, req *http.Request) (io.R
 	return gzip.NewReader(resp.Body)
 }
 
-// errorForStatusCode returns an error that names the setting to change if the server sends no metrics.
+// errorForStatusCode returns an error that names the setting to change if the pod sends no metrics.
 func (s *MetricsScraper) errorForStatusCode(resp *http.Response) error {
 	const field = "servers.probe.progress."
 	code := resp.StatusCode
@@ -116,7 +116,7 @@ func (s *MetricsScraper) errorForStatusCode(resp *http.Response) error {
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
 		if s.Credentials != nil {
 			refused := *s.Credentials.RecordAuthFailure(code)
-			refused.ServerAnswered = true
+			refused.PodAnswered = true
 			return &refused
 		}
 		advice = "give a credential in " + field + "headersFrom"
@@ -144,12 +144,12 @@ func rewriteAdviceForScrape(err error) error {
 	return &renamed
 }
 
-// ScrapesPerSecond is how many times a second all observers together read a server's metrics.
+// ScrapesPerSecond is how many times a second all observers together read a pod's metrics.
 const ScrapesPerSecond = 1
 
-// NextScrapeAt returns when an observer should next scrape a server's metrics. The server's observers take
+// NextScrapeAt returns when an observer should next scrape a pod's metrics. The pod's observers take
 // turns by wall-clock time: total is their number, and index is the position of this one. stalledAfter is a
-// multiple of the scrape interval, so that a scrape happens exactly when the server has made no progress for
+// multiple of the scrape interval, so that a scrape happens exactly when the pod has made no progress for
 // that long.
 func NextScrapeAt(now time.Time, index, total int, stalledAfter time.Duration) time.Time {
 	round := scrapeInterval(total, stalledAfter)
@@ -161,7 +161,7 @@ func NextScrapeAt(now time.Time, index, total int, stalledAfter time.Duration) t
 	return at
 }
 
-// scrapeInterval returns the time between two scrapes of a server by the same observer.
+// scrapeInterval returns the time between two scrapes of a pod by the same observer.
 func scrapeInterval(observers int, stalledAfter time.Duration) time.Duration {
 	shortest := time.Duration(max(1, observers)) * time.Second / ScrapesPerSecond
 	return max(shortest, stalledAfter/max(1, stalledAfter/shortest))

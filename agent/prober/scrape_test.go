@@ -21,8 +21,8 @@ import (
 
 const stalledAfter = 3 * time.Second
 
-// fakeMetricsServer is a server with metrics, whose health check answers even while no work gets done.
-type fakeMetricsServer struct {
+// fakeMetricsApp is an application with metrics, whose health check answers even while no work gets done.
+type fakeMetricsApp struct {
 	*httptest.Server
 	waitingRequests, doneRequests atomic.Int64
 	makesProgress                 atomic.Bool // doneRequests increases with each reading
@@ -32,8 +32,8 @@ type fakeMetricsServer struct {
 	lacksMetricsPort              bool
 }
 
-func newFakeMetricsServer(t *testing.T, start func(*httptest.Server)) *fakeMetricsServer {
-	e := &fakeMetricsServer{}
+func newFakeMetricsApp(t *testing.T, start func(*httptest.Server)) *fakeMetricsApp {
+	e := &fakeMetricsApp{}
 	e.doneRequests.Store(5)
 	e.metricsStatusCode.Store(http.StatusOK)
 	e.gaugeName.Store("queue")
@@ -66,8 +66,8 @@ func newFakeMetricsServer(t *testing.T, start func(*httptest.Server)) *fakeMetri
 	return e
 }
 
-// startProbers runs a Group for the server until the test ends.
-func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *observationRecorder {
+// startProbers runs a Group for the pod until the test ends.
+func (e *fakeMetricsApp) startProbers(t *testing.T, withHealthCheck bool) *observationRecorder {
 	w := &observationRecorder{t: t, changed: make(chan struct{}, 1)}
 	metrics, err := NewMetrics(prometheus.NewRegistry())
 	if err != nil {
@@ -75,9 +75,9 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 	}
 	address := e.Listener.Addr().String()
 	g := NewGroup(GroupConfig{
-		BaseConfig:      Config{StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
-		OnObservation:   func(_ Target, o wire.Observation) { w.observe(o) },
-		OnServerRemoved: func(string) {},
+		BaseConfig:    Config{StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		OnObservation: func(_ Target, o wire.Observation) { w.observe(o) },
+		OnPodRemoved:  func(string) {},
 		ProtocolFor: func(Target) Protocol {
 			if !withHealthCheck {
 				return nil
@@ -102,7 +102,7 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 		ObserverIndex: func(string) (int, int) { return 0, 1 },
 	})
 	ctx, cancel := context.WithCancel(context.Background())
-	target := Target{Server: "ns/llm-0", Address: address, MetricsAddress: address, Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3}
+	target := Target{Pod: "ns/llm-0", Address: address, MetricsAddress: address, Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3}
 	if e.lacksMetricsPort {
 		target.MetricsAddress = ""
 	}
@@ -114,12 +114,12 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 	return w
 }
 
-func TestStalledServerIsHungDespiteHealthCheck(t *testing.T) {
+func TestStalledPodIsHungDespiteHealthCheck(t *testing.T) {
 	t.Parallel()
 	for name, health := range map[string]bool{"with a health check": true, "with metrics alone": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			e := newFakeMetricsServer(t, (*httptest.Server).Start)
+			e := newFakeMetricsApp(t, (*httptest.Server).Start)
 			e.makesProgress.Store(true)
 			e.waitingRequests.Store(3)
 			w := e.startProbers(t, health)
@@ -128,7 +128,7 @@ func TestStalledServerIsHungDespiteHealthCheck(t *testing.T) {
 			e.makesProgress.Store(false)
 			o := w.waitForResult(wire.ProbeHung)
 			assertNotTooEarly(t, o, fault, stalledAfter)
-			if o.Progress.State != wire.ProgressStalled || !o.ServerHasAnswered || !strings.Contains(o.Detail, "no work done for 3s") {
+			if o.Progress.State != wire.ProgressStalled || !o.PodHasAnswered || !strings.Contains(o.Detail, "no work done for 3s") {
 				t.Errorf("got %+v", o)
 			}
 			e.makesProgress.Store(true)
@@ -137,9 +137,9 @@ func TestStalledServerIsHungDespiteHealthCheck(t *testing.T) {
 	}
 }
 
-func TestLateAnswersOfWorkingServerAreIgnored(t *testing.T) {
+func TestLateAnswersOfWorkingPodAreIgnored(t *testing.T) {
 	t.Parallel()
-	e := newFakeMetricsServer(t, (*httptest.Server).Start)
+	e := newFakeMetricsApp(t, (*httptest.Server).Start)
 	e.makesProgress.Store(true)
 	e.waitingRequests.Store(3)
 	w := e.startProbers(t, true)
@@ -151,7 +151,7 @@ func TestLateAnswersOfWorkingServerAreIgnored(t *testing.T) {
 	if o.Result != wire.ProbeOK || o.AnswerTimeMicros != 0 {
 		t.Errorf("got %+v", o)
 	}
-	// No request waits any more, so only the health check shows whether the server works.
+	// No request waits any more, so only the health check shows whether the pod works.
 	e.waitingRequests.Store(0)
 	w.waitForResult(wire.ProbeSlow)
 }
@@ -159,19 +159,19 @@ func TestLateAnswersOfWorkingServerAreIgnored(t *testing.T) {
 func TestUnusableMetricsDoNotCountAsFailure(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		change func(*fakeMetricsServer)
+		change func(*fakeMetricsApp)
 		start  func(*httptest.Server)
 		want   string
 	}{
-		"a metric that doesn't exist": {func(e *fakeMetricsServer) { e.gaugeName.Store("other") }, (*httptest.Server).Start, "have no queue: correct servers.probe.progress.waiting"},
-		"no endpoint":                 {func(e *fakeMetricsServer) { e.metricsStatusCode.Store(404) }, (*httptest.Server).Start, "404 Not Found to the request for its metrics: set servers.probe.progress.path"},
-		"a token":                     {func(e *fakeMetricsServer) { e.metricsStatusCode.Store(401) }, (*httptest.Server).Start, "give a credential in servers.probe.progress.headersFrom"},
-		"TLS":                         {func(*fakeMetricsServer) {}, (*httptest.Server).StartTLS, "behind TLS. Set servers.probe.progress.tls"},
-		"an error":                    {func(e *fakeMetricsServer) { e.metricsStatusCode.Store(500) }, (*httptest.Server).Start, "look at the server's log"},
+		"a metric that doesn't exist": {func(e *fakeMetricsApp) { e.gaugeName.Store("other") }, (*httptest.Server).Start, "have no queue: correct servers.probe.progress.waiting"},
+		"no endpoint":                 {func(e *fakeMetricsApp) { e.metricsStatusCode.Store(404) }, (*httptest.Server).Start, "404 Not Found to the request for its metrics: set servers.probe.progress.path"},
+		"a token":                     {func(e *fakeMetricsApp) { e.metricsStatusCode.Store(401) }, (*httptest.Server).Start, "give a credential in servers.probe.progress.headersFrom"},
+		"TLS":                         {func(*fakeMetricsApp) {}, (*httptest.Server).StartTLS, "behind TLS. Set servers.probe.progress.tls"},
+		"an error":                    {func(e *fakeMetricsApp) { e.metricsStatusCode.Store(500) }, (*httptest.Server).Start, "look at the server's log"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			e := newFakeMetricsServer(t, c.start)
+			e := newFakeMetricsApp(t, c.start)
 			c.change(e)
 			if o := e.startProbers(t, false).waitForResult(wire.ProbeMisconfigured); !strings.Contains(o.Detail, c.want) {
 				t.Errorf("alone: %q, want %q in it", o.Detail, c.want)
@@ -189,7 +189,7 @@ func TestUnusableMetricsDoNotCountAsFailure(t *testing.T) {
 
 func TestAPodWithoutAPortForMetricsIsStillProbed(t *testing.T) {
 	t.Parallel()
-	e := newFakeMetricsServer(t, (*httptest.Server).Start)
+	e := newFakeMetricsApp(t, (*httptest.Server).Start)
 	e.lacksMetricsPort = true
 	o := e.startProbers(t, true).waitFor("the reason", func(o wire.Observation) bool { return o.Progress.Detail != "" })
 	if o.Result != wire.ProbeOK || o.Progress.Detail != "there is no such port" {

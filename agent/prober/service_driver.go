@@ -13,30 +13,30 @@ import (
 
 const (
 	// halfCloseAfter is how long a request may be unanswered before the probe shuts down its sending side of
-	// the TCP connection. If the server has lost the request but still watches the connection, it then closes
+	// the TCP connection. If the application has lost the request but still watches the connection, it then closes
 	// the connection, and the probe can try again.
 	halfCloseAfter = 5 * time.Second
 	// minRequestTimeout is the initial time that a request may be unanswered before the probe sends another
 	// one in parallel. The timeout doubles each time that it expires, because every abandoned connection
-	// occupies a slot in the server's accept queue that a client could use.
+	// occupies a slot in the application's accept queue that a client could use.
 	minRequestTimeout = 30 * time.Second
-	// unansweredCloseThreshold is the number of consecutive connections that the server must close without an
+	// unansweredCloseThreshold is the number of consecutive connections that the pod must close without an
 	// answer before the probe reports that it is misconfigured.
 	unansweredCloseThreshold = 2
 	// maxRequestJitter is the longest random delay of a request on a new connection. Without jitter, probes could
-	// stay in phase with a periodic load, and find the server always busy or always idle.
+	// stay in phase with a periodic load, and find the pod always busy or always idle.
 	maxRequestJitter = 200 * time.Millisecond
 )
 
 var serviceDialer = net.Dialer{Timeout: probe.DialTimeout, KeepAliveConfig: tcpKeepAlive, Control: delayHandshakeAck}
 
-// serviceProbeDriver probes a server that isn't a heartbeat server. Like a new client, it opens a connection
-// for each request and closes it after the answer, because in many servers an open connection occupies a
+// serviceProbeDriver probes a pod that isn't a heartbeat server. Like a new client, it opens a connection
+// for each request and closes it after the answer, because in many applications an open connection occupies a
 // worker. If the Protocol multiplexes requests, the driver also keeps one persistent connection, which
 // carries half of the requests, unless it has a RareSchedule.
 //
 // While a request is unanswered, the driver normally sends no other, because more connections would fill the
-// server's accept queue and keep clients out. A slow server gets fewer requests: see probe.Evidence.Backoff.
+// application's accept queue and keep clients out. A slow pod gets fewer requests: see probe.Evidence.Backoff.
 type serviceProbeDriver struct {
 	*Prober
 	// Only the simulator changes source and startConn. startConn sets the connection's cancel.
@@ -64,8 +64,8 @@ type serviceConn struct {
 	cancel            context.CancelFunc
 	sendRequestSignal chan struct{} // each value makes runConn send one more request
 	conn              requestConn   // nil until it is connected
-	isAwaitingServer  bool          // true while dialing or waiting for an answer
-	hasServerAnswered bool
+	isAwaitingPod     bool          // true while dialing or waiting for an answer
+	hasPodAnswered    bool
 	isHalfClosed      bool
 }
 
@@ -126,7 +126,7 @@ func (d *serviceProbeDriver) tick(ctx context.Context, now time.Time) bool {
 		case isBackingOff:
 		case d.persistentConn == nil:
 			d.persistentConn = d.dial(ctx, now)
-		case !d.persistentConn.isAwaitingServer:
+		case !d.persistentConn.isAwaitingPod:
 			d.sendOnPersistentConn(d.persistentConn, now)
 		}
 	}
@@ -198,7 +198,7 @@ func (d *serviceProbeDriver) recordRequest(sc *serviceConn, now time.Time) bool 
 	if !d.evidence.RecordRequest(sc.id, probe.KindServiceRequest, 0, now) {
 		return false
 	}
-	sc.isAwaitingServer, sc.lastRequestAt = true, now
+	sc.isAwaitingPod, sc.lastRequestAt = true, now
 	d.cfg.Metrics.requestsSent.Inc()
 	return true
 }
@@ -209,7 +209,7 @@ func (d *serviceProbeDriver) dial(ctx context.Context, now time.Time) *serviceCo
 		d.evidence.RecordBreak(now)
 	}
 	d.dialCount, d.lastDialAt = d.dialCount+1, now
-	sc := &serviceConn{id: d.dialCount, dialedAt: now, sendRequestSignal: make(chan struct{}, 1), isAwaitingServer: true}
+	sc := &serviceConn{id: d.dialCount, dialedAt: now, sendRequestSignal: make(chan struct{}, 1), isAwaitingPod: true}
 	d.startConn(ctx, sc)
 	return sc
 }
@@ -220,7 +220,7 @@ func (d *serviceProbeDriver) startSocket(ctx context.Context, sc *serviceConn) {
 }
 
 // runConn dials a connection and sends the first request immediately, because an idle connection may already
-// occupy a worker of the server. On the persistent connection, it then sends another request for each value
+// occupy a worker of the application. On the persistent connection, it then sends another request for each value
 // on sc.sendRequestSignal.
 func (d *serviceProbeDriver) runConn(ctx context.Context, sc *serviceConn) {
 	conn, err := serviceDialer.DialContext(ctx, "tcp", d.cfg.Address)
@@ -239,7 +239,7 @@ func (d *serviceProbeDriver) runConn(ctx context.Context, sc *serviceConn) {
 		}
 		at, result := time.Now(), err
 		d.runInEventLoop(func(now time.Time) { d.handleResult(sc, result, at, now) })
-		if _, isServerErr := errors.AsType[*ServerError](err); err != nil && !isServerErr || !d.cfg.Protocol.Multiplexes() {
+		if _, isAppErr := errors.AsType[*ApplicationError](err); err != nil && !isAppErr || !d.cfg.Protocol.Multiplexes() {
 			return
 		}
 		select {
@@ -273,8 +273,8 @@ func (d *serviceProbeDriver) handleDialError(sc *serviceConn, err error, now tim
 	}
 	result := classifyDialError(err)
 	d.cfg.Metrics.connectAttempts.WithLabelValues(dialOutcomeLabel(result)).Inc()
-	d.cfg.Logger.Debug("Probe can't connect", "server", d.cfg.Server, "error", err)
-	// After a stall of this process, a dial can time out although the server has accepted it.
+	d.cfg.Logger.Debug("Probe can't connect", "server", d.cfg.Pod, "error", err)
+	// After a stall of this process, a dial can time out although the pod has accepted it.
 	hasStalled := sc.dialedAt.Before(d.cfg.StallDetector.LastStallEnd())
 	if result == probe.DialFailed && !hasStalled && d.isPersistentConnAlive(now) {
 		d.evidence.RecordBlockedDial()
@@ -285,7 +285,7 @@ func (d *serviceProbeDriver) handleDialError(sc *serviceConn, err error, now tim
 	d.untrackConn(sc)
 }
 
-// isPersistentConnAlive reports whether the server's kernel still acknowledges packets on the persistent
+// isPersistentConnAlive reports whether the pod's kernel still acknowledges packets on the persistent
 // connection.
 func (d *serviceProbeDriver) isPersistentConnAlive(now time.Time) bool {
 	return d.persistentConn != nil && d.persistentConn.conn != nil && !d.evidence.IsTCPAckOverdue(d.persistentConn.id, probe.TCPAckTimeout, now) &&
@@ -297,62 +297,62 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 	if !d.isTracked(sc) {
 		return
 	}
-	sc.isAwaitingServer = false
-	serverErr, isServerErr := errors.AsType[*ServerError](err)
+	sc.isAwaitingPod = false
+	appErr, isAppErr := errors.AsType[*ApplicationError](err)
 	inconclusive, isInconclusive := errors.AsType[*probe.InconclusiveError](err)
-	serverAnswered := err == nil || isServerErr || isInconclusive && inconclusive.ServerAnswered
+	podAnswered := err == nil || isAppErr || isInconclusive && inconclusive.PodAnswered
 	switch {
 	case err == nil:
 		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, d.cfg.Limits.MaxAnswerTime, endedAt); ok {
 			d.cfg.Metrics.answerSeconds.Observe(took.Seconds())
 		}
-	case isServerErr:
-		d.evidence.RecordServerError(sc.id, probe.KindServiceRequest, serverErr.Status, endedAt)
+	case isAppErr:
+		d.evidence.RecordApplicationError(sc.id, probe.KindServiceRequest, appErr.Status, endedAt)
 	case isInconclusive && inconclusive.ConnClosed:
-		d.cfg.Logger.Debug("Server ended a probe's connection", "server", d.cfg.Server, "error", err)
+		d.cfg.Logger.Debug("Server ended a probe's connection", "server", d.cfg.Pod, "error", err)
 		d.handleUnansweredClose(sc, inconclusive, endedAt, now)
-	case isInconclusive && inconclusive.ServerAnswered:
+	case isInconclusive && inconclusive.PodAnswered:
 		d.evidence.RecordRejectedRequest(sc.id, inconclusive, d.cfg.Limits.MaxAnswerTime, endedAt)
 	case isInconclusive:
 		d.evidence.RecordInconclusive(inconclusive, endedAt)
 	case errors.Is(err, errRetryLater):
 	default:
-		d.cfg.Logger.Debug("Probe failed", "server", d.cfg.Server, "error", err)
+		d.cfg.Logger.Debug("Probe failed", "server", d.cfg.Pod, "error", err)
 	}
-	d.recordOutcome(sc, serverAnswered && !isServerErr, endedAt)
-	if serverAnswered {
-		sc.hasServerAnswered, d.consecutiveUnansweredCloses = true, 0
+	d.recordOutcome(sc, podAnswered && !isAppErr, endedAt)
+	if podAnswered {
+		sc.hasPodAnswered, d.consecutiveUnansweredCloses = true, 0
 	}
-	if sc != d.persistentConn || err != nil && !isServerErr {
+	if sc != d.persistentConn || err != nil && !isAppErr {
 		d.dropConn(sc, now)
 	}
 	d.requestTimeout = d.baseRequestTimeout()
 	if d.isNewConnPostponed && len(d.singleRequestConns) == 0 && d.cfg.NextRequestAt == nil && !d.isResting() {
 		d.isNewConnPostponed, d.nextNewConnAt, d.newConnJitter = false, now, 0
 	}
-	if !serverAnswered || sc == d.persistentConn {
+	if !podAnswered || sc == d.persistentConn {
 		return
 	}
-	// The server has answered a later request, so it must have lost the earlier ones. Drop their connections.
+	// The pod has answered a later request, so it must have lost the earlier ones. Drop their connections.
 	for _, old := range slices.Clone(d.singleRequestConns) {
 		if old.dialedAt.Before(sc.dialedAt) {
 			d.dropConn(old, now)
 		}
 	}
-	if persistent := d.persistentConn; persistent != nil && persistent.isAwaitingServer && persistent.lastRequestAt.Before(sc.lastRequestAt) && now.Sub(persistent.lastRequestAt) >= d.baseRequestTimeout() {
+	if persistent := d.persistentConn; persistent != nil && persistent.isAwaitingPod && persistent.lastRequestAt.Before(sc.lastRequestAt) && now.Sub(persistent.lastRequestAt) >= d.baseRequestTimeout() {
 		d.dropConn(persistent, now)
 	}
 }
 
-// handleUnansweredClose handles a connection that was closed before the server answered. If the server was
+// handleUnansweredClose handles a connection that was closed before the pod answered. If the pod was
 // silent for a long time first, it counts as slow or hung. Repeated immediate closes make the probe result
 // inconclusive.
 func (d *serviceProbeDriver) handleUnansweredClose(sc *serviceConn, cause *probe.InconclusiveError, at, now time.Time) {
 	took := now.Sub(sc.lastRequestAt)
 	switch limits := d.cfg.Limits; {
-	case sc.hasServerAnswered: // A persistent connection may be closed between two requests, so just reconnect.
+	case sc.hasPodAnswered: // A persistent connection may be closed between two requests, so just reconnect.
 		d.nextPersistentRequestAt = now
-	case took >= limits.HangTimeout(): // Record nothing, so that the server counts as hung until it answers again.
+	case took >= limits.HangTimeout(): // Record nothing, so that the pod counts as hung until it answers again.
 	case took > limits.MaxAnswerTime:
 		d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, limits.MaxAnswerTime, at)
 	default:

@@ -33,7 +33,7 @@ func startServiceProber(t *testing.T, address string, protocol Protocol, observe
 		t.Fatal(err)
 	}
 	p, err := New(Config{
-		Server: "ns/web-0", Address: address, Limits: testLimits, Protocol: protocol, Interval: wire.ServiceProbeInterval(observers),
+		Pod: "ns/web-0", Address: address, Limits: testLimits, Protocol: protocol, Interval: wire.ServiceProbeInterval(observers),
 		OnObservation: w.observe, StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
@@ -43,19 +43,19 @@ func startServiceProber(t *testing.T, address string, protocol Protocol, observe
 	return w
 }
 
-// fakeWebServer is an HTTP server that can hang, and answer with any status code.
-type fakeWebServer struct {
+// fakeWebApp is an HTTP server that can hang, and answer with any status code.
+type fakeWebApp struct {
 	*httptest.Server
 	statusCode              atomic.Int32
 	mu                      sync.Mutex
-	hangUntil               chan struct{} // nil while the server answers
+	hangUntil               chan struct{} // nil while the application answers
 	requests, connsOpened   atomic.Int32
 	lastHost, lastUseHeader string
 }
 
-func newFakeWebServer(t *testing.T, start func(*httptest.Server)) *fakeWebServer {
+func newFakeWebApp(t *testing.T, start func(*httptest.Server)) *fakeWebApp {
 	t.Helper()
-	w := &fakeWebServer{}
+	w := &fakeWebApp{}
 	w.statusCode.Store(http.StatusOK)
 	w.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		w.requests.Add(1)
@@ -83,13 +83,13 @@ func newFakeWebServer(t *testing.T, start func(*httptest.Server)) *fakeWebServer
 	return w
 }
 
-func (w *fakeWebServer) hang() {
+func (w *fakeWebApp) hang() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.hangUntil = make(chan struct{})
 }
 
-func (w *fakeWebServer) resume() {
+func (w *fakeWebApp) resume() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.hangUntil != nil {
@@ -98,9 +98,9 @@ func (w *fakeWebServer) resume() {
 	}
 }
 
-func (w *fakeWebServer) address() string { return w.Listener.Addr().String() }
+func (w *fakeWebApp) address() string { return w.Listener.Addr().String() }
 
-func (w *fakeWebServer) newProbe(t *testing.T) *HTTPProbe {
+func (w *fakeWebApp) newProbe(t *testing.T) *HTTPProbe {
 	t.Helper()
 	codes, err := ParseStatusCodes([]string{"200-399"})
 	if err != nil {
@@ -114,7 +114,7 @@ func (w *fakeWebServer) newProbe(t *testing.T) *HTTPProbe {
 
 func TestHTTPServiceThatHangs(t *testing.T) {
 	t.Parallel()
-	s := newFakeWebServer(t, (*httptest.Server).Start)
+	s := newFakeWebApp(t, (*httptest.Server).Start)
 	w := startServiceProber(t, s.address(), s.newProbe(t), 3)
 	w.waitForResult(wire.ProbeOK)
 	fault := time.Now()
@@ -131,7 +131,7 @@ func TestHTTPServiceThatHangs(t *testing.T) {
 
 func TestHTTPSServiceThatHangs(t *testing.T) {
 	t.Parallel()
-	s := newFakeWebServer(t, (*httptest.Server).StartTLS)
+	s := newFakeWebApp(t, (*httptest.Server).StartTLS)
 	protocol := s.newProbe(t)
 	protocol.TLS = s.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
 	protocol.TLS.ServerName = "example.com" // a name in the certificate of httptest
@@ -147,7 +147,7 @@ func TestHTTPSServiceThatHangs(t *testing.T) {
 // The certificate may be from a new authority that the clients know, but the Presence doesn't.
 func TestUntrustedCertificateDoesNotCountAsFailure(t *testing.T) {
 	t.Parallel()
-	s := newFakeWebServer(t, (*httptest.Server).StartTLS)
+	s := newFakeWebApp(t, (*httptest.Server).StartTLS)
 	protocol := s.newProbe(t)
 	trusting := s.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
 	trusting.RootCAs, trusting.ServerName = nil, "web.example"
@@ -160,7 +160,7 @@ func TestUntrustedCertificateDoesNotCountAsFailure(t *testing.T) {
 
 func TestAServiceThatAnswersWithAnotherCodeIsSlow(t *testing.T) {
 	t.Parallel()
-	s := newFakeWebServer(t, (*httptest.Server).Start)
+	s := newFakeWebApp(t, (*httptest.Server).Start)
 	w := startServiceProber(t, s.address(), s.newProbe(t), 3)
 	w.waitForResult(wire.ProbeOK)
 	s.statusCode.Store(http.StatusServiceUnavailable)
@@ -193,12 +193,12 @@ func (d *fakeCredentials) RecordAuthFailure(code int) *probe.InconclusiveError {
 
 func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	t.Parallel()
-	s := newFakeWebServer(t, (*httptest.Server).Start)
+	s := newFakeWebApp(t, (*httptest.Server).Start)
 	protocol, d := s.newProbe(t), &fakeCredentials{}
 	protocol.Credentials = d
 	d.unavailable.Store(&probe.InconclusiveError{Reason: "there is none"})
 	w := startServiceProber(t, s.address(), protocol, 3)
-	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "there is none" || o.ServerHasAnswered {
+	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "there is none" || o.PodHasAnswered {
 		t.Errorf("without them: %+v", o)
 	}
 	if n := s.requests.Load(); n != 0 {
@@ -214,7 +214,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	s.mu.Unlock()
 
 	s.statusCode.Store(http.StatusForbidden)
-	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "it answers 403 to that" || !o.ServerHasAnswered || d.rejections.Load() == 0 {
+	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "it answers 403 to that" || !o.PodHasAnswered || d.rejections.Load() == 0 {
 		t.Errorf("where they are refused: %+v", o)
 	}
 	s.statusCode.Store(http.StatusOK)
@@ -224,10 +224,10 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	assertNotTooEarly(t, w.waitForResult(wire.ProbeHung), fault, wire.MinHangTimeout)
 }
 
-// Even if a server can't be judged, the probe must notice that it is gone.
+// Even if a pod can't be judged, the probe must notice that it is gone.
 func TestClosedPortIsDetectedWithoutCredentials(t *testing.T) {
 	t.Parallel()
-	s := newFakeWebServer(t, (*httptest.Server).Start)
+	s := newFakeWebApp(t, (*httptest.Server).Start)
 	protocol, d := s.newProbe(t), &fakeCredentials{}
 	protocol.Credentials = d
 	d.unavailable.Store(&probe.InconclusiveError{Reason: "there is none"})
@@ -239,7 +239,7 @@ func TestClosedPortIsDetectedWithoutCredentials(t *testing.T) {
 
 func TestClosedPortIsReportedAsRefused(t *testing.T) {
 	t.Parallel()
-	s := newFakeWebServer(t, (*httptest.Server).Start)
+	s := newFakeWebApp(t, (*httptest.Server).Start)
 	w := startServiceProber(t, s.address(), s.newProbe(t), 3)
 	w.waitForResult(wire.ProbeOK)
 	s.Listener.Close()
@@ -248,7 +248,7 @@ func TestClosedPortIsReportedAsRefused(t *testing.T) {
 }
 
 // The kernel accepts connections until the queue is full. After that it drops SYNs, like a firewall that
-// blocks the probe. So only unanswered connections in the queue count against the server.
+// blocks the probe. So only unanswered connections in the queue count against the pod.
 func TestServiceThatStopsAcceptingConnections(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -338,7 +338,7 @@ func TestGRPCServiceReportsHealthStatus(t *testing.T) {
 	}
 }
 
-// However many observers there are, and whether the server answers or hangs, it must receive at
+// However many observers there are, and whether the pod answers or hangs, it must receive at
 // most six requests per second, on at most six new connections.
 func TestServicesAreAskedSixTimesASecondAtMost(t *testing.T) {
 	t.Parallel()
@@ -346,7 +346,7 @@ func TestServicesAreAskedSixTimesASecondAtMost(t *testing.T) {
 		for _, hangs := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%d observers, hangs: %v", observers, hangs), func(t *testing.T) {
 				t.Parallel()
-				s := newFakeWebServer(t, (*httptest.Server).Start)
+				s := newFakeWebApp(t, (*httptest.Server).Start)
 				if hangs {
 					s.hang()
 				}

@@ -29,7 +29,7 @@ type SimulatedEvents struct {
 // Simulated is a Prober that starts no goroutine and does no I/O, so that a simulator can run its decisions.
 type Simulated struct{ prober *Prober }
 
-// Simulate starts to probe a server that isn't a heartbeat server. dial starts to connect and to send a request,
+// Simulate starts to probe a pod that isn't a heartbeat server. dial starts to connect and to send a request,
 // and must return before the first event. cfg.Protocol is never opened.
 func Simulate(ctx context.Context, cfg Config, source *timing.Source, dial func(SimulatedEvents) SimulatedConn) (*Simulated, error) {
 	if cfg.Protocol == nil || cfg.Protocol.Multiplexes() {

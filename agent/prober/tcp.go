@@ -16,10 +16,10 @@ import (
 
 const (
 	// unexpectedAnswerReadTimeout is how long the probe waits for more bytes when what it has read so far
-	// isn't the expected answer. It is shorter than the time after which a server counts as hung.
+	// isn't the expected answer. It is shorter than the time after which an application counts as hung.
 	unexpectedAnswerReadTimeout = time.Second
 	// goodAnswerPrefixBytes is how many leading bytes of an expected answer are remembered, to recognise the
-	// server's greeting.
+	// application's greeting.
 	goodAnswerPrefixBytes = 4
 )
 
@@ -27,7 +27,7 @@ const (
 type TCPProbe struct {
 	Send, Expect []byte
 	TLS          *tls.Config
-	// StartTLSRequest is sent before the TLS handshake to ask the server for TLS, and the server must answer
+	// StartTLSRequest is sent before the TLS handshake to ask the application for TLS, and the application must answer
 	// "S". If StartTLSRequest is empty, the TLS handshake starts immediately.
 	StartTLSRequest []byte
 	// ExplainUnexpectedAnswer turns an unexpected answer into an error with advice for the user. The built-in
@@ -35,11 +35,11 @@ type TCPProbe struct {
 	ExplainUnexpectedAnswer func(answer []byte) error
 
 	// lastGoodAnswerPrefix holds the first bytes of the last answer that contained Expect. It lets the probe
-	// recognise a server that sends its usual greeting and then hangs.
+	// recognise an application that sends its usual greeting and then hangs.
 	lastGoodAnswerPrefix atomic.Pointer[[]byte]
 }
 
-// Multiplexes returns false: an open connection may occupy a worker of the server.
+// Multiplexes returns false: an open connection may occupy a worker of the application.
 func (t *TCPProbe) Multiplexes() bool { return false }
 
 // Open sends nothing, except for a TLS handshake.
@@ -72,7 +72,7 @@ func (t *TCPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) {
 				if !t.startsLikeGoodAnswer(got) {
 					return t.errorForUnexpectedAnswer(got)
 				}
-				err = conn.SetReadDeadline(time.Time{}) // The server has sent its usual greeting, so wait for the rest without a deadline.
+				err = conn.SetReadDeadline(time.Time{}) // The application has sent its usual greeting, so wait for the rest without a deadline.
 			case err == nil && !t.startsLikeGoodAnswer(got):
 				err = conn.SetReadDeadline(time.Now().Add(unexpectedAnswerReadTimeout))
 			}
@@ -126,16 +126,16 @@ func (t *TCPProbe) errorForUnexpectedAnswer(answer []byte) error {
 	return unexpectedAnswerError(answer, ", which doesn't contain expect of servers.probe.tcp: do what the answer says, or change send and expect")
 }
 
-// unexpectedAnswerError returns an InconclusiveError that quotes the server's answer, followed by advice.
+// unexpectedAnswerError returns an InconclusiveError that quotes the application's answer, followed by advice.
 // advice must be empty, or begin with a comma or a colon. The error has a fixed DedupKey, because the answer
 // may contain a number that differs each time.
 func unexpectedAnswerError(answer []byte, advice string) error {
-	return &probe.InconclusiveError{ServerAnswered: true, DedupKey: "unexpected", Reason: "it answers " + quotePrintable(longestPrintableText(answer)) + advice}
+	return &probe.InconclusiveError{PodAnswered: true, DedupKey: "unexpected", Reason: "it answers " + quotePrintable(longestPrintableText(answer)) + advice}
 }
 
-// sendTLSCloseNotify ends a TLS connection properly. Otherwise, some servers log an error.
+// sendTLSCloseNotify ends a TLS connection properly. Otherwise, some applications log an error.
 func sendTLSCloseNotify(conn net.Conn) {
 	if s, ok := conn.(*tlsConn); ok {
-		_ = s.CloseWrite() // the server has answered, so an error no longer matters
+		_ = s.CloseWrite() // the application has answered, so an error no longer matters
 	}
 }

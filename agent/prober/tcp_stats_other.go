@@ -8,8 +8,8 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/probe"
 )
 
-// tcpStatsReader has no counters on this operating system. So if a server doesn't answer, the probe blames
-// the network, and never reports that the server hangs.
+// tcpStatsReader has no counters on this operating system. So if a pod doesn't answer, the probe blames
+// the network, and never reports that the pod hangs.
 type tcpStatsReader struct{}
 
 func newTCPStatsReader(net.Conn) (tcpStatsReader, probe.TCPStats) {

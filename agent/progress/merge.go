@@ -6,13 +6,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// ObservationFromScrapes returns the probe result for a server that has no health check, based on how it
-// answers metrics scrapes. A server that is down and has never answered a scrape is reported as
+// ObservationFromScrapes returns the probe result for a pod that has no health check, based on how it
+// answers metrics scrapes. A pod that is down and has never answered a scrape is reported as
 // misconfigured, because the probe's settings are probably wrong.
 func ObservationFromScrapes(metrics wire.Observation) wire.Observation {
 	o := metrics
 	o.AnswerTimeMicros = 0 // The latency of a scrape says nothing about the latency that clients see.
-	if isRefusedOrUnreachable(o.Result) && !o.ServerHasAnswered {
+	if isRefusedOrUnreachable(o.Result) && !o.PodHasAnswered {
 		o.Result, o.Detail = wire.ProbeMisconfigured, missingMetricsReason(metrics)
 	}
 	return o
@@ -21,21 +21,21 @@ func ObservationFromScrapes(metrics wire.Observation) wire.Observation {
 // Merge combines the health check's observation with the progress that the metrics show. metrics is
 // the observation of the scrapes themselves.
 //
-//   - A stalled server counts as hung, whatever the result of the health check.
+//   - A stalled pod counts as hung, whatever the result of the health check.
 //     If it passes the health check, the controller may find that it is only idle.
-//   - If a server is busy, late or missing answers to the health check aren't evidence of a failure.
+//   - If a pod is busy, late or missing answers to the health check aren't evidence of a failure.
 //   - If the metrics are inconclusive, the health check decides alone.
 //
 // The Result is empty until the progress is known. An observer that has just started can't distinguish a
-// stalled server from a busy one, and must not report that a failed server has recovered.
+// stalled pod from a busy one, and must not report that a failed pod has recovered.
 func Merge(health, metrics wire.Observation, work WorkStatus, now time.Time) wire.Observation {
 	o := health
 	late := o.Result == wire.ProbeHung || o.Result == wire.ProbeSlow && wire.ErrorResponseOf(o.Result, o.Detail) == ""
 	switch {
 	case isRefusedOrUnreachable(o.Result):
-		// Keep the result of the health check: the server is down, so its last metrics are out of date.
+		// Keep the result of the health check: the pod is down, so its last metrics are out of date.
 	case work.State == WorkStalled && !isRefusedOrUnreachable(metrics.Result) && metrics.Result != wire.ProbeMisconfigured:
-		o.Result, o.Detail, o.ServerHasAnswered = wire.ProbeHung, work.Detail, true
+		o.Result, o.Detail, o.PodHasAnswered = wire.ProbeHung, work.Detail, true
 		o.Progress.State = wire.ProgressStalled
 		if work.GaugesMayBeStale && health.Result == wire.ProbeOK {
 			o.Progress.GaugesMayBeStale, o.Progress.StalledAfterMillis = true, work.StalledAfter.Milliseconds()
@@ -52,7 +52,7 @@ func Merge(health, metrics wire.Observation, work WorkStatus, now time.Time) wir
 	return o
 }
 
-// isRefusedOrUnreachable reports whether a server accepts no connections.
+// isRefusedOrUnreachable reports whether a pod accepts no connections.
 func isRefusedOrUnreachable(result wire.ProbeResult) bool {
 	return result == wire.ProbeRefused || result == wire.ProbeUnreachable
 }

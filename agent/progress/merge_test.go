@@ -13,7 +13,7 @@ func TestMergeCombinesHealthCheckAndMetrics(t *testing.T) {
 	busy := WorkStatus{State: WorkBusy, BusyUntil: now.Add(time.Second)}
 	stalled := WorkStatus{State: WorkStalled, Detail: "requests wait"}
 	observed := func(b wire.ProbeResult) wire.Observation {
-		return wire.Observation{Result: b, Address: "10.0.0.1:9090", ServerHasAnswered: true}
+		return wire.Observation{Result: b, Address: "10.0.0.1:9090", PodHasAnswered: true}
 	}
 	withErrors := observed(wire.ProbeSlow)
 	withErrors.Detail = wire.ErrorAnswerPrefix + "503"
@@ -46,18 +46,18 @@ func TestMergeCombinesHealthCheckAndMetrics(t *testing.T) {
 	}
 }
 
-func TestServerThatNeverHadMetricsIsNotJudged(t *testing.T) {
+func TestPodThatNeverHadMetricsIsNotJudged(t *testing.T) {
 	refused := wire.Observation{Result: wire.ProbeRefused, Address: "10.0.0.1:9090"}
 	if o := ObservationFromScrapes(refused); o.Result != wire.ProbeMisconfigured || !strings.Contains(o.Detail, "set servers.probe.progress.port") {
 		t.Errorf("never had metrics: %+v", o)
 	}
-	refused.ServerHasAnswered = true
+	refused.PodHasAnswered = true
 	if o := ObservationFromScrapes(refused); o.Result != wire.ProbeRefused {
 		t.Errorf("had metrics before: %+v", o)
 	}
 }
 
-func TestOnlyAServerThatPassesItsHealthCheckMayHaveStaleGauges(t *testing.T) {
+func TestOnlyAPodThatPassesItsHealthCheckMayHaveStaleGauges(t *testing.T) {
 	for name, c := range map[string]struct {
 		health           wire.ProbeResult
 		mayBeStale, want bool

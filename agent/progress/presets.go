@@ -2,12 +2,12 @@ package progress
 
 import "time"
 
-// DefaultStalledAfter applies to servers without a Preset, and to presets that don't set StalledAfter.
+// DefaultStalledAfter applies to applications without a Preset, and to presets that don't set StalledAfter.
 const DefaultStalledAfter = 30 * time.Second
 
-// Preset describes where a kind of server exposes its metrics, and which of them show progress.
+// Preset describes where a kind of application exposes its metrics, and which of them show progress.
 type Preset struct {
-	// DisplayName is the name of the server software, followed by anything that users must enable to expose
+	// DisplayName is the name of the application, followed by anything that users must enable to expose
 	// the metrics.
 	DisplayName string
 	// Port and Path locate the metrics endpoint. Port is 0 if the metrics are served on the same port as
@@ -19,14 +19,14 @@ type Preset struct {
 	// HasExactGauges is true if the gauges fall whenever a request ends, in whatever way. Inference engines set
 	// theirs only after a step of work, so they stay above 0 if clients abort the last requests.
 	HasExactGauges bool
-	// QueueLabels is set if the server has several queues that work independently. The labels tell them apart.
+	// QueueLabels is set if the application has several queues that work independently. The labels tell them apart.
 	QueueLabels []string
-	// StalledAfter is how long requests may wait without progress before the server counts as stalled. Zero
+	// StalledAfter is how long requests may wait without progress before the application counts as stalled. Zero
 	// means DefaultStalledAfter.
 	StalledAfter time.Duration
 }
 
-// Presets holds the metrics settings for well-known server software. The metric names are taken from each
+// Presets holds the metrics settings for well-known applications. The metric names are taken from each
 // project's source code. A counter of finished work is only suitable if it also increases during a long
 // request, and doesn't increase when the metrics are scraped.
 var Presets = map[string]Preset{

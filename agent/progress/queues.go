@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// JudgeQueues is like Judge, for a server with independent queues. The server has stalled if one queue has:
+// JudgeQueues is like Judge, for a pod with independent queues. The pod has stalled if one queue has:
 // its clients wait, however much work the other queues do.
 func (d *StallDetector) JudgeQueues(readings map[string]MetricsReading, startedAt, endedAt time.Time) (WorkStatus, error) {
 	isFirstScrape := d.queues == nil
@@ -46,7 +46,7 @@ func (d *StallDetector) JudgeQueues(readings map[string]MetricsReading, startedA
 	return worst, nil
 }
 
-// precedence ranks the states of queues. The state with the highest rank becomes the state of the server. WorkUnknown
+// precedence ranks the states of queues. The state with the highest rank becomes the state of the pod. WorkUnknown
 // ranks above WorkBusy, because a queue in an unknown state may have stalled.
 func (s WorkState) precedence() int {
 	return slices.Index([]WorkState{WorkIdle, WorkBusy, WorkUnknown, WorkStalled}, s)

@@ -16,23 +16,23 @@ const (
 	MaxMetricsPageBytes = 64 << 20
 	// maxLineBytes is the longest line that is read. Longer ones are skipped.
 	maxLineBytes = 64 << 10
-	// maxQueues limits the memory for one server. A server with more queues counts as one queue.
+	// maxQueues limits the memory for one pod. A pod with more queues counts as one queue.
 	maxQueues = 4096
 )
 
-// MetricsError explains why a server's metrics don't show whether it makes progress, and how to fix that. It
-// is shown to users after the name of the server, so it refers to the server as "it", as in "its metrics have
+// MetricsError explains why a pod's metrics don't show whether it makes progress, and how to fix that. It
+// is shown to users after the name of the pod, so it refers to the pod as "it", as in "its metrics have
 // no …".
 type MetricsError string
 
 func (e MetricsError) Error() string { return string(e) }
 
-// Query selects the metrics that show a server's progress: gauges of waiting requests, and counters of
+// Query selects the metrics that show a pod's progress: gauges of waiting requests, and counters of
 // finished work.
 type Query struct {
 	WaitingGauges, DoneCounters []MetricSelector
-	// QueueLabels are the labels that tell a server's independent queues apart, such as its models. Empty: the
-	// server has one queue.
+	// QueueLabels are the labels that tell a pod's independent queues apart, such as its models. Empty: the
+	// pod has one queue.
 	QueueLabels []string
 }
 
@@ -245,7 +245,7 @@ func (s *metricsPageParser) parseComment(line []byte) error {
 }
 
 // checkAllMetricsFound returns a MetricsError if a selected metric doesn't exist. Without the metric, a working
-// server could look stalled. A metric that is declared but has no series yet is accepted.
+// pod could look stalled. A metric that is declared but has no series yet is accepted.
 func (s *metricsPageParser) checkAllMetricsFound() error {
 	for i := range s.metrics {
 		f := &s.metrics[i]

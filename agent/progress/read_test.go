@@ -135,7 +135,7 @@ func TestFingerprintChangesWithValuesButNotWithOrder(t *testing.T) {
 	}
 }
 
-// bigPage returns a page of about 10 MB, as a server with many labels has it.
+// bigPage returns a page of about 10 MB, as a pod with many labels has it.
 func bigPage() []byte {
 	var b bytes.Buffer
 	b.WriteString("# TYPE queue gauge\nqueue 3\n# TYPE request_seconds histogram\n")

@@ -1,10 +1,10 @@
-// Package progress decides from a server's own metrics whether it gets work done. Many servers hang while
+// Package progress decides from a pod's own metrics whether it gets work done. Many applications hang while
 // their health check still answers, because the health check has its own thread. Others are so busy that the
-// health check answers late. Metrics distinguish the two: requests wait in both, but only a busy server
+// health check answers late. Metrics distinguish the two: requests wait in both, but only a busy pod
 // finishes some.
 //
 // The package does no I/O. A Query reads the metrics, a StallDetector decides, and Merge combines the result
-// with that of the health check. agent/prober scrapes the servers.
+// with that of the health check. agent/prober scrapes the pods.
 package progress
 
 import (
@@ -14,10 +14,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// WorkState classifies a server's progress, based on its metrics.
+// WorkState classifies a pod's progress, based on its metrics.
 type WorkState uint8
 
-// The states of a server's work.
+// The states of a pod's work.
 const (
 	WorkUnknown WorkState = iota // requests have been waiting since the first scrape, but not yet long enough to call it a stall
 	WorkIdle                     // no request waits, so the metrics are inconclusive
@@ -38,7 +38,7 @@ type WorkStatus struct {
 }
 
 const (
-	// maxCounterResets is the number of counter decreases at which a server's metrics are considered
+	// maxCounterResets is the number of counter decreases at which a pod's metrics are considered
 	// inconsistent. A single decrease means that the process has restarted. Repeated decreases mean that
 	// several processes take turns answering the scrapes.
 	maxCounterResets = 4
@@ -53,7 +53,7 @@ const (
 
 // StallDetector derives a WorkStatus from a series of readings. Set StalledAfter before the first reading.
 type StallDetector struct {
-	// StalledAfter is how long requests may wait without any work being done before the server counts as
+	// StalledAfter is how long requests may wait without any work being done before the pod counts as
 	// stalled.
 	StalledAfter time.Duration
 	// GaugesMayBeStale is true if the gauges may stay above 0 although no request waits.
@@ -72,7 +72,7 @@ type StallDetector struct {
 	areCountersProven bool
 }
 
-// Judge processes the metrics from the next scrape, and returns whether the server is idle, busy or stalled.
+// Judge processes the metrics from the next scrape, and returns whether the pod is idle, busy or stalled.
 // startedAt and endedAt are the start and the end of the scrape. Any error is a MetricsError.
 func (d *StallDetector) Judge(reading MetricsReading, startedAt, endedAt time.Time) (WorkStatus, error) {
 	last, first := d.lastReading, !d.hasReading

@@ -30,7 +30,7 @@ func readingAt(seconds int, waiting, done float64) timedReading {
 	return timedReading{MetricsReading{waiting, done, uint64(done)}, time.Duration(seconds) * time.Second, 0}
 }
 
-func TestDetectorFindsStalledServer(t *testing.T) {
+func TestDetectorFindsStalledPod(t *testing.T) {
 	slow := readingAt(10, 1, 5)
 	slow.scrapeTime = 4 * time.Second
 	for name, c := range map[string]struct {
@@ -71,7 +71,7 @@ func TestDetectorReportsUnusableCounters(t *testing.T) {
 	}
 }
 
-// The simple rule: a server is stalled if all readings of the last StalledAfter agree.
+// The simple rule: a pod is stalled if all readings of the last StalledAfter agree.
 func TestDetectorAgreesWithSimpleRule(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var all []timedReading

@@ -33,7 +33,7 @@ import (
 type testEnv struct {
 	t            *testing.T
 	controlPlane *controlplane.ControlPlane
-	// namespace contains the servers, and systemNamespace the controllers.
+	// namespace contains the pods, and systemNamespace the controllers.
 	namespace, systemNamespace string
 	kubeClient                 client.WithWatch
 	// fixedNow is the plugin's current time, so that the output doesn't depend on the speed of the machine.
@@ -128,8 +128,8 @@ func (w *testEnv) createPresence(name string, labels map[string]string) *v1alpha
 // fakeController returns canned responses for the controller's HTTP API.
 type fakeController struct{ env *testEnv }
 
-func (o fakeController) Explain(server string) (explain.Explanation, bool) {
-	if server != o.env.namespace+"/server-2" {
+func (o fakeController) Explain(podName string) (explain.Explanation, bool) {
+	if podName != o.env.namespace+"/server-2" {
 		return explain.Explanation{}, false
 	}
 	a, b := verdict.Observer{Name: "node-4", Zone: "a"}, verdict.Observer{Name: "node-5", Zone: "b"}
@@ -141,7 +141,7 @@ func (o fakeController) Explain(server string) (explain.Explanation, bool) {
 		Presence: o.env.namespace + "/servers", Mode: "Automatic",
 		World: verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true},
 		Evidence: verdict.ServerEvidence{
-			Name: server, Incarnation: "u.1", Node: "node-2", NodeState: verdict.Alive, Lease: verdict.LeaseLive, SessionsWhenLastHealthy: 100,
+			Name: podName, Incarnation: "u.1", Node: "node-2", NodeState: verdict.Alive, Lease: verdict.LeaseLive, SessionsWhenLastHealthy: 100,
 			AssignedObservers: []verdict.Observer{a, b}, Observations: []verdict.Observation{hungObservation(a), hungObservation(b)},
 		},
 		Verdict: verdict.Verdict{
@@ -152,7 +152,7 @@ func (o fakeController) Explain(server string) (explain.Explanation, bool) {
 }
 
 func (o fakeController) Overview() (explain.Overview, bool) {
-	return explain.Overview{At: o.env.fixedNow, Servers: []explain.Server{{Member: explain.Member{Name: o.env.namespace + "/server-2"}, Clients: 100}}}, true
+	return explain.Overview{At: o.env.fixedNow, Pods: []explain.Pod{{Member: explain.Member{Name: o.env.namespace + "/server-2"}, Clients: 100}}}, true
 }
 
 func (o fakeController) Leading() bool { return true }

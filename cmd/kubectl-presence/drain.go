@@ -46,7 +46,7 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 	if err != nil {
 		return err
 	}
-	key, err := c.ParseServerArg(arg)
+	key, err := c.ParsePodArg(arg)
 	if err != nil {
 		return err
 	}

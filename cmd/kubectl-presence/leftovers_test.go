@@ -11,7 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// createFromYAML creates an object in the namespace of the servers, unless the text names another.
+// createFromYAML creates an object in the namespace of the pods, unless the text names another.
 func (w *testEnv) createFromYAML(apiVersion, kind, fields string) *unstructured.Unstructured {
 	w.t.Helper()
 	o := &unstructured.Unstructured{}

@@ -1,5 +1,5 @@
-// Command kubectl-presence is a kubectl plugin for operators of Rollcall. It explains the state of servers,
-// finds clients, drains servers, prepares Services for failover and pauses Rollcall for single servers. It
+// Command kubectl-presence is a kubectl plugin for operators of Rollcall. It explains the state of pods,
+// finds clients, drains pods, prepares Services for failover and pauses Rollcall for single pods. It
 // uses the Kubernetes API. If the API is down, "rollcall pause" can still stop all failovers.
 package main
 

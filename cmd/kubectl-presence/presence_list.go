@@ -41,7 +41,7 @@ func (o *presenceListOptions) addFlags(cmd *cobra.Command, items string) {
 	}
 }
 
-// listPresences returns the Presences of servers that the user asks for, and words that name them.
+// listPresences returns the Presences of pods that the user asks for, and words that name them.
 func (o *presenceListOptions) listPresences(ctx context.Context, c *cluster.Client) (presences []v1alpha1.Presence, scope string, err error) {
 	var list v1alpha1.PresenceList
 	if o.allNamespaces {

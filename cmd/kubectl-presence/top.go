@@ -58,11 +58,11 @@ func (p *plugin) printTop(ctx context.Context, o topOptions) error {
 	if err != nil {
 		return err
 	}
-	servers, err := p.fetchServers(ctx, c, presences)
+	judgedPods, err := p.fetchPods(ctx, c, presences)
 	if err != nil {
 		return err
 	}
-	query := report.TopQuery{Servers: servers, Presences: presences, Installation: p.installation, MaxNodes: o.maxNodes, Fetch: c.FetchTraffic}
+	query := report.TopQuery{Pods: judgedPods, Presences: presences, Installation: p.installation, MaxNodes: o.maxNodes, Fetch: c.FetchTraffic}
 	found := query.Read(ctx)
 	switch {
 	case ctx.Err() != nil:
@@ -77,14 +77,14 @@ func (p *plugin) printTop(ctx context.Context, o topOptions) error {
 	return nil
 }
 
-// fetchServers asks the controllers for the pods of these Presences, and sorts them by Presence and name. If only some
+// fetchPods asks the controllers for the pods of these Presences, and sorts them by Presence and name. If only some
 // installations fail, it prints a warning for each.
-func (p *plugin) fetchServers(ctx context.Context, c *cluster.Client, presences []v1alpha1.Presence) ([]explain.Server, error) {
+func (p *plugin) fetchPods(ctx context.Context, c *cluster.Client, presences []v1alpha1.Presence) ([]explain.Pod, error) {
 	systemNamespaces := map[string]string{} // keyed by Presence
 	for _, presence := range presences {
 		systemNamespaces[presence.Namespace+"/"+presence.Name] = p.installation.ForPresence(&presence).Namespace
 	}
-	var servers []explain.Server
+	var judgedPods []explain.Pod
 	var errs []error
 	for _, namespace := range slices.Compact(slices.Sorted(maps.Values(systemNamespaces))) {
 		installation := p.installation
@@ -94,16 +94,16 @@ func (p *plugin) fetchServers(ctx context.Context, c *cluster.Client, presences 
 			errs = append(errs, err)
 			continue
 		}
-		servers = append(servers, slices.DeleteFunc(overview.Servers, func(s explain.Server) bool { return systemNamespaces[s.Presence] != namespace })...)
+		judgedPods = append(judgedPods, slices.DeleteFunc(overview.Pods, func(s explain.Pod) bool { return systemNamespaces[s.Presence] != namespace })...)
 	}
-	if len(servers) == 0 && len(errs) > 0 {
+	if len(judgedPods) == 0 && len(errs) > 0 {
 		return nil, output.Failuref("can't list the watched pods: %w", errs[0])
 	}
 	for _, err := range errs {
 		fmt.Fprintln(p.stderr, "warning: some pods are missing:", output.SingleLine(err.Error()))
 	}
-	slices.SortFunc(servers, func(a, b explain.Server) int {
+	slices.SortFunc(judgedPods, func(a, b explain.Pod) int {
 		return cmp.Or(cmp.Compare(a.Presence, b.Presence), cmp.Compare(a.Name, b.Name))
 	})
-	return servers, nil
+	return judgedPods, nil
 }

@@ -53,12 +53,12 @@ func startFakeSeverers(t *testing.T) string {
 		"im/servers": {"good"},
 	} {
 		for i, node := range nodes {
-			s := explain.Server{Member: explain.Member{Name: fmt.Sprint(presence, "-", i), State: "Alive"}, Presence: presence, Node: node}
+			s := explain.Pod{Member: explain.Member{Name: fmt.Sprint(presence, "-", i), State: "Alive"}, Presence: presence, Node: node}
 			s.Slow = s.Name == "shop/web-1"
 			if s.Name == "shop/web-2" {
 				s.State, s.Out = "Overloaded", true
 			}
-			overview.Servers = append(overview.Servers, s)
+			overview.Pods = append(overview.Pods, s)
 		}
 	}
 	presences := []v1alpha1.Presence{plugintest.NewPresence("servers", nil)}
@@ -73,7 +73,7 @@ func startFakeSeverers(t *testing.T) string {
 	api.Handle("GET /apis/rollcall.dev/v1alpha1/namespaces/shop/presences", serveJSON(v1alpha1.PresenceList{Items: presences[1:]}))
 	api.HandleFunc("GET /api/v1/namespaces/{namespace}/pods", serveRollcallPods)
 	api.Handle(pods+"controller:8080/proxy"+explain.OverviewPath, serveJSON(overview))
-	api.Handle(pods+"controller:8080/proxy"+wire.TrafficRelayPath("good"), serveJSON(wire.TrafficReport{Servers: map[string]wire.TrafficSummary{
+	api.Handle(pods+"controller:8080/proxy"+wire.TrafficRelayPath("good"), serveJSON(wire.TrafficReport{Pods: map[string]wire.TrafficSummary{
 		"shop/web-0": {PerSecond: 1200.4, Ended: 12004, Failed: 1, Errors: 1, Waiting: 2, P50Millis: 0.6, P90Millis: 24.3},
 		"shop/web-1": {PerSecond: 4.4, Ended: 44, Failed: 11, Abandoned: 8, Dropped: 2, Shed: 1, Waiting: 9, P50Millis: 1536},
 		"shop/web-2": {PerSecond: 3, Ended: 30, Failed: 30, Abandoned: 30},
@@ -100,7 +100,7 @@ func TestTopShowsFiguresOrSaysWhyNot(t *testing.T) {
 	plugintest.CheckGolden(t, "top", b.String())
 }
 
-func TestPageGetsFiguresOnlyForTheServersThatItShows(t *testing.T) {
+func TestPageGetsFiguresOnlyForThePodsThatItShows(t *testing.T) {
 	p := newPlugin(io.Discard, io.Discard)
 	*p.kubeFlags.KubeConfig = startFakeSeverers(t)
 	backend := p.newUIHandler(nil)

@@ -147,7 +147,7 @@ func TestPageReportsHealthOnlyWithRunningController(t *testing.T) {
 	}
 }
 
-func TestThePageExplainsServersOfAllNamespaces(t *testing.T) {
+func TestThePageExplainsPodsOfAllNamespaces(t *testing.T) {
 	w := newTestEnv(t)
 	w.createPod(w.namespace, "server-1", map[string]string{"app": "broker"})
 	w.createPresence("servers", map[string]string{"app": "broker"})

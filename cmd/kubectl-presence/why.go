@@ -61,7 +61,7 @@ Rollcall's namespace) or from --controller.`,
 			if allNamespaces {
 				return errors.New("a server can't be found by name in all namespaces: replace -A by -n NAMESPACE")
 			}
-			r, err := p.explainServer(cmd.Context(), args[0])
+			r, err := p.explainPod(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -97,14 +97,14 @@ func (p *plugin) printDiagnosis(ctx context.Context, allNamespaces bool, format 
 	return nil
 }
 
-func (p *plugin) explainServer(ctx context.Context, arg string) (*report.Server, error) {
+func (p *plugin) explainPod(ctx context.Context, arg string) (*report.Pod, error) {
 	c, err := p.newClusterClient()
 	if err != nil {
 		return nil, err
 	}
-	key, err := c.ParseServerArg(arg)
+	key, err := c.ParsePodArg(arg)
 	if err != nil {
 		return nil, err
 	}
-	return report.ForServer(ctx, c, p.installation, key)
+	return report.ForPod(ctx, c, p.installation, key)
 }

@@ -57,7 +57,7 @@ func (w *testEnv) ago(d time.Duration) metav1.MicroTime {
 	return metav1.NewMicroTime(w.fixedNow.Add(-d))
 }
 
-func (w *testEnv) createServerEvent(pod, reason, note string, age time.Duration) {
+func (w *testEnv) createPodEvent(pod, reason, note string, age time.Duration) {
 	w.t.Helper()
 	w.create(&eventsv1.Event{
 		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, GenerateName: "web-"},
@@ -92,7 +92,7 @@ func (w *testEnv) createHungPod(evidence string) (*corev1.Pod, *v1alpha1.Presenc
 		},
 	}
 	w.updateStatus(p)
-	w.createServerEvent("web-0", v1alpha1.EventServerOverloaded, "is overloaded: "+evidence, 20*time.Minute)
+	w.createPodEvent("web-0", v1alpha1.EventServerOverloaded, "is overloaded: "+evidence, 20*time.Minute)
 	return pod, p, fo
 }
 
@@ -100,7 +100,7 @@ func TestWhyNeedsOnlyTheRoleView(t *testing.T) {
 	w, other := newTestEnv(t), newTestEnv(t)
 	other.createHungPod("This belongs to another team")
 	pod, p, fo := w.createHungPod("2 of 3 observers wait 1.4s for an answer")
-	w.createServerEvent("web-1", v1alpha1.EventServerDead, "is another pod", time.Minute)
+	w.createPodEvent("web-1", v1alpha1.EventServerDead, "is another pod", time.Minute)
 	viewer := w.createViewer()
 	harness.Eventually(t, "the roles are in effect", func() bool {
 		status, _, _ := w.runCommand(viewer, "why", "web-0")
@@ -117,7 +117,7 @@ func TestWhyNeedsOnlyTheRoleView(t *testing.T) {
 	w.requireNoError(w.kubeClient.Update(t.Context(), fo))
 	p.Status.NotAlive, p.Status.Hangs[0].EndedAt = nil, new(w.ago(15*time.Minute))
 	w.updateStatus(p)
-	w.createServerEvent("web-0", v1alpha1.EventServerRecovered, "answers again: 3 of 3 observers get answers in time", 15*time.Minute)
+	w.createPodEvent("web-0", v1alpha1.EventServerRecovered, "answers again: 3 of 3 observers get answers in time", 15*time.Minute)
 	runWhy("it has recovered, and its stacks are saved")
 
 	w.requireNoError(w.kubeClient.Delete(t.Context(), pod))

@@ -58,7 +58,7 @@ func checkPodCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runComponent(cmd.Context(), func(ctx context.Context, _ *errgroup.Group) error {
 				if serviceAddress == "" {
-					return runCheckServer(ctx)
+					return runCheckApplication(ctx)
 				}
 				return runCheckClient(ctx, serviceAddress, victim)
 			})
@@ -69,7 +69,7 @@ func checkPodCommand() *cobra.Command {
 	return cmd
 }
 
-func runCheckServer(ctx context.Context) error {
+func runCheckApplication(ctx context.Context) error {
 	name, err := os.Hostname()
 	if err != nil {
 		return err

@@ -94,7 +94,7 @@ func priorityOf(d core.Decision, e effect.Effect) priority {
 	case effect.DeleteFailover, effect.TestEviction:
 		return priority{lane: bulkLane, rank: rankCleanup}
 	case effect.PutCheckpoint:
-		if e.FallbackAssignment != nil { // a server lacks observers until this is written
+		if e.FallbackAssignment != nil { // a pod lacks observers until this is written
 			return priority{lane: directLane}
 		}
 		return priority{lane: checkpointLane}

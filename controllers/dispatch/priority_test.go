@@ -17,13 +17,13 @@ import (
 
 // addPod adds a Presence with one pod to the bench's result, and returns a Failover of that pod.
 func (b *bench) addPod(node string, reason v1alpha1.FailoverReason) *v1alpha1.Failover {
-	const server = "shop/web-0"
-	group := &assess.MemberGroup{Members: []string{server}}
+	const podName = "shop/web-0"
+	group := &assess.MemberGroup{Members: []string{podName}}
 	group.Presence = &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}}}
-	group.MemberKind, group.Pods = v1alpha1.SubjectServers, []cluster.Pod{{Name: server, UID: "web-0", Node: node}}
+	group.MemberKind, group.Pods = v1alpha1.SubjectServers, []cluster.Pod{{Name: podName, UID: "web-0", Node: node}}
 	group.Diversion.DivertMode = v1alpha1.DivertEndpointSlice
 	b.result.Groups = map[types.NamespacedName]*assess.MemberGroup{{Namespace: "shop", Name: "web"}: group}
-	b.result.Inventory = &cluster.Inventory{PresenceByPod: map[string]string{server: "shop/web"}}
+	b.result.Inventory = &cluster.Inventory{PresenceByPod: map[string]string{podName: "shop/web"}}
 	return &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: reason}}
 }
 

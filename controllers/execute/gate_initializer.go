@@ -48,7 +48,7 @@ type GateStarter struct {
 
 // ForgottenPods reports whether a pod ("namespace/pod") is still out of service although etcd has no failover
 // directive for it. This happens, for example, if etcd has lost its data.
-type ForgottenPods interface{ Forgotten(server string) bool }
+type ForgottenPods interface{ Forgotten(podName string) bool }
 
 // Register adds the GateStarter to a manager, which runs it.
 func (s *GateStarter) Register(m manager.Manager) error {

@@ -37,28 +37,28 @@ type PodWriter struct {
 	Live client.Reader
 }
 
-func parsePodKey(server string) types.NamespacedName {
-	namespace, name, _ := strings.Cut(server, "/")
+func parsePodKey(podName string) types.NamespacedName {
+	namespace, name, _ := strings.Cut(podName, "/")
 	return types.NamespacedName{Namespace: namespace, Name: name}
 }
 
 // SetLabel sets the label AcceptingLabel of a pod. The UID ensures that a newer pod with the same name isn't
 // changed.
-func (p PodWriter) SetLabel(ctx context.Context, server string, uid types.UID, value string) error {
+func (p PodWriter) SetLabel(ctx context.Context, podName string, uid types.UID, value string) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": uid, "labels": map[string]string{v1alpha1.AcceptingLabel: value},
 	}})
 	if err != nil {
 		return err
 	}
-	key := parsePodKey(server)
+	key := parsePodKey(podName)
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}}
 	return client.IgnoreNotFound(p.API.Patch(ctx, pod, client.RawPatch(types.MergePatchType, patch), client.FieldOwner(effect.FieldManager)))
 }
 
 // SetGate sets the condition AcceptingGate of a pod.
-func (p PodWriter) SetGate(ctx context.Context, server string, uid types.UID, status corev1.ConditionStatus) error {
-	_, err := p.setGateConditionIf(ctx, parsePodKey(server), uid, status, func(corev1.ConditionStatus) bool { return true })
+func (p PodWriter) SetGate(ctx context.Context, podName string, uid types.UID, status corev1.ConditionStatus) error {
+	_, err := p.setGateConditionIf(ctx, parsePodKey(podName), uid, status, func(corev1.ConditionStatus) bool { return true })
 	return client.IgnoreNotFound(err)
 }
 
@@ -97,18 +97,18 @@ func setGateCondition(pod *corev1.Pod, status corev1.ConditionStatus, now metav1
 }
 
 // Restore puts a pod back in service when Rollcall stops managing it.
-func (p PodWriter) Restore(ctx context.Context, server string) error {
+func (p PodWriter) Restore(ctx context.Context, podName string) error {
 	var pod corev1.Pod
-	if err := p.Live.Get(ctx, parsePodKey(server), &pod); err != nil {
+	if err := p.Live.Get(ctx, parsePodKey(podName), &pod); err != nil {
 		return client.IgnoreNotFound(err)
 	}
 	if v1alpha1.Gated(&pod) && v1alpha1.GateOf(&pod) == corev1.ConditionFalse {
-		if err := p.SetGate(ctx, server, pod.UID, corev1.ConditionTrue); err != nil {
+		if err := p.SetGate(ctx, podName, pod.UID, corev1.ConditionTrue); err != nil {
 			return err
 		}
 	}
 	if pod.Labels[v1alpha1.AcceptingLabel] == "false" {
-		return p.SetLabel(ctx, server, pod.UID, "true")
+		return p.SetLabel(ctx, podName, pod.UID, "true")
 	}
 	return nil
 }
@@ -118,8 +118,8 @@ func (p PodWriter) Restore(ctx context.Context, server string) error {
 const maxEvictionGraceSeconds = 30
 
 // Evict evicts a pod that hangs. A PodDisruptionBudget may refuse that.
-func (p PodWriter) Evict(ctx context.Context, server string, uid types.UID) (evicted bool, err error) {
-	key := parsePodKey(server)
+func (p PodWriter) Evict(ctx context.Context, podName string, uid types.UID) (evicted bool, err error) {
+	key := parsePodKey(podName)
 	pod := &corev1.Pod{}
 	if err := p.Live.Get(ctx, key, pod); err != nil || pod.UID != uid {
 		return false, client.IgnoreNotFound(err)

@@ -9,23 +9,23 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// evidenceChangeFormatter describes, in sentences for the user, which changes of the evidence would change a server's
+// evidenceChangeFormatter describes, in sentences for the user, which changes of the evidence would change a pod's
 // state.
 type evidenceChangeFormatter struct{ explanation Explanation }
 
-// describeAlternativeChanges describes changes of the evidence, any one of which would put the server in the
+// describeAlternativeChanges describes changes of the evidence, any one of which would put the pod in the
 // given state.
 func (f evidenceChangeFormatter) describeAlternativeChanges(state verdict.State, alternatives []evidenceChange) string {
 	return fmt.Sprintf("It would be %s if %s.", state, joinPhrases(f.formatChanges(alternatives, " or "), ", if ", ", or if "))
 }
 
-// describeCombinedChanges describes changes of the evidence that would put the server in the given state only
+// describeCombinedChanges describes changes of the evidence that would put the pod in the given state only
 // if all of them happened.
 func (f evidenceChangeFormatter) describeCombinedChanges(state verdict.State, set []evidenceChange) string {
 	return fmt.Sprintf("It would be %s if, for instance, %s.", state, joinPhrases(f.formatChanges(set, " and "), ", ", ", and "))
 }
 
-// describeRecovery describes the changes of the evidence that together would make the server Alive. If
+// describeRecovery describes the changes of the evidence that together would make the pod Alive. If
 // mustLast is true, the text adds that they must last for the Presence's recovery time.
 func (f evidenceChangeFormatter) describeRecovery(set []evidenceChange, mustLast bool) string {
 	s := fmt.Sprintf("It will be Alive once %s", joinPhrases(f.formatChanges(set, " and "), ", ", ", and "))
@@ -35,12 +35,12 @@ func (f evidenceChangeFormatter) describeRecovery(set []evidenceChange, mustLast
 	return s + "."
 }
 
-// describeStateAfterRecovery describes the state of a recovering server after the recovery time.
+// describeStateAfterRecovery describes the state of a recovering pod after the recovery time.
 func (f evidenceChangeFormatter) describeStateAfterRecovery(at time.Time, state verdict.State) string {
 	return fmt.Sprintf("It will be %s in %v if the reports of its observers stay the same.", state, at.Sub(f.explanation.World.Now).Round(100*time.Millisecond))
 }
 
-// describeRestrictions describes circumstances that restrict the server's state or Rollcall's actions,
+// describeRestrictions describes circumstances that restrict the pod's state or Rollcall's actions,
 // whatever the observers report.
 func (f evidenceChangeFormatter) describeRestrictions() []string {
 	var sentences []string

@@ -34,7 +34,7 @@ const (
 	podExemptionRemoved
 )
 
-// describeWhatWouldChangeState returns sentences about which new evidence would change the server's state. It
+// describeWhatWouldChangeState returns sentences about which new evidence would change the pod's state. It
 // finds them by modifying the evidence and running decision/verdict again, so they always match
 // the real rules.
 func describeWhatWouldChangeState(x Explanation) []string {
@@ -73,7 +73,7 @@ func describeWhatWouldChangeState(x Explanation) []string {
 	return append(sentences, f.describeRestrictions()...)
 }
 
-// simulateVerdict returns what decision/verdict would decide about this server, for the given evidence,
+// simulateVerdict returns what decision/verdict would decide about this pod, for the given evidence,
 // time and previous verdict.
 func (x Explanation) simulateVerdict(e verdict.ServerEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
 	w := x.World
@@ -96,7 +96,7 @@ func (x Explanation) evidenceWithChanges(changes []evidenceChange) verdict.Serve
 	return e
 }
 
-// changesTowardFailure returns the changes of the evidence that could put the server in the state target,
+// changesTowardFailure returns the changes of the evidence that could put the pod in the state target,
 // which is Overloaded or Dead.
 func (x Explanation) changesTowardFailure(target verdict.State) []evidenceChange {
 	var changes []evidenceChange
@@ -119,7 +119,7 @@ func (x Explanation) changesTowardFailure(target verdict.State) []evidenceChange
 	return append(changes, evidenceChange{kind: serverRecordExpires, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }})
 }
 
-// changesTowardAlive returns all changes of the evidence that could make the server Alive.
+// changesTowardAlive returns all changes of the evidence that could make the pod Alive.
 func (x Explanation) changesTowardAlive() []evidenceChange {
 	changes := []evidenceChange{
 		{kind: serverRecordRenewed, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseLive }},

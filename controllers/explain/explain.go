@@ -1,4 +1,4 @@
-// Package explain answers three questions over HTTP: why a server has its status (/judgement),
+// Package explain answers three questions over HTTP: why a pod has its status (/judgement),
 // which server a client is connected to (/sessions), and which nodes and servers have problems
 // (/overview). `kubectl presence why`, `who` and `ui` send these requests. The package only reads.
 //
@@ -33,10 +33,10 @@ const (
 // sessionReadTimeout limits one read of a client's sessions from etcd.
 const sessionReadTimeout = 5 * time.Second
 
-// Explanation is the controller's latest decision about one server, with everything that it
+// Explanation is the controller's latest decision about one pod, with everything that it
 // was based on.
 type Explanation struct {
-	// Presence is the "namespace/name" of the server's Presence, and Mode its failover mode.
+	// Presence is the "namespace/name" of the pod's Presence, and Mode its failover mode.
 	Presence, Mode string
 
 	// World is the health of the controller itself and of etcd when the decision was made.
@@ -53,10 +53,10 @@ type Explanation struct {
 
 // Explainer returns the latest decisions of this controller.
 type Explainer interface {
-	// Explain returns the latest decision about a server ("namespace/pod"), or false if this controller
-	// doesn't watch the server.
-	Explain(server string) (Explanation, bool)
-	// Overview summarizes all nodes and servers. It returns false before this controller's first decision.
+	// Explain returns the latest decision about a pod ("namespace/pod"), or false if this controller
+	// doesn't watch the pod.
+	Explain(podName string) (Explanation, bool)
+	// Overview summarizes all nodes and pods. It returns false before this controller's first decision.
 	Overview() (Overview, bool)
 	// Leading reports whether this controller is the leader.
 	Leading() bool
@@ -110,14 +110,14 @@ type Refusal struct {
 }
 
 func (h *Handler) serveJudgement(w http.ResponseWriter, r *http.Request) {
-	server := r.URL.Query().Get("server")
-	if namespace, pod, ok := strings.Cut(server, "/"); !ok || namespace == "" || pod == "" || strings.Contains(pod, "/") {
+	podName := r.URL.Query().Get("server")
+	if namespace, pod, ok := strings.Cut(podName, "/"); !ok || namespace == "" || pod == "" || strings.Contains(pod, "/") {
 		Refuse(w, http.StatusBadRequest, "the parameter server must be NAMESPACE/POD")
 		return
 	}
-	x, ok := h.cfg.Judge.Explain(server)
+	x, ok := h.cfg.Judge.Explain(podName)
 	if !ok {
-		Refuse(w, http.StatusNotFound, fmt.Sprintf("controller %s doesn't watch a server %s: no accepted Presence selects it, or the controller has just started", h.cfg.ID, server))
+		Refuse(w, http.StatusNotFound, fmt.Sprintf("controller %s doesn't watch a server %s: no accepted Presence selects it, or the controller has just started", h.cfg.ID, podName))
 		return
 	}
 	j := Of(x)

@@ -22,7 +22,7 @@ var testNow = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 // testObservers are three agents in three zones.
 var testObservers = []verdict.Observer{{Name: "node-4", Zone: "a"}, {Name: "node-5", Zone: "b"}, {Name: "node-6", Zone: "c"}}
 
-// explainAfterReports returns the status of one server after two decisions. At the first, all observers get
+// explainAfterReports returns the status of one pod after two decisions. At the first, all observers get
 // answers. At the second, they report the given probe results, and change has modified the evidence.
 func explainAfterReports(change func(*verdict.ServerEvidence), results ...string) Explanation {
 	e := verdict.ServerEvidence{
@@ -148,7 +148,7 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 }
 
 // A derived Presence takes its answer time from the timeout of the readiness probe.
-func TestAServerHangsOnlyAfterItsAnswerTime(t *testing.T) {
+func TestAPodHangsOnlyAfterItsAnswerTime(t *testing.T) {
 	x := explainAfterReports(nil, "ok", "ok", "ok")
 	x.Policy.MaxAnswerTime = 5 * time.Second
 	if want := "It would be Overloaded if, for instance, node-4 and node-5 got no answer for 5s."; !slices.Contains(Of(x).Changes, want) {
@@ -156,7 +156,7 @@ func TestAServerHangsOnlyAfterItsAnswerTime(t *testing.T) {
 	}
 }
 
-func TestARecoveringServerShowsWhenItWillBeAlive(t *testing.T) {
+func TestARecoveringPodShowsWhenItWillBeAlive(t *testing.T) {
 	x := explainAfterReports(nil, "hung", "hung", "ok")
 	for i := range x.Evidence.Observations {
 		x.Evidence.Observations[i].Result, x.Evidence.Observations[i].FirstSeenAt = "ok", testNow
@@ -192,7 +192,7 @@ func TestIgnoredReportsSayWhy(t *testing.T) {
 	}
 }
 
-func TestOnlyObserversCanChangeTheStateOfAnApplicationServer(t *testing.T) {
+func TestOnlyObserversCanChangeTheStateOfAnApplication(t *testing.T) {
 	for result, want := range map[string]string{
 		"hung":    "It would be Overloaded if node-5 or node-6 got no answer for 1.4s.",
 		"refused": "It would be Dead if node-5 or node-6 was refused a connection.",
@@ -220,7 +220,7 @@ func TestReportsExplainUnknownProgress(t *testing.T) {
 	}
 }
 
-// A server with a limited number of workers may let an observer wait. That is no evidence against
+// A pod with a limited number of workers may let an observer wait. That is no evidence against
 // it while all its workers are busy, or if it has never answered this observer.
 func TestReportsExplainWhyObserversWait(t *testing.T) {
 	x := explainAfterReports(func(e *verdict.ServerEvidence) {
@@ -253,13 +253,13 @@ type fakeController struct {
 	requestedPresences []string
 }
 
-func (o *fakeController) Explain(server string) (Explanation, bool) {
-	x, ok := o.explanations[server]
+func (o *fakeController) Explain(podName string) (Explanation, bool) {
+	x, ok := o.explanations[podName]
 	return x, ok
 }
 
 func (o *fakeController) Overview() (Overview, bool) {
-	return Overview{Servers: []Server{{Member: Member{Name: "im/server-2"}}}}, len(o.explanations) > 0
+	return Overview{Pods: []Pod{{Member: Member{Name: "im/server-2"}}}}, len(o.explanations) > 0
 }
 
 func (o *fakeController) Leading() bool { return true }

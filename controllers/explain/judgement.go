@@ -11,11 +11,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Judgement is the status of a server and the reasons for it. All times come from the
+// Judgement is the status of a pod and the reasons for it. All times come from the
 // controller's clock. To show how long ago something was, subtract its time from At.
 type Judgement struct {
-	// Server is "namespace/pod". Presence is "namespace/name", and Mode its failover mode.
-	Server   string `json:"server"`
+	// Pod is "namespace/pod". Presence is "namespace/name", and Mode its failover mode.
+	Pod      string `json:"server"`
 	Presence string `json:"presence"`
 	Mode     string `json:"mode"`
 	// At is the time of the decision, and Controller the controller that made it. Leading reports whether
@@ -24,7 +24,7 @@ type Judgement struct {
 	Controller string    `json:"controller"`
 	Leading    bool      `json:"leading"`
 
-	// State is the server's state, such as Alive, Suspect, Overloaded or Dead, and Since is when it began.
+	// State is the pod's state, such as Alive, Suspect, Overloaded or Dead, and Since is when it began.
 	// Reason is a keyword for its cause, and Message explains the cause to the user.
 	State   string    `json:"state"`
 	Since   time.Time `json:"since"`
@@ -34,17 +34,17 @@ type Judgement struct {
 	WaitsFor string `json:"waitsFor,omitempty"`
 	// Detected is when the controller saw the first evidence of the current problem.
 	Detected time.Time `json:"detected,omitzero"`
-	// Recovering is when a failed server began to answer again.
+	// Recovering is when a failed pod began to answer again.
 	Recovering time.Time `json:"recovering,omitzero"`
 	// Proven is true if the current evidence is enough for the state Overloaded or Dead. It is false for a
-	// server that is in one of these states only because it hasn't recovered yet.
+	// pod that is in one of these states only because it hasn't recovered yet.
 	Proven bool `json:"proven,omitempty"`
 	// Witnesses names the observers and other sources whose evidence supports State.
 	Witnesses []string `json:"witnesses,omitempty"`
 	// Exempt is Starting, Terminating or Paused if Rollcall currently takes no action for
-	// this server. Otherwise it is empty.
+	// this pod. Otherwise it is empty.
 	Exempt string `json:"exempt,omitempty"`
-	// Frozen is set while failover is stopped for the server's whole Presence, and gives the reason.
+	// Frozen is set while failover is stopped for the pod's whole Presence, and gives the reason.
 	Frozen *Frozen `json:"frozen,omitempty"`
 	// Obstacle says why Rollcall holds back an action for this pod alone, and ObstacleFix how a user can allow it.
 	Obstacle    string `json:"obstacle,omitempty"`
@@ -57,25 +57,25 @@ type Judgement struct {
 }
 
 // Frozen describes why and since when failover is stopped for a Presence, for example because too many
-// servers failed at once. Reason is a reason of the Presence's condition Frozen.
+// pods failed at once. Reason is a reason of the Presence's condition Frozen.
 type Frozen struct {
 	Reason  string    `json:"reason"`
 	Message string    `json:"message"`
 	Since   time.Time `json:"since,omitzero"`
 }
 
-// Evidence is everything that the controller used to decide a server's state.
+// Evidence is everything that the controller used to decide a pod's state.
 type Evidence struct {
-	// Observers are the agents and fallback observers that are assigned to probe the server.
+	// Observers are the agents and fallback observers that are assigned to probe the pod.
 	Observers []Observer `json:"observers"`
-	// ApplicationServer is true if the server isn't a heartbeat server. Record, QueueDelay, LeftLate and Sessions
+	// IsApplication is true if the pod isn't a heartbeat server. Record, QueueDelay, LeftLate and Sessions
 	// then have no meaning.
-	ApplicationServer bool `json:"applicationServer,omitempty"`
-	// Incarnation identifies the server's process. It changes when the process restarts.
+	IsApplication bool `json:"applicationServer,omitempty"`
+	// Incarnation identifies the pod's process. It changes when the process restarts.
 	Incarnation string `json:"incarnation,omitempty"`
 	// Record is the state of the server's lease in etcd: live (the server renews it), gone or unknown.
 	Record string `json:"record"`
-	// Node is the name of the server's node, and NodeState is Rollcall's verdict on that node.
+	// Node is the name of the pod's node, and NodeState is Rollcall's verdict on that node.
 	Node      string `json:"node,omitempty"`
 	NodeState string `json:"nodeState,omitempty"`
 	Zone      string `json:"zone,omitempty"`
@@ -88,14 +88,14 @@ type Evidence struct {
 	LeftLateLimit int `json:"leftLateLimit"`
 	// Sessions is how many client sessions the server had when it was last healthy, or 0 if unknown.
 	Sessions int `json:"sessions"`
-	// AnswerTime is the longest response time that counts as healthy. Recovery is how long a failed server
+	// AnswerTime is the longest response time that counts as healthy. Recovery is how long a failed pod
 	// must respond within AnswerTime to count as recovered. Both come from the Presence's settings, or from
 	// the defaults.
 	AnswerTime metav1.Duration `json:"answerTime"`
 	Recovery   metav1.Duration `json:"recovery"`
 }
 
-// Observer is one observer and its latest report about the server.
+// Observer is one observer and its latest report about the pod.
 type Observer struct {
 	Name string `json:"name"`
 	Zone string `json:"zone,omitempty"`
@@ -106,7 +106,7 @@ type Observer struct {
 	Since time.Time `json:"since,omitzero"`
 	// Ignored is the reason why the controller ignores this report. It is empty if the report is used.
 	Ignored string `json:"ignored,omitempty"`
-	// Answer is the server's median response time to this observer's probes. It is zero if that is unknown, or if the
+	// Answer is the pod's median response time to this observer's probes. It is zero if that is unknown, or if the
 	// observer gets no answers now.
 	Answer metav1.Duration `json:"answer"`
 	Detail string          `json:"detail,omitempty"`
@@ -147,18 +147,18 @@ type Session struct {
 	SharedBy []string `json:"sharedBy,omitempty"`
 }
 
-// Of builds a Judgement, the JSON response of /judgement, from the controller's Explanation of a server's
+// Of builds a Judgement, the JSON response of /judgement, from the controller's Explanation of a pod's
 // state.
 func Of(x Explanation) Judgement {
 	x = withDefaults(x)
 	v, e := x.Verdict, x.Evidence
 	j := Judgement{
-		Server: e.Name, Presence: x.Presence, Mode: x.Mode, At: x.World.Now,
+		Pod: e.Name, Presence: x.Presence, Mode: x.Mode, At: x.World.Now,
 		State: string(v.State), Since: v.Since, Reason: v.Reason, Message: v.Message,
 		Detected: v.DetectedAt, Recovering: v.RecoveringSince, Proven: v.FailureProven, Witnesses: v.EvidenceSources,
 		Exempt: exemptionReason(&e, v.State), Obstacle: x.Obstacle, ObstacleFix: x.ObstacleFix,
 		Evidence: Evidence{
-			Observers: make([]Observer, 0, len(e.AssignedObservers)), ApplicationServer: e.IsApplicationServer, Incarnation: e.Incarnation,
+			Observers: make([]Observer, 0, len(e.AssignedObservers)), IsApplication: e.IsApplicationServer, Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
 			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
 			LeftLate:   e.TimedOutClients, LeftLateLimit: leavingClientsThreshold(&e), Sessions: e.SessionsWhenLastHealthy,

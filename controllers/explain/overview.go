@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Overview summarizes the nodes, servers and failovers that a controller watches. It names no clients.
+// Overview summarizes the nodes, pods and failovers that a controller watches. It names no clients.
 type Overview struct {
 	// At is the time of the decision, and Controller the controller that made it. Leading reports whether
 	// that controller is the leader.
@@ -23,8 +23,8 @@ type Overview struct {
 	Controller string    `json:"controller"`
 	Leading    bool      `json:"leading"`
 	// Zones are all zones with their nodes, sorted by name.
-	Zones   []Zone   `json:"zones"`
-	Servers []Server `json:"servers"`
+	Zones []Zone `json:"zones"`
+	Pods  []Pod  `json:"servers"`
 	// Moves has one entry for each Failover that is currently directing clients to other servers.
 	Moves []Move `json:"moves"`
 }
@@ -38,7 +38,7 @@ type Zone struct {
 	NotAlive []Member `json:"notAlive,omitempty"`
 }
 
-// Member is a node or a server, with its state.
+// Member is a node or a pod, with its state.
 type Member struct {
 	Name  string    `json:"name"`
 	State string    `json:"state"`
@@ -47,25 +47,25 @@ type Member struct {
 	Message string `json:"message,omitempty"`
 }
 
-// Server is a server's entry in an Overview, with its state and its load.
-type Server struct {
+// Pod is a pod's entry in an Overview, with its state and its load.
+type Pod struct {
 	Member          // Name is "namespace/pod"
 	Presence string `json:"presence"`
 	Node     string `json:"node,omitempty"`
 	Zone     string `json:"zone,omitempty"`
 	// IP is the pod's primary address. It is empty if the pod has none.
 	IP string `json:"ip,omitempty"`
-	// Clients is the server's number of clients. Capacity is its maximum, or 0 if unknown.
+	// Clients is the pod's number of clients. Capacity is its maximum, or 0 if unknown.
 	Clients  int `json:"clients"`
 	Capacity int `json:"capacity,omitempty"`
-	// Answer is the server's median response time to its observers' probes, or 0 if it is unknown or the
-	// server has stopped answering.
+	// Answer is the pod's median response time to its observers' probes, or 0 if it is unknown or the
+	// pod has stopped answering.
 	Answer metav1.Duration `json:"answer"`
-	// Out reports whether Rollcall has taken the server out of service. Exempt is Starting, Terminating or
-	// Paused if Rollcall currently takes no action for this server, and otherwise empty.
+	// Out reports whether Rollcall has taken the pod out of service. Exempt is Starting, Terminating or
+	// Paused if Rollcall currently takes no action for this pod, and otherwise empty.
 	Out    bool   `json:"out,omitempty"`
 	Exempt string `json:"exempt,omitempty"`
-	// Slow reports whether the server is alive, but its clients wait clearly longer than those of its peers.
+	// Slow reports whether the pod is alive, but its clients wait clearly longer than those of its peers.
 	Slow bool `json:"slow,omitempty"`
 }
 
@@ -86,16 +86,16 @@ type Receiver struct {
 
 // OverviewOf converts the controller's latest decision into the response of /overview.
 func OverviewOf(r *assess.Result) Overview {
-	o := Overview{At: r.Controller.Now, Zones: summarizeZones(r), Servers: []Server{}, Moves: []Move{}}
+	o := Overview{At: r.Controller.Now, Zones: summarizeZones(r), Pods: []Pod{}, Moves: []Move{}}
 	for key, group := range r.Groups {
 		ipByPod := make(map[string]string, len(group.Pods))
 		for i := range group.Pods {
 			ipByPod[group.Pods[i].Name] = group.Pods[i].IP
 		}
 		for _, s := range group.PlanServerStates {
-			server := summarizeServer(key.String(), s, group.Evidence[s.Name])
-			server.IP, server.Out = ipByPod[s.Name], group.IsOutOfService(&s)
-			o.Servers = append(o.Servers, server)
+			pod := summarizePod(key.String(), s, group.Evidence[s.Name])
+			pod.IP, pod.Out = ipByPod[s.Name], group.IsOutOfService(&s)
+			o.Pods = append(o.Pods, pod)
 		}
 	}
 	for _, d := range r.Directives {
@@ -103,7 +103,7 @@ func OverviewOf(r *assess.Result) Overview {
 			o.Moves = append(o.Moves, summarizeDirective(d))
 		}
 	}
-	slices.SortFunc(o.Servers, func(a, b Server) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(o.Pods, func(a, b Pod) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortFunc(o.Moves, func(a, b Move) int { return strings.Compare(a.Failover, b.Failover) })
 	return o
 }
@@ -138,11 +138,11 @@ func summarizeMember(name string, v verdict.Verdict) Member {
 	return m
 }
 
-func summarizeServer(presence string, s plan.ServerState, e verdict.ServerEvidence) Server {
+func summarizePod(presence string, s plan.ServerState, e verdict.ServerEvidence) Pod {
 	if s.Verdict.State != verdict.Alive && slices.ContainsFunc(e.Observations, getsNoAnswer) {
 		s.AnswerTime = 0 // the time is that of the last answer before the failure
 	}
-	return Server{
+	return Pod{
 		Member: summarizeMember(s.Name, s.Verdict), Presence: presence, Node: e.Node, Zone: e.Zone,
 		Clients: s.Sessions, Capacity: s.Capacity, Answer: metav1.Duration{Duration: s.AnswerTime},
 		Exempt: exemptionReason(&e, s.Verdict.State), Slow: s.Verdict.Reason == verdict.ReasonSlowAnswers,

@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-func TestOverviewShowsAnswerTimeOnlyWhileServerAnswers(t *testing.T) {
+func TestOverviewShowsAnswerTimeOnlyWhilePodAnswers(t *testing.T) {
 	const last = 2 * time.Millisecond
 	for _, c := range []struct {
 		name   string
@@ -27,18 +27,18 @@ func TestOverviewShowsAnswerTimeOnlyWhileServerAnswers(t *testing.T) {
 		{"a hung server", verdict.Overloaded, wire.ProbeHung, 0},
 		{"a dead server", verdict.Dead, wire.ProbeRefused, 0},
 	} {
-		server := plan.ServerState{Verdict: verdict.Verdict{State: c.state}, AnswerTime: last}
+		pod := plan.ServerState{Verdict: verdict.Verdict{State: c.state}, AnswerTime: last}
 		evidence := verdict.ServerEvidence{Observations: []verdict.Observation{{Result: string(c.result)}}}
-		if got := summarizeServer("shop/web", server, evidence).Answer.Duration; got != c.want {
+		if got := summarizePod("shop/web", pod, evidence).Answer.Duration; got != c.want {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-func TestOverviewMarksSlowServers(t *testing.T) {
+func TestOverviewMarksSlowPods(t *testing.T) {
 	for reason, want := range map[string]bool{"": false, verdict.ReasonSlowAnswers: true} {
-		server := plan.ServerState{Verdict: verdict.Verdict{State: verdict.Alive, Reason: reason}}
-		if got := summarizeServer("shop/web", server, verdict.ServerEvidence{}); got.Slow != want {
+		pod := plan.ServerState{Verdict: verdict.Verdict{State: verdict.Alive, Reason: reason}}
+		if got := summarizePod("shop/web", pod, verdict.ServerEvidence{}); got.Slow != want {
 			t.Errorf("with the reason %q: got %+v", reason, got)
 		}
 	}
@@ -48,7 +48,7 @@ func TestOverviewHasTheAddressOfEachPod(t *testing.T) {
 	group := &assess.MemberGroup{PlanServerStates: []plan.ServerState{{Name: "shop/web-0"}, {Name: "shop/web-1"}}}
 	group.Pods = []cluster.Pod{{Name: "shop/web-1", IP: "10.0.0.7"}}
 	o := OverviewOf(&assess.Result{Inventory: &cluster.Inventory{}, Groups: map[types.NamespacedName]*assess.MemberGroup{{Namespace: "shop", Name: "web"}: group}})
-	if o.Servers[0].IP != "" || o.Servers[1].IP != "10.0.0.7" {
-		t.Errorf("got %+v", o.Servers)
+	if o.Pods[0].IP != "" || o.Pods[1].IP != "10.0.0.7" {
+		t.Errorf("got %+v", o.Pods)
 	}
 }

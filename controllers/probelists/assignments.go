@@ -20,7 +20,7 @@ import (
 type assignments struct {
 	namespace string // of the installation
 	// findPod returns a pod from the controller's cache, or nil.
-	findPod func(server string) *corev1.Pod
+	findPod func(podName string) *corev1.Pod
 	// onChange is called with the name of each list that changes. isUrgent is true if the list gains a pod or an
 	// address, because a hang can go unnoticed until the agent knows of it.
 	onChange func(list string, isUrgent bool)
@@ -32,7 +32,7 @@ type assignments struct {
 // assignedGroup holds the pods of one Presence.
 type assignedGroup struct {
 	judged *assess.MemberGroup     // what pods was computed from
-	pods   map[string]*assignedPod // by server
+	pods   map[string]*assignedPod // by pod
 }
 
 // assignedPod is a pod together with its observers. It is immutable.
@@ -107,10 +107,10 @@ func (a *assignments) updateGroup(g *assignedGroup, judged *assess.MemberGroup) 
 	if len(g.pods) == len(judged.Pods) {
 		return
 	}
-	for server, pod := range g.pods {
-		if _, exists := judged.Evidence[server]; !exists {
+	for podName, pod := range g.pods {
+		if _, exists := judged.Evidence[podName]; !exists {
 			a.replaceInLists(pod, nil)
-			delete(g.pods, server)
+			delete(g.pods, podName)
 		}
 	}
 }

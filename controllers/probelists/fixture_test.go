@@ -33,7 +33,7 @@ type fixture struct {
 	publisher *Publisher
 
 	judgement  atomic.Pointer[assess.Result]
-	pods       sync.Map // by server
+	pods       sync.Map // by pod
 	podLookups atomic.Int64
 }
 
@@ -46,9 +46,9 @@ func (f *fixture) start() (stop func()) {
 	}
 	f.publisher = New(Config{
 		Client: f.api, Namespace: f.namespace, Judgement: f.judgement.Load, Retrier: retrier, Logger: log,
-		FindPod: func(_ context.Context, server string) *corev1.Pod {
+		FindPod: func(_ context.Context, podName string) *corev1.Pod {
 			f.podLookups.Add(1)
-			cached, _ := f.pods.Load(server)
+			cached, _ := f.pods.Load(podName)
 			pod, _ := cached.(*corev1.Pod)
 			return pod
 		},

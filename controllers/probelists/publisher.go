@@ -50,7 +50,7 @@ type Config struct {
 	// Judgement returns the core's latest judgement, or nil before the first one.
 	Judgement func() *assess.Result
 	// FindPod returns the pod "namespace/name" from a cache that is at least as new as the judgement, or nil.
-	FindPod func(ctx context.Context, server string) *corev1.Pod
+	FindPod func(ctx context.Context, podName string) *corev1.Pod
 	Retrier *retry.Retrier
 	Logger  *slog.Logger
 }
@@ -80,7 +80,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		cfg: p.cfg, stored: stored, pending: map[string]*pendingList{},
 		failureWarning: rate.Sometimes{Interval: warningInterval}, sizeWarning: rate.Sometimes{Interval: warningInterval},
 	}
-	t.wanted = newAssignments(p.cfg.Namespace, func(server string) *corev1.Pod { return p.cfg.FindPod(ctx, server) }, t.enqueue)
+	t.wanted = newAssignments(p.cfg.Namespace, func(podName string) *corev1.Pod { return p.cfg.FindPod(ctx, podName) }, t.enqueue)
 	for {
 		delay := roundDelay
 		if r := p.cfg.Judgement(); r != nil && knowsAllAgents(r.Controller) {

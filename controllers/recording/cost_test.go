@@ -122,8 +122,8 @@ func serverObservations(server int, result wire.ProbeResult) map[record.Observat
 	all := map[record.ObservationKey]record.Observation{}
 	for o := range 3 {
 		observer := nodeName(server + 1 + o)
-		all[record.ObservationKey{Server: serverName(server), Observer: observer}] = record.Observation{
-			Observation: wire.Observation{Result: result, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: zoneName(server + 1 + o), ObserverBootTime: 1, Seq: 1,
+		all[record.ObservationKey{Pod: serverName(server), Observer: observer}] = record.Observation{
+			Observation: wire.Observation{Result: result, PodHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: zoneName(server + 1 + o), ObserverBootTime: 1, Seq: 1,
 		}
 	}
 	return all

@@ -47,7 +47,7 @@ func TestOnlyHeartbeatServersAreEvidenceAboutNodes(t *testing.T) {
 			for _, node := range []string{"node-1", "node-2", "node-3"} {
 				j.inventory.ObserverCandidates = append(j.inventory.ObserverCandidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: node}})
 				sessions[record.SessionKey{Namespace: system, Presence: evidence.NodesPresenceName, Client: node + ":0"}] = record.Session{Server: system + "/server-0", Incarnation: "1"}
-				reports[record.ObservationKey{Server: pod.Name, Observer: node}] = record.Observation{Observation: wire.Observation{Result: tt.result}}
+				reports[record.ObservationKey{Pod: pod.Name, Observer: node}] = record.Observation{Observation: wire.Observation{Result: tt.result}}
 			}
 			cache.Apply(now, record.WatchUpdate[string, record.Server]{Reset: true, Put: servers})
 			cache.Apply(now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: sessions})

@@ -71,8 +71,8 @@ func newCoreWithPresences(presences int) *Core {
 			apply(ObjectUpdate{Pod: p})
 			for o := range nodes {
 				observer := fmt.Sprintf("node-%d", o)
-				observations[record.ObservationKey{Server: "shops/" + p.Name, Observer: observer}] = record.Observation{
-					Observation: wire.Observation{Result: wire.ProbeOK, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: observer, ObserverBootTime: 1, Seq: 1,
+				observations[record.ObservationKey{Pod: "shops/" + p.Name, Observer: observer}] = record.Observation{
+					Observation: wire.Observation{Result: wire.ProbeOK, PodHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: observer, ObserverBootTime: 1, Seq: 1,
 				}
 			}
 		}

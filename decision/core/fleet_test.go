@@ -193,7 +193,7 @@ func (f *fleet) reportSeverer(node, problem string) {
 
 // reportPod sets what the first agents of a pod's observers see.
 func (f *fleet) reportPod(p *corev1.Pod, agents int, o wire.Observation) {
-	o.ServerHasAnswered = true
+	o.PodHasAnswered = true
 	observers := f.observersOf(p.Namespace+"/"+p.Name, p.Spec.NodeName)
 	for _, observer := range observers[:min(agents, len(observers))] {
 		f.putObservation(p, observer.Name, o)
@@ -206,7 +206,7 @@ func (f *fleet) reportKernel(p *corev1.Pod, o wire.Observation) {
 }
 
 func (f *fleet) putObservation(p *corev1.Pod, observer string, o wire.Observation) {
-	key := record.ObservationKey{Server: p.Namespace + "/" + p.Name, Observer: observer}
+	key := record.ObservationKey{Pod: p.Namespace + "/" + p.Name, Observer: observer}
 	f.apply(core.ObservationUpdate{Put: map[record.ObservationKey]record.Observation{key: {Observation: o, ObserverBootTime: f.bootTimes[observer]}}})
 }
 

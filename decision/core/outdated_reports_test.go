@@ -22,7 +22,7 @@ func TestAnswersOfAnEarlierPodDoNotCountForOneWithItsName(t *testing.T) {
 	refused := map[record.ObservationKey]record.Observation{}
 	for _, node := range restartNodes {
 		o := wire.Observation{Result: wire.ProbeRefused, Incarnation: string(replacement.UID)}
-		refused[record.ObservationKey{Server: "shop/app-0", Observer: node}] = record.Observation{Observation: o, Node: node, ObserverBootTime: 1}
+		refused[record.ObservationKey{Pod: "shop/app-0", Observer: node}] = record.Observation{Observation: o, Node: node, ObserverBootTime: 1}
 	}
 	w.apply(core.ObservationUpdate{Put: refused})
 	w.runFor(5 * time.Second)

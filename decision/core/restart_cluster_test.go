@@ -151,10 +151,10 @@ func (w *restartCluster) reportWithDetail(p *corev1.Pod, result wire.ProbeResult
 
 // reportFrom sets what the agents on some nodes see of a pod.
 func (w *restartCluster) reportFrom(p *corev1.Pod, o wire.Observation, nodes ...string) {
-	o.ServerHasAnswered = true
+	o.PodHasAnswered = true
 	put := map[record.ObservationKey]record.Observation{}
 	for _, node := range nodes {
-		put[record.ObservationKey{Server: "shop/" + p.Name, Observer: node}] = record.Observation{Observation: o, Node: node, ObserverBootTime: 1}
+		put[record.ObservationKey{Pod: "shop/" + p.Name, Observer: node}] = record.Observation{Observation: o, Node: node, ObserverBootTime: 1}
 	}
 	w.apply(core.ObservationUpdate{Put: put})
 }

@@ -40,7 +40,7 @@ func (w *restartCluster) reportKernel(p *corev1.Pod, o wire.Observation) {
 	}
 	severer := wire.KernelObserverName(p.Spec.NodeName)
 	w.apply(core.ObservationUpdate{Put: map[record.ObservationKey]record.Observation{
-		{Server: "shop/" + p.Name, Observer: severer}: {Observation: o, Node: severer, ObserverBootTime: 1},
+		{Pod: "shop/" + p.Name, Observer: severer}: {Observation: o, Node: severer, ObserverBootTime: 1},
 	}})
 }
 

@@ -171,7 +171,7 @@ func (z *zoneScript) scriptProbes(p *corev1.Pod) {
 	if p.Labels["app"] == "other" || !z.isLost(p.Spec.NodeName) {
 		return
 	}
-	unreachable := wire.Observation{Result: wire.ProbeUnreachable, ServerHasAnswered: true, Detail: "nothing has come from it for 1.40s"}
+	unreachable := wire.Observation{Result: wire.ProbeUnreachable, PodHasAnswered: true, Detail: "nothing has come from it for 1.40s"}
 	for _, o := range z.observersOf(p.Namespace+"/"+p.Name, p.Spec.NodeName) {
 		if !z.isLost(o.Name) {
 			z.schedule(1400*time.Millisecond, 200*time.Millisecond, func() { z.putObservation(p, o.Name, unreachable) })

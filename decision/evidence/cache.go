@@ -191,7 +191,7 @@ func (c *Cache) AllObservations() map[record.ObservationKey]record.Observation {
 func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Observer, isFailing ServerFailingFunc) []verdict.Observation {
 	all := make([]verdict.Observation, 0, len(assigned))
 	for _, o := range assigned {
-		report, ok := c.observations[record.ObservationKey{Server: server, Observer: o.Name}]
+		report, ok := c.observations[record.ObservationKey{Pod: server, Observer: o.Name}]
 		if !ok {
 			continue
 		}
@@ -201,7 +201,7 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 			FirstSeenAt:       report.firstSeenAt,
 			ObserverStartedAt: c.observerProcesses[o.Name].firstReportAt,
 			Incarnation:       report.Incarnation,
-			ServerHasAnswered: report.ServerHasAnswered,
+			ServerHasAnswered: report.PodHasAnswered,
 			ObserverHealthy:   report.ObserverUnhealthyScore == 0,
 			ObserverOnline:    c.isObserverOnline(now, o, server, report.ObserverBootTime, isFailing),
 			AnswerTime:        time.Duration(report.AnswerTimeMicros) * time.Microsecond,
@@ -217,7 +217,7 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 // socket-inspecting process on the pod's node. incarnation is the pod's UID.
 func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) verdict.KernelObservation {
 	severer := wire.KernelObserverName(node)
-	report, ok := c.observations[record.ObservationKey{Server: server, Observer: severer}]
+	report, ok := c.observations[record.ObservationKey{Pod: server, Observer: severer}]
 	if !ok || report.Incarnation != incarnation {
 		return verdict.KernelObservation{Connections: -1}
 	}

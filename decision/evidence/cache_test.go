@@ -18,8 +18,8 @@ func TestEachFieldOfAnObservationBecomesEvidenceOrIsIgnored(t *testing.T) {
 		cache, clock := newTestCache()
 		cache.UpdateObservations(clock.now, record.WatchUpdate[record.ObservationKey, record.Observation]{
 			Put: map[record.ObservationKey]record.Observation{
-				{Server: server, Observer: node}:                          {Observation: o},
-				{Server: server, Observer: wire.KernelObserverName(node)}: {Observation: o},
+				{Pod: server, Observer: node}:                          {Observation: o},
+				{Pod: server, Observer: wire.KernelObserverName(node)}: {Observation: o},
 			},
 		})
 		return []any{

@@ -36,7 +36,7 @@ func (ch *Changes) note(update any) {
 	switch u := update.(type) {
 	case record.WatchUpdate[string, record.Server], record.WatchUpdate[string, record.FailoverPause]:
 	case record.WatchUpdate[record.ObservationKey, record.Observation]:
-		noteKeys(ch, ch.Servers, u, func(k record.ObservationKey) string { return k.Server })
+		noteKeys(ch, ch.Servers, u, func(k record.ObservationKey) string { return k.Pod })
 	case record.WatchUpdate[record.SuspicionKey, record.Suspicion]:
 		noteKeys(ch, ch.Nodes, u, func(k record.SuspicionKey) string { return k.Node })
 	case record.WatchUpdate[record.SessionKey, record.Session]:

@@ -96,7 +96,7 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "a1"}, {Client: "n1:1"}: {Server: "im/b", Incarnation: "b1"},
 	}})
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Reset: true, Put: map[record.ObservationKey]record.Observation{
-		{Server: "im/c", Observer: "n1"}: {Observation: wire.Observation{Result: wire.ProbeOK}},
+		{Pod: "im/c", Observer: "n1"}: {Observation: wire.Observation{Result: wire.ProbeOK}},
 	}})
 	wantOnline := func(name string, want bool) {
 		t.Helper()
@@ -192,7 +192,7 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	three := 3
 	putReport := func(node, pod string, result wire.ProbeResult, connections *int) {
 		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-			{Server: "shop/web-0", Observer: wire.KernelObserverName(node)}: {
+			{Pod: "shop/web-0", Observer: wire.KernelObserverName(node)}: {
 				Observation: wire.Observation{Result: result, Incarnation: pod, Connections: connections, Detail: "why"}, ObserverBootTime: 1,
 			},
 		}})
@@ -226,7 +226,7 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 func TestLoadAndWaitsOfTheKernelAreEvidence(t *testing.T) {
 	b, c := newTestCache()
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-		{Server: "shop/web-0", Observer: wire.KernelObserverName("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40, Connections: new(9), Waits: wire.ClientWaits{Unanswered: 4}}},
+		{Pod: "shop/web-0", Observer: wire.KernelObserverName("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40, Connections: new(9), Waits: wire.ClientWaits{Unanswered: 4}}},
 	}})
 	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); k.CPULoadPercent != 40 || k.Waits.Unanswered != 4 {
 		t.Errorf("got %+v, want a load of 40 and 4 unanswered requests", k)
@@ -235,7 +235,7 @@ func TestLoadAndWaitsOfTheKernelAreEvidence(t *testing.T) {
 
 func TestSeenIsTimeOfLastProbeResultChange(t *testing.T) {
 	b, c := newTestCache()
-	key := record.ObservationKey{Server: "im/a", Observer: "n1"}
+	key := record.ObservationKey{Pod: "im/a", Observer: "n1"}
 	bootTime := int64(1)
 	putReport := func(result wire.ProbeResult, health int) {
 		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{

@@ -138,8 +138,8 @@ func (w *testCluster) setProbeResults(node string, result wire.ProbeResult) {
 	for _, p := range w.pods {
 		for _, by := range w.observers {
 			if p.Spec.NodeName == node {
-				put[record.ObservationKey{Server: p.Namespace + "/" + p.Name, Observer: by}] = record.Observation{
-					Observation: wire.Observation{Result: result, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: by, ObserverBootTime: 1,
+				put[record.ObservationKey{Pod: p.Namespace + "/" + p.Name, Observer: by}] = record.Observation{
+					Observation: wire.Observation{Result: result, PodHasAnswered: true, AnswerTimeMicros: 900}, Node: by, ObserverBootTime: 1,
 				}
 			}
 		}

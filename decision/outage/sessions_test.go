@@ -17,7 +17,7 @@ import (
 var bindings = map[string]func(*testCluster){
 	"pinned callers": func(w *testCluster) {
 		w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic})
-		key := record.ObservationKey{Server: "shop/web-2", Observer: wire.KernelObserverName(failingNode)}
+		key := record.ObservationKey{Pod: "shop/web-2", Observer: wire.KernelObserverName(failingNode)}
 		w.apply(core.ObservationUpdate{Put: map[record.ObservationKey]record.Observation{key: {
 			Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "web-2", HasPinnedCallers: true}, Node: failingNode, ObserverBootTime: 1,
 		}}})
@@ -96,7 +96,7 @@ func TestAPauseOfTheMachineEndsNoSessions(t *testing.T) {
 
 func TestPinnedCallersCountAfterTheirReportHasExpired(t *testing.T) {
 	w := newClusterWithSessions(t, bindings["pinned callers"])
-	w.apply(core.ObservationUpdate{Deleted: []record.ObservationKey{{Server: "shop/web-2", Observer: wire.KernelObserverName(failingNode)}}})
+	w.apply(core.ObservationUpdate{Deleted: []record.ObservationKey{{Pod: "shop/web-2", Observer: wire.KernelObserverName(failingNode)}}})
 	w.runFor(second)
 	w.powerOff()
 	w.wantHeldFor(10 * second)

@@ -79,7 +79,7 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 		put := map[record.ObservationKey]record.Observation{}
 		for n := range podCount {
 			server, by := fmt.Sprint("shop/web-", n), wire.KernelObserverName(fmt.Sprint("node-", n))
-			put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
+			put[record.ObservationKey{Pod: server, Observer: by}] = record.Observation{
 				Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connectionsPerPod)}, Node: by, ObserverBootTime: 1,
 			}
 			for o := range podCount + 2 {
@@ -87,7 +87,7 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 				if n == 1 {
 					result = second
 				}
-				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, ServerHasAnswered: true}, Node: node, Zone: node, ObserverBootTime: 1}
+				put[record.ObservationKey{Pod: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, PodHasAnswered: true}, Node: node, Zone: node, ObserverBootTime: 1}
 			}
 		}
 		take(core.ObservationUpdate{Reset: first, Put: put})

@@ -179,7 +179,7 @@ func (f *fakeFleet) reportAllHealthy(ctx context.Context) error {
 }
 
 func (t probeTarget) healthyProbe(now time.Time) wire.Observation {
-	return wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, AnswerTimeMicros: 900, ServerHasAnswered: t.isServicePod}
+	return wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, AnswerTimeMicros: 900, PodHasAnswered: t.isServicePod}
 }
 
 func (t probeTarget) healthySockets(now time.Time) wire.Observation {

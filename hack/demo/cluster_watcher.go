@@ -86,7 +86,7 @@ func (e *clusterWatcher) printObservations(ctx context.Context) {
 	lastResult := map[string]wire.ProbeResult{}
 	for update := range e.demo.Store.WatchObservations(ctx) {
 		for key, o := range update.Put {
-			if key.Server != namespace+"/"+faultyServer || lastResult[key.Observer] == o.Result {
+			if key.Pod != namespace+"/"+faultyServer || lastResult[key.Observer] == o.Result {
 				continue
 			}
 			first := lastResult[key.Observer] == ""

@@ -19,12 +19,12 @@ const DefaultWindow = time.Second
 // takes precedence sorts first.
 func Older(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) }
 
-// HasServers reports whether a Presence selects servers for this installation.
+// HasServers reports whether a Presence selects pods for this installation.
 func HasServers(p *v1alpha1.Presence, installation v1alpha1.Installation) bool {
 	return p.Spec.Servers != nil && installation.Owns(p) && p.ServiceProblem() == ""
 }
 
-// ServerSelector returns the selector of a Presence's servers. It returns false if the Presence selects none for
+// ServerSelector returns the selector of a Presence's pods. It returns false if the Presence selects none for
 // this installation, or if the selector is invalid, which the controller reports in the Presence's status.
 func ServerSelector(p *v1alpha1.Presence, installation v1alpha1.Installation) (labels.Selector, bool) {
 	if !HasServers(p, installation) {

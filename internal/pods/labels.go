@@ -18,7 +18,7 @@ const (
 	EtcdComponent       = "etcd"
 	// AgentSelector selects the agents' pods.
 	AgentSelector = ComponentLabel + "=" + AgentComponent
-	// ObserverSelector selects the pods of one installation that probe servers: the agents, and the
+	// ObserverSelector selects the pods of one installation that probe others: the agents, and the
 	// controllers and heartbeat servers, which probe when there are too few agents.
 	ObserverSelector = NameLabel + "=" + RollcallName + "," + ComponentLabel + " in (agent,controller,server)"
 )

@@ -81,8 +81,8 @@ func ProbeTargetOf(p *corev1.Pod, presence string) (ProbeTarget, bool) {
 	return entry, p.Status.Phase == corev1.PodRunning && entry.IP != ""
 }
 
-// Server returns the pod's name as a server, "namespace/pod".
-func (p *ProbeTarget) Server() string { return p.Namespace + "/" + p.Name }
+// NamespacedName returns "namespace/pod".
+func (p *ProbeTarget) NamespacedName() string { return p.Namespace + "/" + p.Name }
 
 // Address returns "ip:port" for the number or the name of a port. It returns false if the pod has no such port.
 func (p *ProbeTarget) Address(port intstr.IntOrString) (string, bool) {

@@ -17,7 +17,7 @@ const defaultGraceSeconds int64 = corev1.DefaultTerminationGracePeriodSeconds
 
 // Apply gives an eligible pod the hook and as much more grace. In any other pod, it notes why that gets none.
 //
-// Each container sleeps, because a proxy without the hook would exit before its server. Native sidecars need no hook:
+// Each container sleeps, because a proxy without the hook would exit before its application. Native sidecars need no hook:
 // the kubelet ends them after all other containers.
 func Apply(p *corev1.Pod, e v1alpha1.PreStopEligibility, installation v1alpha1.Installation, delay time.Duration) {
 	removeAnnotations(p) // the template may have copies

@@ -37,15 +37,15 @@ type PendingFailback struct {
 	RecoveredAt time.Time `json:"at"`
 }
 
-// FlapPenalty grows with each failure of a server. A server with a high penalty stays out of service
+// FlapPenalty grows with each failure of a pod. A pod with a high penalty stays out of service
 // for longer.
 type FlapPenalty struct {
-	// Incarnation identifies the run of the server's process that failed most recently.
+	// Incarnation identifies the run of the pod's process that failed most recently.
 	Incarnation string `json:"incarnation"`
 	// Value is the penalty at the beginning of the last failure (FailedAt). It decays from then on.
 	Value    float64   `json:"sum"`
 	FailedAt time.Time `json:"at"`
-	// SuppressedUntil is the time until which the server stays out of service, or zero if it may return now.
+	// SuppressedUntil is the time until which the pod stays out of service, or zero if it may return now.
 	// Like FailedAt, it is measured by the leader's clock.
 	SuppressedUntil time.Time `json:"suppressed,omitzero"`
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Observation is the latest report of one observer about one server. Its key in etcd contains the names of
+// Observation is the latest report of one observer about one pod. Its key in etcd contains the names of
 // both.
 type Observation struct {
 	wire.Observation
@@ -27,20 +27,20 @@ type Suspicion struct {
 	ReporterUnhealthyScore int    `json:"health,omitempty"`
 }
 
-// ObservationKey names an observer and the server that it reports on.
+// ObservationKey names an observer and the pod that it reports on.
 type ObservationKey struct {
-	Server   string `json:"Server"`
+	Pod      string `json:"Server"`
 	Observer string `json:"Observer"`
 }
 
 // MarshalText implements encoding.TextMarshaler, so that an ObservationKey can be a key in a JSON object.
 func (k ObservationKey) MarshalText() ([]byte, error) {
-	return []byte(k.Server + " " + k.Observer), nil
+	return []byte(k.Pod + " " + k.Observer), nil
 }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (k *ObservationKey) UnmarshalText(text []byte) error {
-	k.Server, k.Observer, _ = strings.Cut(string(text), " ")
+	k.Pod, k.Observer, _ = strings.Cut(string(text), " ")
 	return nil
 }
 

@@ -1,4 +1,4 @@
-// Package report collects an observer's findings about servers and nodes, and decides which changes need
+// Package report collects an observer's findings about pods and nodes, and decides which changes need
 // a new report. Each report contains all current findings. The package sends nothing. It also notices when the
 // observer itself has stalled, which makes its findings unreliable.
 package report
@@ -12,19 +12,19 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Collector holds an observer's current observations of servers and suspicions about nodes. Its methods don't
+// Collector holds an observer's current observations of pods and suspicions about nodes. Its methods don't
 // block and may be called concurrently.
 type Collector struct {
 	changed chan struct{}
 
 	mu                                     sync.Mutex
 	observerHealthScore, gossipHealthScore int
-	// observationsByServer holds each server's observation as of its last significant change. Reports contain these
+	// observationsByPod holds each pod's observation as of its last significant change. Reports contain these
 	// values, so that small changes don't cause writes to etcd.
-	observationsByServer map[string]wire.Observation
-	suspicionsByNode     map[string]wire.Suspicion
-	// changedServers are the servers whose observations have changed since the last TakeReport.
-	changedServers map[string]bool
+	observationsByPod map[string]wire.Observation
+	suspicionsByNode  map[string]wire.Suspicion
+	// changedPods are the pods whose observations have changed since the last TakeReport.
+	changedPods map[string]bool
 	// hasChanges is true if anything has changed since the last TakeReport.
 	hasChanges bool
 }
@@ -32,32 +32,32 @@ type Collector struct {
 // NewCollector returns an empty Collector.
 func NewCollector() *Collector {
 	return &Collector{
-		changed:              make(chan struct{}, 1),
-		observationsByServer: map[string]wire.Observation{},
-		suspicionsByNode:     map[string]wire.Suspicion{},
-		changedServers:       map[string]bool{},
+		changed:           make(chan struct{}, 1),
+		observationsByPod: map[string]wire.Observation{},
+		suspicionsByNode:  map[string]wire.Suspicion{},
+		changedPods:       map[string]bool{},
 	}
 }
 
-// SetObservation records the observation of a server. latencyLimit is the response time that the server's
+// SetObservation records the observation of a pod. latencyLimit is the response time that the pod's
 // Presence allows.
-func (c *Collector) SetObservation(server string, latencyLimit time.Duration, o wire.Observation) {
+func (c *Collector) SetObservation(podName string, latencyLimit time.Duration, o wire.Observation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if old, known := c.observationsByServer[server]; known && !wire.ObservationNeedsReport(old, o, latencyLimit) {
+	if old, known := c.observationsByPod[podName]; known && !wire.ObservationNeedsReport(old, o, latencyLimit) {
 		return
 	}
-	c.observationsByServer[server] = o
-	c.changedServers[server] = true
+	c.observationsByPod[podName] = o
+	c.changedPods[podName] = true
 	c.markChanged()
 }
 
-// RemoveServer removes a server that is no longer observed.
-func (c *Collector) RemoveServer(server string) {
+// RemovePod removes a pod that is no longer observed.
+func (c *Collector) RemovePod(podName string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, known := c.observationsByServer[server]; known {
-		delete(c.observationsByServer, server)
+	if _, known := c.observationsByPod[podName]; known {
+		delete(c.observationsByPod, podName)
 		c.markChanged()
 	}
 }
@@ -105,7 +105,7 @@ func (c *Collector) setHealthScore(score *int, n int) {
 func (c *Collector) IsServerUnhealthy(server string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch c.observationsByServer[server].Result {
+	switch c.observationsByPod[server].Result {
 	case wire.ProbeSlow, wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 		return true
 	}
@@ -120,17 +120,17 @@ func (c *Collector) markChanged() {
 	timing.Wake(c.changed)
 }
 
-// TakeReport copies the whole state into r. It returns the servers whose observations have changed since the
+// TakeReport copies the whole state into r. It returns the pods whose observations have changed since the
 // last call. ok is false if nothing has changed at all.
-func (c *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]bool, ok bool) {
+func (c *Collector) TakeReport(r *wire.AgentReport) (changedPods map[string]bool, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.hasChanges {
 		return nil, false
 	}
 	r.UnhealthyScore, r.GossipUnhealthyScore = c.observerHealthScore, c.gossipHealthScore
-	r.Observations = maps.Clone(c.observationsByServer)
+	r.Observations = maps.Clone(c.observationsByPod)
 	r.NodeSuspicions = maps.Clone(c.suspicionsByNode)
-	changedServers, c.changedServers, c.hasChanges = c.changedServers, map[string]bool{}, false
-	return changedServers, true
+	changedPods, c.changedPods, c.hasChanges = c.changedPods, map[string]bool{}, false
+	return changedPods, true
 }

@@ -49,8 +49,8 @@ func TestCollectorReportsOnlyRelevantChanges(t *testing.T) {
 			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.Incarnation = "b.2" }))
 		}, true},
 		"another server":               {func(b *Collector) { b.SetObservation("t", limit, base) }, true},
-		"a server forgotten":           {func(b *Collector) { b.RemoveServer("s") }, true},
-		"an unknown server forgotten":  {func(b *Collector) { b.RemoveServer("t") }, false},
+		"a server forgotten":           {func(b *Collector) { b.RemovePod("s") }, true},
+		"an unknown server forgotten":  {func(b *Collector) { b.RemovePod("t") }, false},
 		"the same report about a node": {func(b *Collector) { b.SetSuspicion("n", wire.Suspicion{State: wire.NodeAlive, Detail: "still"}) }, false},
 		"another report about a node":  {func(b *Collector) { b.SetSuspicion("n", wire.Suspicion{State: wire.NodeDead}) }, true},
 		"a node forgotten":             {func(b *Collector) { b.RemoveNode("n") }, true},
@@ -82,7 +82,7 @@ func TestCollectorReportsOnlyRelevantChanges(t *testing.T) {
 
 // After a slow period, the median response time falls slowly. If the Collector kept the last high value, the
 // server would never get clients again.
-func TestCollectorReportsServerThatAnswersInTimeAgain(t *testing.T) {
+func TestCollectorReportsPodThatAnswersInTimeAgain(t *testing.T) {
 	b := NewCollector()
 	var reported []int64
 	for _, answer := range []int64{900, 600_000, 260_000, 130_000, 120_000, 900, 240_000} {
@@ -101,7 +101,7 @@ func TestCollectorReportsServerThatAnswersInTimeAgain(t *testing.T) {
 	}
 }
 
-// A server that was reported as late stays suspect until the Collector reports otherwise. An intermediate
+// A pod that was reported as late stays suspect until the Collector reports otherwise. An intermediate
 // value must not hide this change.
 func TestCollectorReportsQueueDelayThatIsShortAgain(t *testing.T) {
 	b := NewCollector()

@@ -7,7 +7,7 @@ import (
 )
 
 // This file notices when this process stalled: it had no CPU time, or was stopped or swapped
-// out. A stalled process reads answers late, and would blame the servers. So its observations must not count
+// out. A stalled process reads answers late, and would blame the pods. So its observations must not count
 // for a while. A process that stalls again and again is starved, and must also do less.
 
 const (

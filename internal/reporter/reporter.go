@@ -69,8 +69,8 @@ type encodedReport struct {
 	sequenceNumber int64
 	encodedAt      time.Time
 	payload        []byte
-	// changedServers are the servers with a changed observation in this report.
-	changedServers map[string]bool
+	// changedPods are the pods with a changed observation in this report.
+	changedPods map[string]bool
 }
 
 // New validates cfg and returns a Reporter. It opens no connection before Run.
@@ -176,7 +176,7 @@ func (r *Reporter) closeSessions() {
 func (r *Reporter) encodeReports(ctx context.Context) error {
 	for r.waitForObservationChange(ctx) {
 		next := wire.AgentReport{Node: r.cfg.Node, Zone: r.cfg.Zone(), BootTime: r.cfg.BootTime}
-		changedServers, ok := r.cfg.Collector.TakeReport(&next)
+		changedPods, ok := r.cfg.Collector.TakeReport(&next)
 		if !ok {
 			continue
 		}
@@ -188,11 +188,11 @@ func (r *Reporter) encodeReports(ctx context.Context) error {
 			return fmt.Errorf("encode report: %w", err)
 		}
 		if r.lastAckedReportSeq < r.latestReport.sequenceNumber { // carry over the changes from the previous report, which no server has acknowledged yet
-			for server := range r.latestReport.changedServers {
-				changedServers[server] = true
+			for podName := range r.latestReport.changedPods {
+				changedPods[podName] = true
 			}
 		}
-		r.latestReport = encodedReport{sequenceNumber: next.Seq, encodedAt: time.Now(), payload: payload, changedServers: changedServers}
+		r.latestReport = encodedReport{sequenceNumber: next.Seq, encodedAt: time.Now(), payload: payload, changedPods: changedPods}
 		r.wakeSendersLocked()
 		r.mu.Unlock()
 	}
@@ -279,7 +279,7 @@ func (r *Reporter) publishReport(ctx context.Context, s *reportSession, encoded 
 // session's own server is delayed, because the other session sends it at once.
 func (r *Reporter) reportSendDelay(s *reportSession, latest encodedReport) time.Duration {
 	_, ownServer := s.client.Server()
-	if !latest.changedServers[ownServer] {
+	if !latest.changedPods[ownServer] {
 		return 0
 	}
 	other := r.otherSession(s)

@@ -153,7 +153,7 @@ func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.lastAckedSeq() == first.Seq })
 	f.collector.SetObservation("ns/c", latencyLimit, wire.Observation{Result: wire.ProbeHung, AnswerTimeMicros: 6})
-	f.collector.RemoveServer("ns/c")
+	f.collector.RemovePod("ns/c")
 	for {
 		r := receiveFromEither(t, a, b)
 		if r.Seq <= first.Seq {

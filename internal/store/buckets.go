@@ -47,7 +47,7 @@ type leaseBucketRecord struct {
 // NewLeaseBucket creates an etcd lease for sessions of the given server to share. The store renews the lease
 // until the store is closed.
 func (s *Store) NewLeaseBucket(ctx context.Context, server, incarnation string) (Bucket, error) {
-	if err := validateServerName(server); err != nil {
+	if err := validatePodName(server); err != nil {
 		return Bucket{}, fmt.Errorf("store: %w", err)
 	}
 	value, err := json.Marshal(leaseBucketRecord{Incarnation: incarnation})
@@ -109,7 +109,7 @@ func (s *Store) ListServerSessions(ctx context.Context, server, incarnation stri
 }
 
 func (s *Store) listBuckets(ctx context.Context, server, incarnation string) ([]BucketID, error) {
-	if err := validateServerName(server); err != nil {
+	if err := validatePodName(server); err != nil {
 		return nil, fmt.Errorf("store: %w", err)
 	}
 	prefix := serverBucketsPrefix(server)
@@ -161,7 +161,7 @@ func (s *Store) ListServerInstances(ctx context.Context) (map[record.ServerInsta
 	instances := map[record.ServerInstance]bool{}
 	for _, kv := range got.Kvs {
 		path := strings.TrimPrefix(string(kv.Key), bucketsPrefix)
-		server, ok := parseServerKey(path[:max(0, strings.LastIndexByte(path, '/'))])
+		server, ok := parsePodKey(path[:max(0, strings.LastIndexByte(path, '/'))])
 		if !ok {
 			s.logUnreadableRecord(kindLeaseBucket, kv, errors.New("not a bucket's key"))
 			continue

@@ -26,7 +26,7 @@ func (l *Leadership) UpdateDirective(ctx context.Context, server string, d recor
 
 // writeDirective passes the zero value to mayReplace if no readable directive is stored.
 func (l *Leadership) writeDirective(ctx context.Context, server string, d record.Directive, mayReplace func(stored record.Directive) bool) error {
-	if err := validateServerName(server); err != nil {
+	if err := validatePodName(server); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
 	d.LeaderTerm = l.term
@@ -52,7 +52,7 @@ func (l *Leadership) writeDirective(ctx context.Context, server string, d record
 // DeleteDirective deletes a server's directive if it belongs to the given Failover. If the directive was a
 // drain, DeleteDirective also records a pending failback, so that the server gets clients back later.
 func (l *Leadership) DeleteDirective(ctx context.Context, server, failover string) error {
-	if err := validateServerName(server); err != nil {
+	if err := validatePodName(server); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
 	path := directivesPrefix + server

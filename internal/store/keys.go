@@ -9,17 +9,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// The keys in etcd. <server> stands for two segments, namespace/pod. No segment contains a
+// The keys in etcd. <server> and <pod> stand for two segments, namespace/pod. No segment contains a
 // slash, so each key can be read in only one way.
 const (
 	rootPrefix                = "/rollcall/v1/"
 	serversPrefix             = rootPrefix + "servers/"      // <server>
 	sessionsPrefix            = rootPrefix + "sessions/"     // <namespace>/<presence>/<client, escaped>
-	observationsPrefix        = rootPrefix + "observations/" // <server>/<observer>
+	observationsPrefix        = rootPrefix + "observations/" // <pod>/<observer>
 	suspicionsPrefix          = rootPrefix + "suspicions/"   // <node>/<reporter>
 	directivesPrefix          = rootPrefix + "directives/"   // <server>
 	fallbackAssignmentsPrefix = rootPrefix + "assignments/"  // <server>
-	flapPenaltiesPrefix       = rootPrefix + "penalties/"    // <server>
+	flapPenaltiesPrefix       = rootPrefix + "penalties/"    // <pod>
 	pendingFailbacksPrefix    = rootPrefix + "due/"          // <server>
 	bucketsPrefix             = rootPrefix + "buckets/"      // <server>/<lease in hexadecimal>
 	leaseExpiriesPrefix       = rootPrefix + "expiries/"     // <lease in hexadecimal>
@@ -58,7 +58,7 @@ func bucketEtcdKey(server string, id BucketID) string {
 }
 
 func observationEtcdKey(k record.ObservationKey) string {
-	return observationsPrefix + k.Server + "/" + k.Observer
+	return observationsPrefix + k.Pod + "/" + k.Observer
 }
 
 func suspicionEtcdKey(k record.SuspicionKey) string {
@@ -75,7 +75,7 @@ func areValidKeySegments(names ...string) bool {
 	return true
 }
 
-func validateServerName(name string) error {
+func validatePodName(name string) error {
 	if namespace, pod, _ := strings.Cut(name, "/"); !areValidKeySegments(namespace, pod) {
 		return fmt.Errorf("server %q is not namespace/pod", name)
 	}
@@ -84,7 +84,7 @@ func validateServerName(name string) error {
 
 // The functions below parse a key whose prefix has been removed.
 
-func parseServerKey(rest string) (string, bool) { return rest, validateServerName(rest) == nil }
+func parsePodKey(rest string) (string, bool) { return rest, validatePodName(rest) == nil }
 
 func parseSessionKey(rest string) (record.SessionKey, bool) {
 	namespace, rest, _ := strings.Cut(rest, "/")
@@ -101,7 +101,7 @@ func parseObservationKey(rest string) (record.ObservationKey, bool) {
 	if len(p) != 3 || !areValidKeySegments(p...) {
 		return record.ObservationKey{}, false
 	}
-	return record.ObservationKey{Server: p[0] + "/" + p[1], Observer: p[2]}, true
+	return record.ObservationKey{Pod: p[0] + "/" + p[1], Observer: p[2]}, true
 }
 
 func parseSuspicionKey(rest string) (record.SuspicionKey, bool) {

@@ -24,7 +24,7 @@ type ServerRegistration struct {
 // earlier incarnation. It tries until it succeeds or ctx ends, even if etcd refuses: the server
 // must keep running, because it has clients.
 func (s *Store) RegisterServer(ctx context.Context, server string, rec record.Server) (*ServerRegistration, error) {
-	if err := validateServerName(server); err != nil {
+	if err := validatePodName(server); err != nil {
 		return nil, fmt.Errorf("store: %w", err)
 	}
 	value, err := json.Marshal(rec)

@@ -55,12 +55,12 @@ func reportEntriesByKey(r wire.AgentReport) (map[string]reportEntry, error) {
 		entries[key] = e
 		return nil
 	}
-	for server, o := range r.Observations {
-		if err := validateServerName(server); err != nil {
+	for podName, o := range r.Observations {
+		if err := validatePodName(podName); err != nil {
 			return nil, err
 		}
 		rec := &record.Observation{Observation: o, Node: r.Node, Zone: r.Zone, ObserverBootTime: r.BootTime, Seq: r.Seq, ObserverUnhealthyScore: r.UnhealthyScore}
-		if err := add(observationEtcdKey(record.ObservationKey{Server: server, Observer: r.Node}), rec, reportEntry{observation: rec}); err != nil {
+		if err := add(observationEtcdKey(record.ObservationKey{Pod: podName, Observer: r.Node}), rec, reportEntry{observation: rec}); err != nil {
 			return nil, err
 		}
 	}

@@ -27,7 +27,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 		}
 	}
 	path := func(server, node string) string {
-		return observationEtcdKey(record.ObservationKey{Server: server, Observer: node})
+		return observationEtcdKey(record.ObservationKey{Pod: server, Observer: node})
 	}
 	stored := func(t *testing.T, key string) (record.Observation, int64) {
 		t.Helper()
@@ -175,7 +175,7 @@ func TestReportAboutNodeCountsAfterStall(t *testing.T) {
 		r.Observations = map[string]wire.Observation{serverA: {Result: wire.ProbeHung}}
 		r.NodeSuspicions = map[string]wire.Suspicion{"m": {State: wire.NodeDead}}
 		entries := must(reportEntriesByKey(r))(t)
-		if entries[observationEtcdKey(record.ObservationKey{Server: serverA, Observer: "n"})].observation.ObserverUnhealthyScore == 0 {
+		if entries[observationEtcdKey(record.ObservationKey{Pod: serverA, Observer: "n"})].observation.ObserverUnhealthyScore == 0 {
 			t.Errorf("%s: an observation of the agent counts, want it to be ignored", what)
 		}
 		if got, want := entries[suspicionEtcdKey(record.SuspicionKey{Node: "m", Reporter: "n"})].suspicion.ReporterUnhealthyScore > 0, r.GossipUnhealthyScore > 0; got != want {
@@ -213,7 +213,7 @@ func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
 			changed, o := base, base.Observations[serverA]
 			c.change(&changed, &o)
 			changed.Observations = map[string]wire.Observation{serverA: o}
-			key := observationEtcdKey(record.ObservationKey{Server: serverA, Observer: "n"})
+			key := observationEtcdKey(record.ObservationKey{Pod: serverA, Observer: "n"})
 			before, after := must(reportEntriesByKey(base))(t)[key], must(reportEntriesByKey(changed))(t)[key]
 			if got := after.differsFrom(before); got != c.want {
 				t.Errorf("worth writing: %v, want %v", got, c.want)

@@ -16,10 +16,10 @@ import (
 
 // WatchServers watches heartbeat servers by "namespace/pod".
 func (s *Store) WatchServers(ctx context.Context) <-chan record.WatchUpdate[string, record.Server] {
-	return watchRecords(ctx, s, recordType[string, record.Server]{kindServer, serversPrefix, parseServerKey})
+	return watchRecords(ctx, s, recordType[string, record.Server]{kindServer, serversPrefix, parsePodKey})
 }
 
-// WatchObservations watches what observers report about servers.
+// WatchObservations watches what observers report about pods.
 func (s *Store) WatchObservations(ctx context.Context) <-chan record.WatchUpdate[record.ObservationKey, record.Observation] {
 	return watchRecords(ctx, s, recordType[record.ObservationKey, record.Observation]{kindObservation, observationsPrefix, parseObservationKey})
 }
@@ -31,23 +31,23 @@ func (s *Store) WatchSuspicions(ctx context.Context) <-chan record.WatchUpdate[r
 
 // WatchDirectives watches directives by server.
 func (s *Store) WatchDirectives(ctx context.Context) <-chan record.WatchUpdate[string, record.Directive] {
-	return watchRecords(ctx, s, recordType[string, record.Directive]{kindDirective, directivesPrefix, parseServerKey})
+	return watchRecords(ctx, s, recordType[string, record.Directive]{kindDirective, directivesPrefix, parsePodKey})
 }
 
 // WatchFallbackAssignments watches which fallback observers are assigned to each server. The key is the
 // observed server.
 func (s *Store) WatchFallbackAssignments(ctx context.Context) <-chan record.WatchUpdate[string, record.FallbackProbeAssignment] {
-	return watchRecords(ctx, s, recordType[string, record.FallbackProbeAssignment]{kindFallbackAssignment, fallbackAssignmentsPrefix, parseServerKey})
+	return watchRecords(ctx, s, recordType[string, record.FallbackProbeAssignment]{kindFallbackAssignment, fallbackAssignmentsPrefix, parsePodKey})
 }
 
 // WatchPendingFailbacks watches which servers are waiting to get their clients back.
 func (s *Store) WatchPendingFailbacks(ctx context.Context) <-chan record.WatchUpdate[string, record.PendingFailback] {
-	return watchRecords(ctx, s, recordType[string, record.PendingFailback]{kindPendingFailback, pendingFailbacksPrefix, parseServerKey})
+	return watchRecords(ctx, s, recordType[string, record.PendingFailback]{kindPendingFailback, pendingFailbacksPrefix, parsePodKey})
 }
 
-// WatchFlapPenalties watches the penalties of servers.
+// WatchFlapPenalties watches the penalties of pods.
 func (s *Store) WatchFlapPenalties(ctx context.Context) <-chan record.WatchUpdate[string, record.FlapPenalty] {
-	return watchRecords(ctx, s, recordType[string, record.FlapPenalty]{kindFlapPenalty, flapPenaltiesPrefix, parseServerKey})
+	return watchRecords(ctx, s, recordType[string, record.FlapPenalty]{kindFlapPenalty, flapPenaltiesPrefix, parsePodKey})
 }
 
 // WatchPause watches whether Rollcall is paused. The updates have only one key.

@@ -8,7 +8,7 @@ const LateLimits = 10
 // LateLimit returns one of these limits. They double from 32 ms to about 16 s.
 func LateLimit(i int) time.Duration { return 32 * time.Millisecond << i }
 
-// AnswerTimes says how long the clients of a server have waited for their answers in the last RequestWindow. It is
+// AnswerTimes says how long the clients of a pod have waited for their answers in the last RequestWindow. It is
 // zero if there was no answer.
 type AnswerTimes struct {
 	// Count is the number of answers. Late[i] of them took longer than LateLimit(i).

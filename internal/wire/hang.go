@@ -9,11 +9,11 @@ import (
 // MaxPeers limits the addresses in HangFindings.Peers.
 const MaxPeers = 32
 
-// HangFindings is what a severer has found out about a pod while a server of its Presence may hang.
+// HangFindings is what a severer has found out about a pod while any pod of its Presence may hang.
 type HangFindings struct {
 	// CanLook is true in every report of a severer. Only controllers of 0.7.0 read it: without it, they ignore the rest.
 	CanLook bool `json:"canLook,omitempty"`
-	// HasLooked is true once the severer has listed the pod's connections. It is false while no server is suspect.
+	// HasLooked is true once the severer has listed the pod's connections. It is false while no pod is suspect.
 	HasLooked bool `json:"looked,omitempty"`
 	// Peers holds the addresses that the pod connects to (its dependencies), encoded by JoinPeers.
 	Peers string `json:"peers,omitempty"`

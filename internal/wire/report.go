@@ -21,21 +21,21 @@ type AgentReport struct {
 	// GossipUnhealthyScore is positive if the agent's NodeSuspicions must be ignored. Unlike UnhealthyScore,
 	// it doesn't count late timers, because a delayed agent pings a node again before reporting it.
 	GossipUnhealthyScore int                    `json:"gossipHealth,omitempty"`
-	Observations         map[string]Observation `json:"observations,omitempty"` // by server, "namespace/name"
+	Observations         map[string]Observation `json:"observations,omitempty"` // by pod, "namespace/name"
 	NodeSuspicions       map[string]Suspicion   `json:"suspicions,omitempty"`   // by node
 }
 
-// Observation is what one observer knows about one server. report_changes.go says which changes reach etcd.
+// Observation is what one observer knows about one pod. report_changes.go says which changes reach etcd.
 type Observation struct {
 	Result ProbeResult `json:"band"`
 	// Since is when Result last changed, by the observer's clock. It is only displayed, and no decision uses
 	// it.
 	Since time.Time `json:"since"`
-	// Address is the address at which the observer probed the server.
+	// Address is the address at which the observer probed the pod.
 	Address string `json:"address,omitempty"`
-	// ServerHasAnswered is true if the server has ever answered this observer in time. It is set only for
-	// application servers, which might not support the configured probe at all.
-	ServerHasAnswered bool `json:"answered,omitempty"`
+	// PodHasAnswered is true if the pod has ever answered this observer in time. It is set only for
+	// users' pods, which might not support the configured probe at all.
+	PodHasAnswered bool `json:"answered,omitempty"`
 	// Incarnation identifies the run of the server's process that sent the last answer.
 	Incarnation string `json:"incarnation,omitempty"`
 	// AnswerTimeMicros is the median answer time of the recent probes, in microseconds.
@@ -43,63 +43,63 @@ type Observation struct {
 	// QueueDelayMicros is how long work waits in the server's queues, as the server reports in
 	// PropQueueDelay. It is 0 if the server doesn't report it.
 	QueueDelayMicros int64 `json:"queueDelay,omitempty"`
-	// Connections is the number of the server's clients, counted by its kernel. nil: unknown.
+	// Connections is the number of the pod's clients, counted by its kernel. nil: unknown.
 	Connections *int `json:"connections,omitempty"`
 	// BusyConnections is how many of those connections are long-lived and carry requests all the time. It is
-	// 0 if the server has more than MaxFewConnections.
+	// 0 if the pod has more than MaxFewConnections.
 	BusyConnections int `json:"busyConnections,omitempty"`
 	// Load is how much of its CPU limit the pod uses, in percent (see LoadToReport). Only the severer reports it.
 	Load int `json:"load,omitempty"`
-	// Pressure names the resource that the server's processes are short of, if any. Only the severer on the
-	// server's node reports it.
+	// Pressure names the resource that the pod's processes are short of, if any. Only the severer on the
+	// pod's node reports it.
 	Pressure ResourcePressure `json:"strain,omitzero"`
-	// Progress is the result of the progress probe, which reads the server's metrics. Result takes it into
+	// Progress is the result of the progress probe, which reads the pod's metrics. Result takes it into
 	// account. Zero: no request waits, or there is no progress probe.
 	Progress WorkProgress `json:"progress,omitzero"`
-	// CannotCloseConnections is true if the kernel of the server's node doesn't support closing the server's
+	// CannotCloseConnections is true if the kernel of the pod's node doesn't support closing the pod's
 	// connections. Only the severer on that node reports it.
 	CannotCloseConnections bool `json:"cannotClose,omitempty"`
 	// CannotCloseDetail is the cause, if it isn't a missing feature of the kernel.
 	CannotCloseDetail string `json:"cannotCloseDetail,omitempty"`
-	// CannotHandOver says why the server's requests can't be handed over, if its Presence asks for that.
+	// CannotHandOver says why the pod's requests can't be handed over, if its Presence asks for that.
 	CannotHandOver string `json:"cannotHandOver,omitempty"`
-	// CannotTellOrigins says why the severer can't find out which Service some of the server's clients came through.
+	// CannotTellOrigins says why the severer can't find out which Service some of the pod's clients came through.
 	CannotTellOrigins string `json:"cannotTellOrigins,omitempty"`
-	// HasPinnedCallers is true if a caller sends the requests of users to the server's own address, and isn't known to
-	// balance. It may keep these users on their pods, and lose their sessions if the server leaves its Services.
+	// HasPinnedCallers is true if a caller sends the requests of users to the pod's own address, and isn't known to
+	// balance. It may keep these users on their pods, and lose their sessions if the pod leaves its Services.
 	HasPinnedCallers bool `json:"pinnedCallers,omitempty"`
 	// HasDirectHTTP2Callers is the same for callers with cleartext HTTP/2. They balance if a headless Service selects the
-	// server, which only the controller knows.
+	// pod, which only the controller knows.
 	HasDirectHTTP2Callers bool `json:"directHTTP2Callers,omitempty"`
 	// UnmovableConnections is about how many clients with cleartext HTTP can't be handed over or drained, because they
 	// connected before the severer followed the pod. It covers all ports, and leaves out TLS and WebSockets. A connection
 	// counts from its next request on. Only the severer reports it, and only with failover.handover.
 	UnmovableConnections int `json:"unmovable,omitempty"`
-	// AreClientsMovable is true if the server has clients, and the severer could drain them all.
+	// AreClientsMovable is true if the pod has clients, and the severer could drain them all.
 	AreClientsMovable bool `json:"movable,omitempty"`
-	// OtherPortConnections is the number of clients on the other ports that the server's Services route to.
+	// OtherPortConnections is the number of clients on the other ports that the pod's Services route to.
 	// Connections doesn't include them.
 	OtherPortConnections int `json:"otherPorts,omitempty"`
 	// WaitingConnections is the number of clients that have waited for a second or more, and Waits says how long.
 	// Only the severer reports them.
 	WaitingConnections int         `json:"waiting,omitempty"`
 	Waits              ClientWaits `json:"waits,omitzero"`
-	// Requests says how the server's requests have ended. CannotCountRequests says why they aren't counted. Only the
+	// Requests says how the pod's requests have ended. CannotCountRequests says why they aren't counted. Only the
 	// severer reports them.
 	Requests            RequestCounts `json:"requests,omitzero"`
 	CannotCountRequests string        `json:"cannotCountRequests,omitempty"`
-	// Stuck describes the connections that wait for one hung process of the server. Only the severer on the
-	// server's node reports it.
+	// Stuck describes the connections that wait for one hung process of the pod. Only the severer on the
+	// pod's node reports it.
 	Stuck StuckConnections `json:"stuck,omitzero"`
-	// Hang is what the severer on the server's node has found out about the cause of a hang.
+	// Hang is what the severer on the pod's node has found out about the cause of a hang.
 	Hang HangFindings `json:"hang,omitzero"`
-	// Callers is set if there are few, and while the server is suspect or its clients suffer. Only the severer reports it.
+	// Callers is set if there are few, and while the pod is suspect or its clients suffer. Only the severer reports it.
 	Callers Callers `json:"callers,omitempty"`
 	// Detail explains Result, for example "oldest unanswered ping 1.42s old, acknowledged by the kernel".
 	Detail string `json:"detail,omitempty"`
 }
 
-// ClientWaits says how long the clients of a server wait. Its times are rounded, so that they change rarely.
+// ClientWaits says how long the clients of a pod wait. Its times are rounded, so that they change rarely.
 type ClientWaits struct {
 	// IsMeasured is false if no severer has measured the waits.
 	IsMeasured bool          `json:"measured"`
@@ -112,81 +112,81 @@ type ClientWaits struct {
 	Unanswered   int           `json:"unanswered,omitempty"`
 	// IsRemembered is true if the connections that showed a stall have gone.
 	IsRemembered bool `json:"remembered,omitempty"`
-	// IsBehindProxy is true if the server that doesn't read is behind a proxy in its pod, which may still answer probes.
+	// IsBehindProxy is true if the application that doesn't read is behind a proxy in its pod, which may still answer probes.
 	IsBehindProxy bool `json:"behindProxy,omitempty"`
-	// HoldsSuspect is true if the server has stopped reading after a request that may be the cause, and all its clients
+	// HoldsSuspect is true if the application has stopped reading after a request that may be the cause, and all its clients
 	// use HTTP/1.x connections that allow a handover.
 	HoldsSuspect bool `json:"holdsSuspect,omitempty"`
-	// QueuePercent is the share of the time in which requests wait for the server to accept or read them. It is zero if
+	// QueuePercent is the share of the time in which requests wait for the application to accept or read them. It is zero if
 	// that is rare.
 	QueuePercent int `json:"queuePercent,omitempty"`
-	// HasTraffic is true if the server has worked on a request within the last minutes.
+	// HasTraffic is true if the pod has worked on a request within the last minutes.
 	HasTraffic bool `json:"traffic,omitempty"`
-	// LongRequests is zero unless the server has had such requests within the last minutes.
+	// LongRequests is zero unless the pod has had such requests within the last minutes.
 	LongRequests LongRequests `json:"longRequests,omitzero"`
 }
 
-// LongRequests describes the requests that stay open for seconds while their server answers others.
+// LongRequests describes the requests that stay open for seconds while their pod answers others.
 type LongRequests struct {
 	// Age is that of the oldest. Count is how many were open at once.
 	Age   time.Duration `json:"oldestAge"`
 	Count int           `json:"openAtOnce"`
 }
 
-// ProbeResult is the outcome of an observer's recent probes of one server.
+// ProbeResult is the outcome of an observer's recent probes of one pod.
 type ProbeResult string
 
 // These are the results of probes over the network.
 const (
 	ProbeOK ProbeResult = "ok"
-	// ProbeSlow means that the server's answers exceeded the time limit throughout the observation window.
+	// ProbeSlow means that the pod's answers exceeded the time limit throughout the observation window.
 	ProbeSlow ProbeResult = "slow"
-	// ProbeHung means that the server's kernel has acknowledged a ping, but its process hasn't
+	// ProbeHung means that the pod's kernel has acknowledged a ping, but its process hasn't
 	// answered it for HangTimeout. No packets were lost.
 	ProbeHung ProbeResult = "hung"
 	// ProbePacketLoss means that a ping is unanswered while the network loses packets. This result doesn't
-	// show whether the server works.
+	// show whether the pod works.
 	ProbePacketLoss ProbeResult = "lossy"
 	// ProbeRefused means that the connection was refused or reset, so no process is listening.
 	ProbeRefused ProbeResult = "refused"
 	// ProbeUnreachable means that not even the kernel answers.
 	ProbeUnreachable ProbeResult = "unreachable"
-	// ProbeMisconfigured means that the observer is connected, but can't probe the server. Either something
-	// that the Presence references for the probe is missing, or the server rejects the probe. Detail gives
-	// the cause. This result doesn't show whether the server works.
+	// ProbeMisconfigured means that the observer is connected, but can't probe the pod. Either something
+	// that the Presence references for the probe is missing, or the pod rejects the probe. Detail gives
+	// the cause. This result doesn't show whether the pod works.
 	ProbeMisconfigured ProbeResult = "unasked"
 )
 
-// These results come from the severer on the server's node, which inspects the server's sockets in the
-// kernel. The severer also reports ProbeOK, if the server has no unread input or is reading it.
+// These results come from the severer on the pod's node, which inspects the pod's sockets in the
+// kernel. The severer also reports ProbeOK, if the application has no unread input or is reading it.
 const (
-	// ProbeAcceptQueueFull means that the queue of new connections was full, and the server accepted none
+	// ProbeAcceptQueueFull means that the queue of new connections was full, and the application accepted none
 	// during the whole window.
 	ProbeAcceptQueueFull ProbeResult = "queueFull"
-	// ProbeInputUnread means that the server has input and doesn't read it.
+	// ProbeInputUnread means that the application has input and doesn't read it.
 	ProbeInputUnread ProbeResult = "unread"
-	// ProbeWorkersBusy means that the server answers clients, while probes or new connections wait for their turn.
+	// ProbeWorkersBusy means that the pod answers clients, while probes or new connections wait for their turn.
 	ProbeWorkersBusy ProbeResult = "busy"
 	// ProbePortClosed means that nothing listens on the port.
 	ProbePortClosed ProbeResult = "closed"
-	// ProbeUnanswered means that the server has received an observer's request and sent nothing
-	// since. It is reported only if the agent on the server's own node is the only observer.
+	// ProbeUnanswered means that the pod has received an observer's request and sent nothing
+	// since. It is reported only if the agent on the pod's own node is the only observer.
 	ProbeUnanswered ProbeResult = "unanswered"
-	// ProbeSocketsUnreadable means that the severer can't query the kernel for the server's sockets. Detail
+	// ProbeSocketsUnreadable means that the severer can't query the kernel for the pod's sockets. Detail
 	// gives the reason.
 	ProbeSocketsUnreadable ProbeResult = "blind"
 )
 
-// KernelObserverName returns the observer name that a node's severer uses for its reports on the servers of
+// KernelObserverName returns the observer name that a node's severer uses for its reports on the pods of
 // that node. The name can't clash with an agent's name, because node names have no colon.
 func KernelObserverName(node string) string { return "kernel:" + node }
 
-// ErrorAnswerPrefix starts the Detail of a ProbeSlow result if the server answers with errors, however
+// ErrorAnswerPrefix starts the Detail of a ProbeSlow result if the pod answers with errors, however
 // quickly. The error follows the prefix, as in "it answers 503".
 const ErrorAnswerPrefix = "it answers "
 
-// ErrorResponseOf returns the server's error response from the detail of a probe result, or "" if there is
-// none. Only ProbeSlow can have one, because that result also covers servers that answer with errors.
+// ErrorResponseOf returns the pod's error response from the detail of a probe result, or "" if there is
+// none. Only ProbeSlow can have one, because that result also covers pods that answer with errors.
 func ErrorResponseOf(result ProbeResult, detail string) string {
 	if message, found := strings.CutPrefix(detail, ErrorAnswerPrefix); found && result == ProbeSlow {
 		return message
@@ -194,8 +194,8 @@ func ErrorResponseOf(result ProbeResult, detail string) string {
 	return ""
 }
 
-// ResourcePressure means that a server's processes can't run for much of the time, for a reason other than
-// their own work. The server may still answer.
+// ResourcePressure means that a pod's processes can't run for much of the time, for a reason other than
+// their own work. The pod may still answer.
 type ResourcePressure struct {
 	// Kind is "throttled" (by a CPU limit), "processors" or "memory".
 	Kind string `json:"kind"`
@@ -215,24 +215,24 @@ type StuckConnections struct {
 	Process string `json:"process"`
 }
 
-// WorkProgress shows whether a server completes requests, according to its metrics.
+// WorkProgress shows whether a pod completes requests, according to its metrics.
 type WorkProgress struct {
 	State ProgressState `json:"says"`
 	// Detail explains why State is ProgressUnknown, and how to fix that.
 	Detail string `json:"detail,omitempty"`
-	// GaugesMayBeStale is true if State is ProgressStalled, but the server may just be idle: it passes its
+	// GaugesMayBeStale is true if State is ProgressStalled, but the pod may just be idle: it passes its
 	// health check, and its gauges may still count requests that clients have aborted. StalledAfterMillis is
 	// then how long requests may wait without progress.
 	GaugesMayBeStale   bool  `json:"mayBeStale,omitempty"`
 	StalledAfterMillis int64 `json:"stalledAfter,omitempty"`
 }
 
-// ProgressState says whether a server completes requests, according to its metrics.
+// ProgressState says whether a pod completes requests, according to its metrics.
 type ProgressState string
 
 // The values of ProgressState.
 const (
-	// ProgressBusy means that the server answers late, but gets work done. The ProbeResult is then ProbeOK.
+	// ProgressBusy means that the pod answers late, but gets work done. The ProbeResult is then ProbeOK.
 	ProgressBusy ProgressState = "busy"
 	// ProgressStalled means that requests wait, and no work gets done. The ProbeResult is then ProbeHung.
 	ProgressStalled ProgressState = "stalled"

@@ -27,8 +27,8 @@ func comparableFindings(o Observation) Observation {
 	// These don't change while a severer runs.
 	o.CannotCloseConnections, o.CannotCloseDetail = false, ""
 	// The first answer in time usually changes Result too.
-	o.ServerHasAnswered = false
-	// These matter only once the server's clients suffer, which is a change of its own.
+	o.PodHasAnswered = false
+	// These matter only once the pod's clients suffer, which is a change of its own.
 	o.AreClientsMovable, o.Callers = false, ""
 	return o
 }
@@ -42,11 +42,11 @@ func connectionCount(o Observation) int {
 }
 
 // ObservationNeedsReport reports whether an observer must send a new report. latencyLimit is the response time that
-// the server's Presence allows.
+// the pod's Presence allows.
 //
 // A change in response time or queue delay counts if it crosses a threshold, such as half of latencyLimit, above
-// which a server gets no new clients. The doubling of a long response time also counts, so that users see
-// how slow a server has become. Since doesn't count.
+// which a pod gets no new clients. The doubling of a long response time also counts, so that users see
+// how slow a pod has become. Since doesn't count.
 func ObservationNeedsReport(reported, current Observation, latencyLimit time.Duration) bool {
 	limitMicros := latencyLimit.Microseconds()
 	return FindingsDiffer(reported, current) || detailNeedsReport(reported, current) ||
@@ -55,7 +55,7 @@ func ObservationNeedsReport(reported, current Observation, latencyLimit time.Dur
 		CrossedLimitSinceReport(reported.QueueDelayMicros, current.QueueDelayMicros, limitMicros)
 }
 
-// detailNeedsReport is true if the Detail of a problem that users must fix has changed. It is also true if the server
+// detailNeedsReport is true if the Detail of a problem that users must fix has changed. It is also true if the pod
 // has begun or ceased to answer with errors.
 func detailNeedsReport(reported, current Observation) bool {
 	explainsProblem := current.Result == ProbeSocketsUnreadable || current.Result == ProbeMisconfigured

@@ -5,14 +5,14 @@ import "time"
 // RequestWindow is the period of RequestCounts.
 const RequestWindow = 10 * time.Second
 
-// RequestCounts says how the requests on a server's main port have ended in the last RequestWindow. Only the severer
-// reports it, and only after a change that may matter. So the numbers of a server without failures can be old.
+// RequestCounts says how the requests on a pod's main port have ended in the last RequestWindow. Only the severer
+// reports it, and only after a change that may matter. So the numbers of a pod without failures can be old.
 type RequestCounts struct {
 	// Ended counts all requests. The next four count those that have failed.
 	Ended int `json:"requestsEnded"`
 	// Abandoned counts the requests that the client gave up on.
 	Abandoned int `json:"abandoned,omitempty"`
-	// Dropped counts the requests that got no answer because the server closed the connection.
+	// Dropped counts the requests that got no answer because the pod closed the connection.
 	Dropped int `json:"dropped,omitempty"`
 	// Shed counts the status 503 and refused HTTP/2 streams. Errors counts the other 5xx, and with failover.onErrors the
 	// gRPC calls without a message.
@@ -24,8 +24,8 @@ type RequestCounts struct {
 	// Rejections describes the answers with a 4xx status. Failed doesn't include them.
 	Rejections Rejections `json:"rejections,omitzero"`
 	// FailsNearlyAll is true if nine of ten of the latest requests were dropped, or got an error or a 4xx. That must also
-	// hold without the client that has the most of these. Timeouts don't count, because the server may only be full.
-	// For the same reason, a server that sheds most requests must give no good answer at all.
+	// hold without the client that has the most of these. Timeouts don't count, because the pod may only be full.
+	// For the same reason, a pod that sheds most requests must give no good answer at all.
 	FailsNearlyAll bool `json:"failsNearlyAll,omitempty"`
 	// AbandonedAfter is how long clients waited on average before they abandoned a request. AnsweredAsLate counts the
 	// answers that took about that long or longer. For each latency bucket, it uses the highest count of any window

@@ -15,8 +15,8 @@ func TrafficRelayPath(pod string) string { return "/pods/" + pod + TrafficPath }
 
 // TrafficReport has the pods of one node whose requests are counted.
 type TrafficReport struct {
-	// Servers is keyed by "namespace/pod".
-	Servers map[string]TrafficSummary `json:"servers"`
+	// Pods is keyed by "namespace/pod".
+	Pods map[string]TrafficSummary `json:"servers"`
 	// Callers has the addresses that have recently connected to each of them, those with the most connections first. It
 	// lists only addresses that can belong to pods, so never a user's on the internet.
 	Callers map[string][]netip.Addr `json:"callers,omitempty"`

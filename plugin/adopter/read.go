@@ -57,7 +57,7 @@ func (a *Adopter) readState(ctx context.Context, name string) (adoption.State, e
 	if apierrors.IsNotFound(err) && !cluster.IsObjectNotFound(err) {
 		return s, nil // the Presence CRD is missing: Rollcall may be installed later
 	}
-	s.Presences = cluster.ServerPresences(&presences)
+	s.Presences = cluster.PodPresences(&presences)
 	return s, a.WrapAPIError("listing the Presences in namespace "+a.Namespace, err)
 }
 

@@ -20,7 +20,7 @@ func ReasonWithoutCondition(p *v1alpha1.Presence) string {
 	return reason
 }
 
-// AutomaticModeStep says how to switch a Presence of servers to the mode Automatic. The controller would undo
+// AutomaticModeStep says how to switch a Presence of pods to the mode Automatic. The controller would undo
 // an edit of a derived Presence's mode, so that takes a label on its Service.
 func AutomaticModeStep(namespace, presence, derivedFrom string) string {
 	if derivedFrom != "" {
@@ -33,7 +33,7 @@ func automaticLabelCommand(namespace, service string) string {
 	return fmt.Sprintf("kubectl label service %s %s=Automatic --overwrite -n %s", service, v1alpha1.ModeLabel, namespace)
 }
 
-// AutomaticModeCommand returns the command that sets the mode of a Presence of servers to Automatic. The
+// AutomaticModeCommand returns the command that sets the mode of a Presence of pods to Automatic. The
 // controller would undo a change to the spec of a derived Presence, so the command labels its Service.
 func AutomaticModeCommand(p *v1alpha1.Presence) string {
 	if service := DerivedFrom(p); service != "" {

@@ -115,9 +115,9 @@ func (c *Client) ListInNamespace(ctx context.Context, kindName, namespace string
 	return c.WrapAPIError("listing the "+kindName+" in namespace "+namespace, c.List(ctx, into, append(o, client.InNamespace(namespace))...))
 }
 
-// ParseServerArg returns the pod that an argument names: NAME, pod/NAME, or NAMESPACE/NAME as in Rollcall's
+// ParsePodArg returns the pod that an argument names: NAME, pod/NAME, or NAMESPACE/NAME as in Rollcall's
 // logs.
-func (c *Client) ParseServerArg(arg string) (client.ObjectKey, error) {
+func (c *Client) ParsePodArg(arg string) (client.ObjectKey, error) {
 	prefix, name, ok := strings.Cut(arg, "/")
 	switch {
 	case !ok:

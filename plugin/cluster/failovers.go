@@ -23,7 +23,7 @@ func FailoverState(fo *v1alpha1.Failover) string {
 	return ""
 }
 
-// UndrainCommand returns the command that puts a drained server back in service.
+// UndrainCommand returns the command that puts a drained pod back in service.
 func UndrainCommand(fo *v1alpha1.Failover) string {
 	return "kubectl delete failover " + fo.Name + " -n " + fo.Namespace
 }

@@ -19,7 +19,7 @@ func NewestWithCause(failovers []v1alpha1.Failover, matches func(*v1alpha1.Failo
 	return NewestFailover(failovers, func(fo *v1alpha1.Failover) bool { return fo.Status.Cause != nil && matches(fo) })
 }
 
-// CauseOfFailure explains why one of the failed servers of a Presence hangs now. It returns "" if no Failover says so.
+// CauseOfFailure explains why one of the failed pods of a Presence hangs now. It returns "" if no Failover says so.
 func CauseOfFailure(p *v1alpha1.Presence, failed []v1alpha1.MemberStatus, failovers []v1alpha1.Failover) string {
 	fo := NewestWithCause(failovers, func(fo *v1alpha1.Failover) bool {
 		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && !fo.ClosesStuckConnections() && slices.ContainsFunc(failed, func(m v1alpha1.MemberStatus) bool {

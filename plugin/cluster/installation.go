@@ -203,17 +203,17 @@ func controllerErrorMessage(raw []byte) string {
 	return r.Refused
 }
 
-// FetchServerJudgement asks the controllers which state a server is in, and on what evidence. It returns the
+// FetchPodJudgement asks the controllers which state a pod is in, and on what evidence. It returns the
 // leader's response, or another controller's if the leader doesn't answer.
-func (in Installation) FetchServerJudgement(ctx context.Context, c *Client, server client.ObjectKey) (*explain.Judgement, error) {
-	answers, err := in.QueryControllers(ctx, c, explain.JudgementPath, url.Values{"server": {server.String()}})
+func (in Installation) FetchPodJudgement(ctx context.Context, c *Client, pod client.ObjectKey) (*explain.Judgement, error) {
+	answers, err := in.QueryControllers(ctx, c, explain.JudgementPath, url.Values{"server": {pod.String()}})
 	if err != nil {
 		return nil, err
 	}
 	return pickLeaderResponse(answers, func(j *explain.Judgement) (bool, time.Time) { return j.Leading, j.At })
 }
 
-// FetchOverview asks the controllers for the state of all servers and nodes. It returns the leader's
+// FetchOverview asks the controllers for the state of all pods and nodes. It returns the leader's
 // response, or another controller's if the leader doesn't answer.
 func (in Installation) FetchOverview(ctx context.Context, c *Client) (*explain.Overview, error) {
 	answers, err := in.QueryControllers(ctx, c, explain.OverviewPath, url.Values{})

@@ -13,18 +13,18 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/presence"
 )
 
-// ServerPresences returns the Presences that select servers, in the order of their claim to a pod. They are
+// PodPresences returns the Presences that select pods, in the order of their claim to a pod. They are
 // resolved, so don't write them back.
-func ServerPresences(all *v1alpha1.PresenceList) []v1alpha1.Presence {
-	servers := slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil || p.ServiceProblem() != "" })
-	for i := range servers {
-		servers[i] = *servers[i].Resolved()
+func PodPresences(all *v1alpha1.PresenceList) []v1alpha1.Presence {
+	presences := slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil || p.ServiceProblem() != "" })
+	for i := range presences {
+		presences[i] = *presences[i].Resolved()
 	}
-	slices.SortFunc(servers, func(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) })
-	return servers
+	slices.SortFunc(presences, func(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) })
+	return presences
 }
 
-// SelectsPod reports whether a Presence of servers selects a pod.
+// SelectsPod reports whether a Presence of pods selects a pod.
 func SelectsPod(p *v1alpha1.Presence, pod *corev1.Pod) bool {
 	s, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)
 	return err == nil && s.Matches(labels.Set(pod.Labels))

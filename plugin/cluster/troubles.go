@@ -81,13 +81,13 @@ func OpenHang(p *v1alpha1.Presence, pod string) *v1alpha1.Hang {
 // TroubledPod.WaitsFor says whether that still holds.
 func NamesCallee(c *v1alpha1.HangCause) bool { return c != nil && c.Callee != (v1alpha1.Callee{}) }
 
-// awaitedServerPattern finds the dependency in a cause. No field has its name.
-var awaitedServerPattern = regexp.MustCompile(`waits for ((?:pod )?\S+:\d+)`)
+// awaitedDependencyPattern finds the dependency in a cause. No field has its name.
+var awaitedDependencyPattern = regexp.MustCompile(`waits for ((?:pod )?\S+:\d+)`)
 
 // UnnamedDependency is what AwaitedDependency returns if it doesn't find a name.
 const UnnamedDependency = "another server"
 
-// AwaitedDependency returns the server that a hung pod waits for, such as "postgres.shop:5432", or "".
+// AwaitedDependency returns what a hung pod waits for, such as "postgres.shop:5432", or "".
 func AwaitedDependency(p *v1alpha1.Presence, t *v1alpha1.TroubledPod) string {
 	var message string
 	h, frozen := OpenHang(p, t.Name), meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionFrozen)
@@ -101,7 +101,7 @@ func AwaitedDependency(p *v1alpha1.Presence, t *v1alpha1.TroubledPod) string {
 	default: // the severer hasn't found the cause yet, or status.hangs has no room for this pod
 		message = frozen.Message
 	}
-	if found := awaitedServerPattern.FindStringSubmatch(message); found != nil {
+	if found := awaitedDependencyPattern.FindStringSubmatch(message); found != nil {
 		return found[1]
 	}
 	return UnnamedDependency
@@ -132,7 +132,7 @@ func NewestFailover(failovers []v1alpha1.Failover, matches func(*v1alpha1.Failov
 	return newest
 }
 
-// OnlyEvensLoad reports whether a Failover moves clients between healthy servers.
+// OnlyEvensLoad reports whether a Failover moves clients between healthy pods.
 func OnlyEvensLoad(fo *v1alpha1.Failover) bool {
 	return fo.Spec.Reason == v1alpha1.FailoverReturned || fo.Spec.Reason == v1alpha1.FailoverRebalance
 }

@@ -1,4 +1,4 @@
-// Package drain checks whether a server can be drained, and follows the progress. The controller moves the clients.
+// Package drain checks whether a pod can be drained, and follows the progress. The controller moves the clients.
 package drain
 
 import (
@@ -16,14 +16,14 @@ import (
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
-// Check returns the Presence of a server. It returns an error if the server can't be drained.
+// Check returns the Presence of a pod. It returns an error if the pod can't be drained.
 func Check(ctx context.Context, c *cluster.Client, key client.ObjectKey, presenceName string) (*v1alpha1.Presence, error) {
-	s, err := c.ReadServerObjects(ctx, key)
+	s, err := c.ReadPodObjects(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 	if s.Pod == nil {
-		return nil, c.UnknownServerError(ctx, s)
+		return nil, c.UnknownPodError(ctx, s)
 	}
 	owner, reason := choosePresence(s.Presences, s.Pod, presenceName)
 	if reason == "" {
@@ -55,9 +55,9 @@ func choosePresence(presences []v1alpha1.Presence, pod *corev1.Pod, name string)
 	return presence, ""
 }
 
-// drainBlockedReason explains why draining a server would have no effect, and how the user can fix that. It
+// drainBlockedReason explains why draining a pod would have no effect, and how the user can fix that. It
 // returns "" if nothing blocks the drain.
-func drainBlockedReason(presence *v1alpha1.Presence, s *cluster.ServerObjects) string {
+func drainBlockedReason(presence *v1alpha1.Presence, s *cluster.PodObjects) string {
 	pod, failovers := s.Pod, s.Failovers
 	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionAccepted); c != nil && c.Status == metav1.ConditionFalse {
 		return fmt.Sprintf("Rollcall doesn't apply its Presence %s (%s): %s", presence.Name, c.Reason, c.Message)

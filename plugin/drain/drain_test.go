@@ -17,7 +17,7 @@ func newPod(labels map[string]string) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "server-2", Namespace: "im", Labels: labels, CreationTimestamp: metav1.NewTime(plugintest.Ago(time.Hour))}}
 }
 
-func TestDrainChoosesPresenceThatSelectsServer(t *testing.T) {
+func TestDrainChoosesPresenceThatSelectsPod(t *testing.T) {
 	broker := map[string]string{"app": "broker"}
 	refused := plugintest.NewPresence("newer", broker)
 	refused.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonConflict}}
@@ -111,7 +111,7 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			presence, pod := plugintest.NewPresence("brokers", nil), newPod(nil)
 			tt.change(&presence, pod)
-			if reason := drainBlockedReason(&presence, &cluster.ServerObjects{Pod: pod, Failovers: tt.failovers}); !strings.Contains(reason, tt.wantReason) || (reason == "") != (tt.wantReason == "") {
+			if reason := drainBlockedReason(&presence, &cluster.PodObjects{Pod: pod, Failovers: tt.failovers}); !strings.Contains(reason, tt.wantReason) || (reason == "") != (tt.wantReason == "") {
 				t.Errorf("%q, want %q", reason, tt.wantReason)
 			}
 		})

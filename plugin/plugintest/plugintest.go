@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// NewPresence returns a Presence of the servers with these labels.
+// NewPresence returns a Presence of the pods with these labels.
 func NewPresence(name string, labels map[string]string) v1alpha1.Presence {
 	return v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "im"},
@@ -26,7 +26,7 @@ func NewPresence(name string, labels map[string]string) v1alpha1.Presence {
 // HangBegan is the start of the hang in tests of causes.
 var HangBegan = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// FailoverWithCause returns a finished Failover of the server shop/web-0.
+// FailoverWithCause returns a finished Failover of the pod shop/web-0.
 func FailoverWithCause(createdAt time.Time, cause *v1alpha1.HangCause) v1alpha1.Failover {
 	return v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-0-abcde", CreationTimestamp: metav1.NewTime(createdAt)},
@@ -94,7 +94,7 @@ var Now = time.Date(2026, 3, 1, 3, 12, 7, 0, time.UTC)
 // Ago returns the time d before Now.
 func Ago(d time.Duration) time.Time { return Now.Add(-d) }
 
-// NewFailover returns a Failover of the server im/server-2.
+// NewFailover returns a Failover of the pod im/server-2.
 func NewFailover(name string, reason v1alpha1.FailoverReason, created time.Time, s v1alpha1.FailoverStatus) v1alpha1.Failover {
 	return v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "im", CreationTimestamp: metav1.NewTime(created)},

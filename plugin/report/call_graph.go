@@ -17,7 +17,7 @@ type Party struct {
 	Presence  string `json:"presence,omitempty"`
 	Service   string `json:"service,omitempty"`
 	Pod       string `json:"pod,omitempty"`
-	// Dependency names a server that has no troubled pod, such as "postgres.shop:5432". The other fields are then empty.
+	// Dependency names a dependency that has no troubled pod, such as "postgres.shop:5432". The other fields are then empty.
 	Dependency string `json:"dependency,omitempty"`
 }
 

@@ -19,7 +19,7 @@ import (
 // Until then, the pods that have waited for it may still look troubled themselves.
 const containedAfter = time.Minute
 
-// Diagnosis is the output of kubectl presence why without a server.
+// Diagnosis is the output of kubectl presence why without a pod.
 type Diagnosis struct {
 	At time.Time `json:"at"`
 	// Namespace is empty for all namespaces.

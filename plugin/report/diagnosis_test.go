@@ -291,13 +291,13 @@ func TestWhyOfAPodSaysWhoseFaultItIs(t *testing.T) {
 		var s shop
 		c.build(&s)
 		p := s.presenceOf(c.pod)
-		objects := &cluster.ServerObjects{ObjectKey: client.ObjectKey{Namespace: "shop", Name: c.pod}, Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{*p}}
+		objects := &cluster.PodObjects{ObjectKey: client.ObjectKey{Namespace: "shop", Name: c.pod}, Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{*p}}
 		for _, fo := range s.Failovers {
 			if fo.Spec.Server == c.pod {
 				objects.Failovers = append(objects.Failovers, fo)
 			}
 		}
-		r := Server{ServerName: objects.String()}
+		r := Pod{PodName: objects.String()}
 		r.fillTrouble(&s.Statuses, r.fillFromKubeObjects(objects), c.pod)
 		r.IsFreezeStateKnown = true
 		text := r.FormatText(plugintest.Now)
@@ -312,8 +312,8 @@ func TestWhyOfAPodSaysWhoseFaultItIs(t *testing.T) {
 func TestWhyOfAPodNamesItsCalleeBeforeTheStatusDoes(t *testing.T) {
 	var s shop
 	s.failover("checkout-2", v1alpha1.FailoverOverloaded, time.Hour, v1alpha1.ReasonMoved, "").Status.Cause = &deadlock
-	r := Server{ServerName: "shop/checkout-2", Pod: &podState{}, Failovers: s.Failovers, ControllerJudgement: &explain.Judgement{
-		Server: "shop/checkout-2", State: "Suspect", WaitsFor: "the pod cart-0 of the Service cart", At: plugintest.Now, Leading: true,
+	r := Pod{PodName: "shop/checkout-2", Pod: &podState{}, Failovers: s.Failovers, ControllerJudgement: &explain.Judgement{
+		Pod: "shop/checkout-2", State: "Suspect", WaitsFor: "the pod cart-0 of the Service cart", At: plugintest.Now, Leading: true,
 	}}
 	text := r.FormatText(plugintest.Now)
 	if !strings.HasPrefix(text, "Server shop/checkout-2 waits for the pod cart-0 of the Service cart.\n") || strings.Contains(text, "deadlock") {

@@ -18,7 +18,7 @@ import (
 type Hangs struct {
 	At    time.Time `json:"at"`
 	Since time.Time `json:"since,omitzero"`
-	// WatchingPresences are the Presences of servers that are Ready, and WatchedPods are their pods.
+	// WatchingPresences are the Presences of pods that are Ready, and WatchedPods are their pods.
 	// OtherPresences aren't Ready, so they notice no hangs.
 	WatchingPresences int `json:"watchingPresences"`
 	WatchedPods       int `json:"watchedPods"`

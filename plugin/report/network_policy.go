@@ -99,8 +99,8 @@ func newPolicyPods(s PolicyState) (policyPods, error) {
 	return policyPods{s, selector, slices.DeleteFunc(slices.Clone(s.Pods), isOther)}, nil
 }
 
-// narrowToIsolatedPods turns a policy for all servers into policies that isolate no further pod, now or later. open has
-// the servers that they leave out.
+// narrowToIsolatedPods turns a policy for all pods into policies that isolate no further pod, now or later. open has
+// the pods that they leave out.
 func (s policyPods) narrowToIsolatedPods(policy networkingv1.NetworkPolicy) (safe []networkingv1.NetworkPolicy, open []corev1.Pod) {
 	existing := isolatingPolicies(s.Policies)
 	if slices.ContainsFunc(existing, func(e isolatingPolicy) bool { return implies(s.selector, e.selector) }) {
@@ -158,7 +158,7 @@ func intersect(a, b *metav1.LabelSelector) metav1.LabelSelector {
 	return metav1.LabelSelector{MatchLabels: both, MatchExpressions: slices.Concat(a.MatchExpressions, b.MatchExpressions)}
 }
 
-// newPolicy returns a policy without rules for all servers.
+// newPolicy returns a policy without rules for all pods.
 func (s policyPods) newPolicy() networkingv1.NetworkPolicy {
 	return networkingv1.NetworkPolicy{
 		TypeMeta:   metav1.TypeMeta{APIVersion: networkingv1.SchemeGroupVersion.String(), Kind: "NetworkPolicy"},

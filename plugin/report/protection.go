@@ -71,7 +71,7 @@ func ForProtections(ctx context.Context, c *cluster.Client, in cluster.Installat
 }
 
 func (r *Protections) describe(o *namespaceObjects, only string) {
-	presences := cluster.ServerPresences(&o.presences)
+	presences := cluster.PodPresences(&o.presences)
 	r.Services = make([]ServiceProtection, 0, len(o.services.Items))
 	for i := range o.services.Items {
 		s := &o.services.Items[i]

@@ -89,7 +89,7 @@ func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Secon
 // first healthy report.
 func timelineRows(s *replay.Timeline) [][]string {
 	var rows [][]string
-	lastState := map[string]string{} // keyed by the name of a server, node, observer or Failover
+	lastState := map[string]string{} // keyed by the name of a pod, node, observer or Failover
 	at := ""
 	addRow := func(about, what, why string) {
 		rows = append(rows, []string{at, about, strings.TrimSuffix(what+": "+why, ": ")})
@@ -150,7 +150,7 @@ func describeFailoverEnd(f replay.FailoverProgress) string {
 	return fmt.Sprintf("Failover %s has ended (%s), %d of %d clients moved", name, f.State, f.ArrivedClients, f.ClientsToMove)
 }
 
-// isInitialStateChange reports whether a state change is only the normal startup of a server or node, such as
+// isInitialStateChange reports whether a state change is only the normal startup of a pod or node, such as
 // from Unknown to Alive.
 func isInitialStateChange(from, to string) bool {
 	return to == "Unknown" && from == "" || to == "Alive" && (from == "" || from == "Unknown")

@@ -65,9 +65,9 @@ func (p *TopPod) HasNoRequestsToCount() bool {
 
 // TopQuery selects the pods of a Top.
 type TopQuery struct {
-	// Servers are the pods, in the order of the Top.
-	Servers []explain.Server
-	// Presences tell the installation and the kind of each server. A server without its Presence counts as an ordinary
+	// Pods are in the order of the Top.
+	Pods []explain.Pod
+	// Presences tell the installation and the kind of each pod. A pod without its Presence counts as an ordinary
 	// pod of Installation.
 	Presences    []v1alpha1.Presence
 	Installation cluster.Installation
@@ -79,8 +79,8 @@ type TopQuery struct {
 
 // Read asks each severer once. If one fails, only the pods of its node lack figures.
 func (q *TopQuery) Read(ctx context.Context) *Top {
-	pods := make([]TopPod, len(q.Servers))
-	for i, s := range q.Servers {
+	pods := make([]TopPod, len(q.Pods))
+	for i, s := range q.Pods {
 		pods[i] = TopPod{Name: s.Name, Presence: s.Presence, Node: s.Node, State: s.State, Slow: s.Slow, OutOfService: s.Out}
 	}
 	var group errgroup.Group
@@ -90,7 +90,7 @@ func (q *TopQuery) Read(ctx context.Context) *Top {
 		group.Go(func() error {
 			report, err := q.Fetch(ctx, severer)
 			for _, i := range indexes {
-				pods[i].Requests, pods[i].Missing = requestsOf(&q.Servers[i], report, err)
+				pods[i].Requests, pods[i].Missing = requestsOf(&q.Pods[i], report, err)
 				if err == nil {
 					pods[i].Callers = report.Callers[pods[i].Name]
 				}
@@ -143,12 +143,12 @@ func indexesByUrgency(pods []TopPod) []int {
 	return slices.Concat(urgent, others)
 }
 
-// requestsOf finds a server in the result of TopQuery.Fetch.
-func requestsOf(s *explain.Server, report *wire.TrafficReport, err error) (_ *wire.TrafficSummary, missing string) {
+// requestsOf finds a pod in the result of TopQuery.Fetch.
+func requestsOf(s *explain.Pod, report *wire.TrafficReport, err error) (_ *wire.TrafficSummary, missing string) {
 	if err != nil {
 		return nil, err.Error()
 	}
-	switch summary, isCounted := report.Servers[s.Name]; {
+	switch summary, isCounted := report.Pods[s.Name]; {
 	case isCounted:
 		return &summary, ""
 	case s.Exempt == verdict.ReasonStarting, s.Exempt == verdict.ReasonTerminating, s.State == string(verdict.Left):

@@ -24,9 +24,9 @@ func TestQueriesAndNotesStayFewInALargeCluster(t *testing.T) {
 			return nil, errors.New("no answer")
 		}}
 		for i := range 10_000 {
-			q.Servers = append(q.Servers, explain.Server{Member: explain.Member{Name: fmt.Sprint("shop/web-", i), State: "Alive"}, Node: fmt.Sprint("node-", i/2)})
+			q.Pods = append(q.Pods, explain.Pod{Member: explain.Member{Name: fmt.Sprint("shop/web-", i), State: "Alive"}, Node: fmt.Sprint("node-", i/2)})
 		}
-		q.Servers[9999].State = "Overloaded"
+		q.Pods[9999].State = "Overloaded"
 		go func() { done <- q.Read(t.Context()) }()
 		synctest.Wait()
 		if got := queries.Load(); got != maxConcurrentQueries {

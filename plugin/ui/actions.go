@@ -82,7 +82,7 @@ func (d *Backend) PreviewAction(ctx context.Context, a Action) (*ActionPreview, 
 	return preview, nil
 }
 
-// describeDrainConsequences returns the consequences of draining a server, as sentences.
+// describeDrainConsequences returns the consequences of draining a pod, as sentences.
 func (d *Backend) describeDrainConsequences(ctx context.Context, key client.ObjectKey) ([]string, error) {
 	presence, err := drain.Check(ctx, d.KubeClient, key, "")
 	if err != nil {
@@ -90,7 +90,7 @@ func (d *Backend) describeDrainConsequences(ctx context.Context, key client.Obje
 	}
 	clients := "Its clients"
 	if o, err := d.Installation.ForPresence(presence).FetchOverview(ctx, d.KubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
-		for _, s := range o.Servers {
+		for _, s := range o.Pods {
 			if s.Name == key.String() && s.Clients > 1 {
 				clients = fmt.Sprintf("Its %d clients", s.Clients)
 			}

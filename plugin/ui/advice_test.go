@@ -49,7 +49,7 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 			if len(all) != 1 || !strings.Contains(all[0].Problem+all[0].RollcallAction, tt.wantProblem) || !strings.Contains(all[0].NextStep, tt.wantNextStep) {
 				t.Errorf("the page shows %+v", all)
 			}
-			r := report.Server{ServerName: "shop/web-1", Warnings: report.PresenceWarnings(&p)}
+			r := report.Pod{PodName: "shop/web-1", Warnings: report.PresenceWarnings(&p)}
 			if sentences := r.DescribeActions(plugintest.Now); !slices.ContainsFunc(sentences, func(s string) bool { return strings.Contains(s, tt.reason) && strings.Contains(s, tt.wantProblem) }) {
 				t.Errorf("why prints %q", sentences)
 			}
@@ -68,7 +68,7 @@ func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 		}
 	}
 	settings := &v1alpha1.ServiceSettings{Service: "web", Selector: map[string]string{"app": "web"}}
-	all := cluster.ServerPresences(&v1alpha1.PresenceList{Items: []v1alpha1.Presence{presence("a.derived", "true", settings), presence("unread", "", nil), presence("web", "", settings)}})
+	all := cluster.PodPresences(&v1alpha1.PresenceList{Items: []v1alpha1.Presence{presence("a.derived", "true", settings), presence("unread", "", nil), presence("web", "", settings)}})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: settings.Selector}}
 	if p := cluster.PresenceForPod(all, pod); p == nil || p.Name != "web" || cluster.PresenceForPod(all, &corev1.Pod{}) != nil {
 		t.Errorf("got %+v, want the user's Presence, and only for the pods of the Service", p)

@@ -60,20 +60,20 @@ func (d *Backend) Handler() http.Handler {
 	})
 	mux.HandleFunc("GET /story", d.recordingHandler(func(r *replay.Recording, _ url.Values) (any, error) { return r.Timeline(), nil }))
 	mux.HandleFunc("GET /answers", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
-		return serverLatencies(r.Timeline(), q.Get("server")), nil
+		return podLatencies(r.Timeline(), q.Get("server")), nil
 	}))
 	if d.KubeClient == nil {
 		return mux
 	}
 	mux.HandleFunc("GET /server", func(w http.ResponseWriter, r *http.Request) {
 		namespace, name, _ := strings.Cut(r.URL.Query().Get("name"), "/")
-		found, err := report.ForServer(r.Context(), d.KubeClient, d.Installation, client.ObjectKey{Namespace: namespace, Name: name})
+		found, err := report.ForPod(r.Context(), d.KubeClient, d.Installation, client.ObjectKey{Namespace: namespace, Name: name})
 		if err != nil {
 			writeJSONResponse(w, nil, err)
 			return
 		}
 		writeJSONResponse(w, struct {
-			*report.Server
+			*report.Pod
 			RollcallActions []string `json:"doing"`
 			// StalenessWarning is the reason why the state may not be current.
 			StalenessWarning string `json:"outdated,omitempty"`
@@ -198,18 +198,18 @@ func (d *Backend) ReadSnapshot(ctx context.Context) (*Snapshot, error) {
 		}
 	}
 	s.Issues = findIssues(s.Presences, s.Failovers, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
-	s.Services = listServices(s.Presences, s.servers(), s.Issues)
+	s.Services = listServices(s.Presences, s.pods(), s.Issues)
 	s.replaceHangsByCount()
 	s.AllMembersAlive = s.AreAllMembersAlive()
 	d.lastSnapshot.Store(s)
 	return s, nil
 }
 
-// servers returns the servers of all installations, in a new slice.
-func (s *Snapshot) servers() []explain.Server {
-	var all []explain.Server
+// pods returns the pods of all installations, in a new slice.
+func (s *Snapshot) pods() []explain.Pod {
+	var all []explain.Pod
 	for i := range s.ControllerOverviews {
-		all = append(all, s.ControllerOverviews[i].Servers...)
+		all = append(all, s.ControllerOverviews[i].Pods...)
 	}
 	return all
 }

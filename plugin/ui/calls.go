@@ -38,23 +38,23 @@ type call struct {
 	To   string `json:"to"`
 }
 
-// readCalls asks the severers of all servers, because only a callee's node knows its callers. If there are too many
+// readCalls asks the severers of all pods, because only a callee's node knows its callers. If there are too many
 // nodes, those of namespace come first.
 func (d *Backend) readCalls(ctx context.Context, namespace string) (*callGraph, error) {
 	snapshot, err := d.recentSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var inside, outside []explain.Server
-	for _, s := range snapshot.servers() {
+	var inside, outside []explain.Pod
+	for _, s := range snapshot.pods() {
 		if strings.HasPrefix(s.Name, namespace+"/") {
 			inside = append(inside, s)
 		} else {
 			outside = append(outside, s)
 		}
 	}
-	servers := slices.Concat(inside, outside)
-	report, owners := d.askSeverers(ctx, snapshot, servers), ownersOfAddresses(servers)
+	judgedPods := slices.Concat(inside, outside)
+	report, owners := d.askSeverers(ctx, snapshot, judgedPods), ownersOfAddresses(judgedPods)
 	var listErr error
 	if len(inside) > 0 && owners.lacksFamilyOfCaller(report) {
 		var list corev1.PodList
@@ -72,11 +72,11 @@ func (d *Backend) readCalls(ctx context.Context, namespace string) (*callGraph, 
 // address, as pods on the host's network do.
 type addressOwners map[netip.Addr]string
 
-func ownersOfAddresses(servers []explain.Server) addressOwners {
+func ownersOfAddresses(judgedPods []explain.Pod) addressOwners {
 	owners := addressOwners{}
-	for i := range servers {
-		if address, err := netip.ParseAddr(servers[i].IP); err == nil && servers[i].State != string(verdict.Left) {
-			owners.add(address.Unmap(), servers[i].Presence)
+	for i := range judgedPods {
+		if address, err := netip.ParseAddr(judgedPods[i].IP); err == nil && judgedPods[i].State != string(verdict.Left) {
+			owners.add(address.Unmap(), judgedPods[i].Presence)
 		}
 	}
 	return owners
@@ -101,10 +101,10 @@ func (o addressOwners) lacksFamilyOfCaller(top *report.Top) bool {
 	})
 }
 
-func (o addressOwners) addSecondAddresses(servers []explain.Server, all []corev1.Pod) {
-	idByPod := make(map[string]string, len(servers))
-	for i := range servers {
-		idByPod[servers[i].Name] = servers[i].Presence
+func (o addressOwners) addSecondAddresses(judgedPods []explain.Pod, all []corev1.Pod) {
+	idByPod := make(map[string]string, len(judgedPods))
+	for i := range judgedPods {
+		idByPod[judgedPods[i].Name] = judgedPods[i].Presence
 	}
 	for i := range all {
 		if id := idByPod[pods.NamespacedName(&all[i])]; id != "" && !pods.IsFinished(&all[i]) {

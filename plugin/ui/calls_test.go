@@ -14,18 +14,18 @@ import (
 	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
-// serverAt returns an alive pod such as "shop/web-0" of the Presence "shop/web", on a node of its own.
-func serverAt(name, ip string) explain.Server {
+// podAt returns an alive pod such as "shop/web-0" of the Presence "shop/web", on a node of its own.
+func podAt(name, ip string) explain.Pod {
 	presence, _, _ := strings.Cut(name, "-")
-	return explain.Server{Member: explain.Member{Name: name, State: "Alive"}, Presence: presence, Node: name, IP: ip}
+	return explain.Pod{Member: explain.Member{Name: name, State: "Alive"}, Presence: presence, Node: name, IP: ip}
 }
 
 func TestCallersBecomeCallsBetweenServices(t *testing.T) {
-	servers := []explain.Server{
-		serverAt("shop/web-0", "10.0.0.1"), serverAt("shop/web-1", "10.0.0.2"), serverAt("shop/v6-0", "fd00::1"), serverAt("bank/db-0", "10.0.0.3"),
-		serverAt("shop/proxy-0", "192.0.2.1"), serverAt("shop/dns-0", "192.0.2.1"), serverAt("shop/old-0", "10.0.0.2"), serverAt("shop/pending-0", ""),
+	judgedPods := []explain.Pod{
+		podAt("shop/web-0", "10.0.0.1"), podAt("shop/web-1", "10.0.0.2"), podAt("shop/v6-0", "fd00::1"), podAt("bank/db-0", "10.0.0.3"),
+		podAt("shop/proxy-0", "192.0.2.1"), podAt("shop/dns-0", "192.0.2.1"), podAt("shop/old-0", "10.0.0.2"), podAt("shop/pending-0", ""),
 	}
-	servers[6].State = "Left"
+	judgedPods[6].State = "Left"
 	for _, tt := range []struct{ name, callers, want string }{
 		{"two pods of one Service are one call", "10.0.0.1 10.0.0.2", "[shop/web]"},
 		{"a pod that has left no longer owns its address", "10.0.0.2", "[shop/web]"},
@@ -40,7 +40,7 @@ func TestCallersBecomeCallsBetweenServices(t *testing.T) {
 			callee.Callers = append(callee.Callers, netip.MustParseAddr(address))
 		}
 		var got strings.Builder
-		for _, c := range summarizeCalls(&report.Top{Pods: []report.TopPod{callee, callee}}, ownersOfAddresses(servers), "shop").Calls {
+		for _, c := range summarizeCalls(&report.Top{Pods: []report.TopPod{callee, callee}}, ownersOfAddresses(judgedPods), "shop").Calls {
 			got.WriteString("[" + c.From + "]")
 		}
 		if got.String() != tt.want {
@@ -66,7 +66,7 @@ func TestAServiceHasTheSumsOfItsPodsAndTheWaitsOfTheSlowest(t *testing.T) {
 
 func TestAPartialMapSaysWhy(t *testing.T) {
 	query := report.TopQuery{
-		Servers:  []explain.Server{serverAt("shop/web-0", ""), serverAt("shop/web-1", ""), serverAt("bank/db-0", ""), serverAt("bank/db-1", "")},
+		Pods:     []explain.Pod{podAt("shop/web-0", ""), podAt("shop/web-1", ""), podAt("bank/db-0", ""), podAt("bank/db-1", "")},
 		MaxNodes: 3, Fetch: func(context.Context, cluster.Severer) (*wire.TrafficReport, error) {
 			return nil, errors.New("no answer")
 		},

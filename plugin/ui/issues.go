@@ -20,7 +20,7 @@ import (
 
 // Severities of a presenceIssue, the most urgent first.
 const (
-	severityFailed          = "failed"  // clients can't use a server, or a node is dead
+	severityFailed          = "failed"  // clients can't use a pod, or a node is dead
 	severitySuspect         = "suspect" // a member is slow or not alive, but hasn't failed
 	severityFailoverBlocked = "idle"    // all members are alive, but Rollcall wouldn't act on a failure
 )
@@ -317,7 +317,7 @@ func describeMemberState(kind, owner string, m v1alpha1.MemberStatus) string {
 	return fmt.Sprintf("%s %s%s %s", output.Capitalize(kind), m.Name, owner, predicate)
 }
 
-// setActionAndNextStep fills in what Rollcall does about the failed servers or nodes, and what the user
+// setActionAndNextStep fills in what Rollcall does about the failed pods or nodes, and what the user
 // should do next.
 func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers []v1alpha1.MemberStatus, inactive *presenceIssue, failovers []v1alpha1.Failover) {
 	moving, moved := 0, 0
@@ -371,7 +371,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	c.NextStep = cmp.Or(c.NextStep, nextStep)
 }
 
-// findUndoneMove returns the last Failover of a failed server if it was undone during the present failure, or nil.
+// findUndoneMove returns the last Failover of a failed pod if it was undone during the present failure, or nil.
 func findUndoneMove(p *v1alpha1.Presence, failedMembers []v1alpha1.MemberStatus, failovers []v1alpha1.Failover) *v1alpha1.Failover {
 	for _, m := range failedMembers {
 		fo := cluster.LastMoveIfUndone(failovers, func(fo *v1alpha1.Failover) bool {

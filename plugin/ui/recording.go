@@ -37,16 +37,16 @@ func (h *RecordingCache) get(ctx context.Context, now time.Time) (*replay.Record
 	return h.recording, nil
 }
 
-// latencySeries are the latencies of one server over time, as each observer measured them.
+// latencySeries are the latencies of one pod over time, as each observer measured them.
 type latencySeries struct {
 	StartedAt time.Time `json:"began"`
 	EndedAt   time.Time `json:"ended"`
 	// SamplesByObserver has pairs of Unix time and latency, both in milliseconds. The latency is 0 while the
-	// server doesn't answer.
+	// pod doesn't answer.
 	SamplesByObserver map[string][][2]float64 `json:"observers"`
 }
 
-func serverLatencies(s *replay.Timeline, server string) latencySeries {
+func podLatencies(s *replay.Timeline, podName string) latencySeries {
 	a := latencySeries{StartedAt: s.StartedAt, EndedAt: s.EndedAt, SamplesByObserver: map[string][][2]float64{}}
 	for i := range s.Entries {
 		m := &s.Entries[i]
@@ -60,7 +60,7 @@ func serverLatencies(s *replay.Timeline, server string) latencySeries {
 					continue
 				}
 			}
-			if r.Server == server {
+			if r.Server == podName {
 				a.SamplesByObserver[r.Observer] = append(a.SamplesByObserver[r.Observer], [2]float64{float64(m.At.UnixMilli()), latencyMillis})
 			}
 		}

@@ -8,15 +8,15 @@ import (
 	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
-// readRequests returns the report of kubectl presence top for the servers that the page shows. It leaves out unknown
-// servers.
+// readRequests returns the report of kubectl presence top for the pods that the page shows. It leaves out unknown
+// pods.
 func (d *Backend) readRequests(ctx context.Context, names []string) (*report.Top, error) {
 	snapshot, err := d.recentSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
-	servers := slices.DeleteFunc(snapshot.servers(), func(s explain.Server) bool { return !slices.Contains(names, s.Name) })
-	return d.askSeverers(ctx, snapshot, servers), nil
+	judgedPods := slices.DeleteFunc(snapshot.pods(), func(s explain.Pod) bool { return !slices.Contains(names, s.Name) })
+	return d.askSeverers(ctx, snapshot, judgedPods), nil
 }
 
 // recentSnapshot returns the last snapshot, which the page keeps renewing.
@@ -27,7 +27,7 @@ func (d *Backend) recentSnapshot(ctx context.Context) (*Snapshot, error) {
 	return d.ReadSnapshot(ctx)
 }
 
-func (d *Backend) askSeverers(ctx context.Context, snapshot *Snapshot, servers []explain.Server) *report.Top {
-	query := report.TopQuery{Servers: servers, Presences: snapshot.Presences, Installation: d.Installation, MaxNodes: report.DefaultTopNodes, Fetch: d.KubeClient.FetchTraffic}
+func (d *Backend) askSeverers(ctx context.Context, snapshot *Snapshot, judgedPods []explain.Pod) *report.Top {
+	query := report.TopQuery{Pods: judgedPods, Presences: snapshot.Presences, Installation: d.Installation, MaxNodes: report.DefaultTopNodes, Fetch: d.KubeClient.FetchTraffic}
 	return query.Read(ctx)
 }

@@ -17,7 +17,7 @@ const (
 	roleWaits = "waits"
 )
 
-// service is the pods of one Presence of servers. It has the name of the Presence if that names no Service.
+// service is the pods of one Presence of pods. It has the name of the Presence if that names no Service.
 type service struct {
 	// ID is the "namespace/name" of the Presence.
 	ID        string `json:"id"`
@@ -48,14 +48,14 @@ func serviceTitle(p *v1alpha1.Presence) string { return p.Namespace + "/" + serv
 
 // listServices returns the services that the Presences or the controllers tell of. Either source can be missing,
 // because they need different permissions.
-func listServices(presences []v1alpha1.Presence, servers []explain.Server, issues []presenceIssue) []service {
+func listServices(presences []v1alpha1.Presence, judgedPods []explain.Pod, issues []presenceIssue) []service {
 	byID := map[string]*service{}
 	for i := range presences {
 		if p := &presences[i]; p.Spec.Servers != nil && !isDerivedWithoutPods(p) {
 			byID[keyOf(p)] = serviceOf(p)
 		}
 	}
-	for id, pods := range countPods(servers) {
+	for id, pods := range countPods(judgedPods) {
 		if byID[id] == nil {
 			namespace, name, _ := strings.Cut(id, "/")
 			byID[id] = &service{ID: id, Namespace: namespace, Name: name, Pods: pods, State: "unknown"}
@@ -84,10 +84,10 @@ func listServices(presences []v1alpha1.Presence, servers []explain.Server, issue
 	return all
 }
 
-func countPods(servers []explain.Server) map[string]int {
+func countPods(judgedPods []explain.Pod) map[string]int {
 	counts := map[string]int{}
-	for i := range servers {
-		counts[servers[i].Presence]++
+	for i := range judgedPods {
+		counts[judgedPods[i].Presence]++
 	}
 	return counts
 }

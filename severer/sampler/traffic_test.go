@@ -106,7 +106,7 @@ func TestTrafficIsServedWhileAPodIsWatched(t *testing.T) {
 		if err := json.Unmarshal(response.Body.Bytes(), &report); err != nil {
 			t.Fatal(err)
 		}
-		return report.Servers
+		return report.Pods
 	}
 	now := time.Now()
 	w.runDueScans(t.Context(), now)

@@ -267,7 +267,7 @@ func (d *databaseServer) checkAcceptsProbes(t *testing.T, protocol prober.Protoc
 func (d *databaseServer) checkRefusesProbe(t *testing.T, protocol prober.Protocol, advice string) {
 	t.Helper()
 	err := d.probeOnce(t, protocol)
-	if refusal, ok := errors.AsType[*probe.InconclusiveError](err); !ok || !refusal.ServerAnswered || !strings.Contains(refusal.Reason, advice) {
+	if refusal, ok := errors.AsType[*probe.InconclusiveError](err); !ok || !refusal.PodAnswered || !strings.Contains(refusal.Reason, advice) {
 		t.Errorf("%v; want a refusal with the advice %q", err, advice)
 	}
 }
@@ -276,7 +276,7 @@ func (d *databaseServer) checkRefusesProbe(t *testing.T, protocol prober.Protoco
 func (d *databaseServer) checkFails(t *testing.T, protocol prober.Protocol, text string) {
 	t.Helper()
 	harness.Eventually(t, "the database answers "+text, func() bool {
-		failure, ok := errors.AsType[*prober.ServerError](d.probeOnce(t, protocol))
+		failure, ok := errors.AsType[*prober.ApplicationError](d.probeOnce(t, protocol))
 		return ok && strings.Contains(failure.Status, text)
 	})
 }
@@ -290,7 +290,7 @@ func (d *databaseServer) checkHangIsDetected(t *testing.T, protocol prober.Proto
 	}
 	var lastResult atomic.Value
 	p, err := prober.New(prober.Config{
-		Server: "shop/db-0", Address: d.address, Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
+		Pod: "shop/db-0", Address: d.address, Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
 		Protocol: protocol, Interval: wire.ServiceProbeInterval(3),
 		OnObservation: func(o wire.Observation) { lastResult.Store(o.Result) }, StallDetector: &report.StallDetector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})

@@ -90,7 +90,7 @@ func TestOutdatedProbeListsCauseNoFailover(test *testing.T) {
 		select {
 		case u := <-observations:
 			for key, o := range u.Put {
-				if key.Server == replaced.Namespace+"/"+replaced.Name && o.Result == wire.ProbeRefused {
+				if key.Pod == replaced.Namespace+"/"+replaced.Name && o.Result == wire.ProbeRefused {
 					refused[key.Observer] = true
 					if o.Incarnation != string(replaced.UID) { // the controller would hold the report against the new pod
 						t.Errorf("%s reports on the incarnation %q, want the old pod's UID", key.Observer, o.Incarnation)

@@ -39,13 +39,13 @@ func watchObservers(ctx context.Context, s *store.Store) *observerCache {
 				clear(v.observations)
 			}
 			for k, o := range u.Put {
-				if v.observations[k.Server] == nil {
-					v.observations[k.Server] = map[string]record.Observation{}
+				if v.observations[k.Pod] == nil {
+					v.observations[k.Pod] = map[string]record.Observation{}
 				}
-				v.observations[k.Server][k.Observer] = o
+				v.observations[k.Pod][k.Observer] = o
 			}
 			for _, k := range u.Deleted {
-				delete(v.observations[k.Server], k.Observer)
+				delete(v.observations[k.Pod], k.Observer)
 			}
 			v.mu.Unlock()
 		}

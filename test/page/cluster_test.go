@@ -42,7 +42,7 @@ type fakeService struct {
 }
 
 type fakePod struct {
-	explain.Server
+	explain.Pod
 	// ipv6 is its second address.
 	ipv6     netip.Addr
 	requests wire.TrafficSummary
@@ -82,7 +82,7 @@ func (c *fakeCluster) add(key string, replicas int, perSecond, p90Millis float64
 	for i := range replicas {
 		n, share := len(c.pods), perSecond/float64(replicas)
 		p := &fakePod{
-			Server: explain.Server{
+			Pod: explain.Pod{
 				Member:   explain.Member{Name: fmt.Sprintf("%s-%05x", key, crc32.ChecksumIEEE(fmt.Append(nil, key, i))>>12), State: "Alive"},
 				Presence: key + ".derived", Node: fmt.Sprint("node", n%3+1), IP: fmt.Sprintf("10.0.%d.%d", n/250, n%250+1), Clients: 2,
 			},
@@ -212,16 +212,16 @@ func getPod(r *http.Request) any {
 func (c *fakeCluster) overview(*http.Request) any {
 	o := explain.Overview{At: time.Now(), Leading: true, Zones: []explain.Zone{{Nodes: 3}}}
 	for _, p := range c.pods {
-		o.Servers = append(o.Servers, p.Server)
+		o.Pods = append(o.Pods, p.Pod)
 	}
 	return o
 }
 
 func (c *fakeCluster) trafficOfNode(r *http.Request) any {
-	report := wire.TrafficReport{Servers: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
+	report := wire.TrafficReport{Pods: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
 	for _, p := range c.pods {
 		if r.PathValue("severer") == p.Node {
-			report.Servers[p.Name], report.Callers[p.Name] = p.requests, p.callers
+			report.Pods[p.Name], report.Callers[p.Name] = p.requests, p.callers
 		}
 	}
 	return report

@@ -29,7 +29,7 @@ func largeClusterState(call int) map[string]any {
 		o.Zones = append(o.Zones, z)
 	}
 	for i := range servers {
-		o.Servers = append(o.Servers, explain.Server{
+		o.Pods = append(o.Pods, explain.Pod{
 			Member: explain.Member{Name: fmt.Sprintf("im/server-%d", i), State: "Alive", Since: o.At}, Presence: "im/servers",
 			Node: fmt.Sprintf("node-%d", i), Zone: o.Zones[i%zones].Name, Clients: 5000 + (i*7919+call*104729)%1000, Capacity: 10000,
 		})

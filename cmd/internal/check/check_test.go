@@ -32,7 +32,7 @@ type fakeCluster struct {
 	agents, severers *appsv1.DaemonSet
 	controller       *corev1.Pod
 	others           []client.Object
-	serverStatus     corev1.PodStatus
+	podStatus        corev1.PodStatus
 	// before and after are the status of the Presence before and after the hang.
 	before, after       v1alpha1.PresenceStatus
 	failover            *v1alpha1.FailoverStatus
@@ -73,7 +73,7 @@ func newWorkingCluster() *fakeCluster {
 			&v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: "nodes"}, Status: healthy},
 			&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: "login"}},
 		},
-		serverStatus: readyStatus, before: healthy, after: hung, annotates: true, marks: true,
+		podStatus: readyStatus, before: healthy, after: hung, annotates: true, marks: true,
 		clientResult: testapp.Result{HasHung: true, ClosedAfter: 5 * time.Second, ServedAfter: 5100 * time.Millisecond},
 	}
 }
@@ -97,7 +97,7 @@ func (f *fakeCluster) newAPI(t *testing.T, interrupt func()) client.Client {
 		case *corev1.Secret:
 			f.copiedSecrets = append(f.copiedSecrets, o.Name)
 		case *corev1.Pod:
-			if o.Status = f.serverStatus; f.refusal != nil {
+			if o.Status = f.podStatus; f.refusal != nil {
 				return f.refusal
 			}
 			if o.Name == clientPod && f.interruptsAtTheHang {
@@ -170,7 +170,7 @@ func TestEachFaultIsNamedWithItsFix(t *testing.T) {
 			f.refusal = apierrors.NewForbidden(corev1.Resource("pods"), "", errors.New("team \x1b[2Jlabel missing"))
 		}, []string{"team [2Jlabel missing", "fix: Exempt namespaces"}},
 		"no node has room": {func(f *fakeCluster) {
-			f.serverStatus = corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "Insufficient cpu"}}}
+			f.podStatus = corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "Insufficient cpu"}}}
 		}, []string{"FAIL started No node takes pod web-0: Insufficient cpu"}},
 		"no controller leads": {func(f *fakeCluster) { f.before = v1alpha1.PresenceStatus{} }, []string{"FAIL watched No controller writes"}},
 		"the agents are blocked": {func(f *fakeCluster) {

@@ -25,7 +25,7 @@ import (
 const (
 	// appName is the name of the Service and of its Presence.
 	appName = "web"
-	// hungPod is the server that hangs, and workingPod the one that takes its client.
+	// hungPod is the pod that hangs, and workingPod the one that takes its client.
 	hungPod, workingPod, clientPod = "web-0", "web-1", "client"
 	// sparePod lets Rollcall hand a request over, which it never does to the last pod that works.
 	sparePod = "web-2"
@@ -68,17 +68,17 @@ func (c *checker) objectMeta(name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: c.Namespace, Name: name}
 }
 
-// serverSet is the pods of the check's Service, with the words that the report uses for them.
-type serverSet struct {
+// podSet is the pods of the check's Service, with the words that the report uses for them.
+type podSet struct {
 	names                 []string
 	count, all, answering string
 }
 
-func (c *checker) servers() serverSet {
+func (c *checker) pods() podSet {
 	if c.installation.handsOver() {
-		return serverSet{names: []string{hungPod, workingPod, sparePod}, count: "three", all: "all three", answering: "another pod"}
+		return podSet{names: []string{hungPod, workingPod, sparePod}, count: "three", all: "all three", answering: "another pod"}
 	}
-	return serverSet{names: []string{hungPod, workingPod}, count: "two", all: "both", answering: workingPod}
+	return podSet{names: []string{hungPod, workingPod}, count: "two", all: "both", answering: workingPod}
 }
 
 func podLabels(component string) map[string]string {

@@ -49,16 +49,16 @@ func (c *checker) startService(ctx context.Context) (string, error) {
 	service := c.newService()
 	account := &corev1.ServiceAccount{ObjectMeta: c.objectMeta(appName)} // the default one may not exist yet
 	objects := []client.Object{account, service}
-	for _, name := range c.servers().names {
+	for _, name := range c.pods().names {
 		objects = append(objects, c.newPod(name, appName))
 	}
 	if err := c.create(ctx, objects...); err != nil {
 		return "", err
 	}
 	c.serviceIP = service.Spec.ClusterIP
-	nodes, err := c.waitForPods(ctx, isReady, c.servers().names...)
+	nodes, err := c.waitForPods(ctx, isReady, c.pods().names...)
 	slices.Sort(nodes)
-	return fmt.Sprintf("Service %s/%s, with %s pods on %s", c.Namespace, appName, c.servers().count, strings.Join(slices.Compact(nodes), " and ")), err
+	return fmt.Sprintf("Service %s/%s, with %s pods on %s", c.Namespace, appName, c.pods().count, strings.Join(slices.Compact(nodes), " and ")), err
 }
 
 // waitForPods waits until each of the pods has reached a state, and returns their nodes.
@@ -100,17 +100,17 @@ func (c *checker) waitUntilWatched(ctx context.Context) (string, error) {
 		return "", err
 	}
 	p, _, err := c.waitForPresence(ctx, watchLimit, func(s *v1alpha1.PresenceStatus) bool {
-		return int(s.Counts.Alive) == len(c.servers().names) || s.Reason == v1alpha1.ReasonProbeBlocked
+		return int(s.Counts.Alive) == len(c.pods().names) || s.Reason == v1alpha1.ReasonProbeBlocked
 	})
 	if err != nil {
 		return "", err
 	}
-	if int(p.Status.Counts.Alive) != len(c.servers().names) || p.Status.Reason == v1alpha1.ReasonProbeBlocked {
+	if int(p.Status.Counts.Alive) != len(c.pods().names) || p.Status.Reason == v1alpha1.ReasonProbeBlocked {
 		return "", c.explainNotWatched(ctx, p)
 	}
 	// A warning that stays belongs to a later step, which names it if it matters.
 	_, _, err = c.waitForPresence(ctx, warningGrace, func(s *v1alpha1.PresenceStatus) bool { return s.Reason == "" || s.Reason == v1alpha1.ReasonModeOff })
-	return "the agents reach " + c.servers().all + " pods", err
+	return "the agents reach " + c.pods().all + " pods", err
 }
 
 func (c *checker) hangAndDetect(ctx context.Context) (string, error) {
@@ -189,9 +189,9 @@ func (c *checker) checkServedAgain(ctx context.Context) (string, error) {
 			fix:   "Check that kube-proxy or its replacement runs on every node, and follows EndpointSlices.",
 		}
 	case r.IsStillOpen && !r.IsHandedOver: // the time would only say how long the client has waited for a reset
-		return c.servers().answering + " answers the client's new connections", nil
+		return c.pods().answering + " answers the client's new connections", nil
 	}
-	return fmt.Sprintf("%s answered the client %.1f s after the hang", c.servers().answering, c.clientResult.ServedAfter.Seconds()), nil
+	return fmt.Sprintf("%s answered the client %.1f s after the hang", c.pods().answering, c.clientResult.ServedAfter.Seconds()), nil
 }
 
 func (c *checker) checkHandedOver(ctx context.Context) (string, error) {
@@ -207,7 +207,7 @@ func (c *checker) checkHandedOver(ctx context.Context) (string, error) {
 			fix:   "Check that all severers have the version of the controller. " + c.severerLogsFix(),
 		}
 	}
-	return fmt.Sprintf("%s answered the POST that %s hadn't read", c.servers().answering, hungPod), nil
+	return fmt.Sprintf("%s answered the POST that %s hadn't read", c.pods().answering, hungPod), nil
 }
 
 func (c *checker) checkCallRepeated(ctx context.Context) (string, error) {
@@ -215,7 +215,7 @@ func (c *checker) checkCallRepeated(ctx context.Context) (string, error) {
 	case err != nil:
 		return "", err
 	case c.clientResult.IsCallRepeated:
-		return fmt.Sprintf("%s answered the call that %s hadn't read", c.servers().answering, hungPod), nil
+		return fmt.Sprintf("%s answered the call that %s hadn't read", c.pods().answering, hungPod), nil
 	case !c.installation.severerHas("count-requests"):
 		return "", &fault{cause: "The client's call failed, because the severer doesn't follow HTTP/2.", fix: "Set the Helm value agent.sever.countRequests=true.", isExpected: true}
 	}

@@ -213,7 +213,7 @@ func (a *simAgent) buildAndSendReport() {
 	}
 	zone, boot, seq := zoneName(a.cluster.net.zoneOf(a.networkLocation)), int64(a.bootCount), int64(a.reportSeq)
 	for server, o := range all.Observations {
-		r.observations[record.ObservationKey{Server: server, Observer: a.name}] = record.Observation{
+		r.observations[record.ObservationKey{Pod: server, Observer: a.name}] = record.Observation{
 			Observation: o, Node: a.name, Zone: zone, ObserverBootTime: boot, Seq: seq, ObserverUnhealthyScore: all.UnhealthyScore,
 		}
 	}

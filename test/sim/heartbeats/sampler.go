@@ -52,7 +52,7 @@ func (e *simEtcd) putPressureReport(s *simServer, pressure cgroup.Pressure) {
 	if pressure.Kind != "" {
 		o.Pressure.Detail = pressure.String()
 	}
-	e.cluster.publishToControllers(putUpdate(record.ObservationKey{Server: s.name, Observer: by}, o))
+	e.cluster.publishToControllers(putUpdate(record.ObservationKey{Pod: s.name, Observer: by}, o))
 	// Give the reporting severer a session on a heartbeat server other than the one that it reports on.
 	through := e.cluster.servers[(s.id+1)%len(e.cluster.servers)].instanceID
 	key := record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: by + ":0"}

@@ -75,11 +75,11 @@ func (a *agent) startProbing(p *pod, index, observers int) {
 		return
 	}
 	in, cfg, pp := a.in, a.base, &podProber{agent: a, pod: p}
-	cfg.Server, cfg.Address, cfg.IntervalOffset = serverName(p), netip.AddrPortFrom(p.address, serverPort).String(), in.source.DurationN(cfg.Interval)
+	cfg.Pod, cfg.Address, cfg.IntervalOffset = serverName(p), netip.AddrPortFrom(p.address, serverPort).String(), in.source.DurationN(cfg.Interval)
 	cfg.Rare.ObserverIndex = func() (int, int) { return index, observers }
 	cfg.OnObservation = func(o wire.Observation) {
 		o.Incarnation = p.name
-		a.collector.SetObservation(cfg.Server, cfg.Limits.MaxAnswerTime, o)
+		a.collector.SetObservation(cfg.Pod, cfg.Limits.MaxAnswerTime, o)
 	}
 	var err error
 	if pp.prober, err = prober.Simulate(in.ctx, cfg, in.source, pp.dial); err != nil {
@@ -95,7 +95,7 @@ func (a *agent) stopProbing(p *pod) {
 	if pp := a.probers[p]; pp != nil {
 		pp.nextStep.set(time.Time{})
 		delete(a.probers, p)
-		a.collector.RemoveServer(serverName(p))
+		a.collector.RemovePod(serverName(p))
 		a.reportChanges()
 	}
 }
@@ -179,7 +179,7 @@ func (c *probeConn) onAnswer(_ *conn, r *request) {
 	var err error
 	hasStatus := func(codes [2]int) bool { return codes[0] <= r.errorStatus && r.errorStatus <= codes[1] }
 	if r.errorStatus != 0 && !slices.ContainsFunc(c.agent.successCodes, hasStatus) {
-		err = &prober.ServerError{Status: strconv.Itoa(r.errorStatus)}
+		err = &prober.ApplicationError{Status: strconv.Itoa(r.errorStatus)}
 	}
 	c.pod.sim.after(c.agent.processorDelay(), func() { c.end(c.events.Ended, err) })
 }

@@ -35,11 +35,11 @@ func (r *reporter) send() {
 	}
 	u := core.ObservationUpdate{Put: map[record.ObservationKey]record.Observation{}}
 	for _, p := range r.in.sim.pods {
-		key := record.ObservationKey{Server: serverName(p), Observer: r.name}
-		o, isObserved := next.Observations[key.Server]
-		if _, wasObserved := r.last.Observations[key.Server]; wasObserved && !isObserved {
+		key := record.ObservationKey{Pod: serverName(p), Observer: r.name}
+		o, isObserved := next.Observations[key.Pod]
+		if _, wasObserved := r.last.Observations[key.Pod]; wasObserved && !isObserved {
 			u.Deleted = append(u.Deleted, key)
-		} else if isObserved && changed[key.Server] {
+		} else if isObserved && changed[key.Pod] {
 			u.Put[key] = record.Observation{Observation: o, Node: r.name, ObserverBootTime: 1, Seq: next.Seq}
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 // Channel is a client with one connection at a time. It connects again when that has ended.
 type Channel interface {
-	// Call sends a request, and returns the name of the server that has answered it.
+	// Call sends a request, and returns the name of the pod that has answered it.
 	Call(context.Context) (string, error)
 	Close() error
 }
@@ -22,7 +22,7 @@ type httpChannel struct {
 	*http.Transport
 	// asksForUpgrade makes its requests look like the handshake of a WebSocket, which is never handed over.
 	asksForUpgrade bool
-	// wasHandedOver is true if the last answer has ended its connection, which the server never does.
+	// wasHandedOver is true if the last answer has ended its connection, which the application never does.
 	wasHandedOver bool
 	// seenAs is the client's address according to the last answer.
 	seenAs string

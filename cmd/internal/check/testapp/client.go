@@ -16,7 +16,7 @@ const (
 	findLimit = 10 * time.Second
 	// waitLimit is how long the client waits for the hung pod, and answerLimit for any other answer.
 	waitLimit, answerLimit = 25 * time.Second, 3 * time.Second
-	// stopDelay gives the server time to stop, so that it doesn't read the next request.
+	// stopDelay gives the application time to stop, so that it doesn't read the next request.
 	stopDelay     = 200 * time.Millisecond
 	retryInterval = 50 * time.Millisecond
 	// newConnections is how many connections must reach a working pod. If the Service still routed to all of three
@@ -34,10 +34,10 @@ type Result struct {
 	ServedAfter time.Duration `json:"servedAfter"`
 	// IsStillOpen is true if the client has waited in vain for a reset.
 	IsStillOpen bool `json:"isStillOpen,omitempty"`
-	// IsHandedOver and IsCallRepeated are true if another server has answered the POST or the gRPC call to the hung one.
+	// IsHandedOver and IsCallRepeated are true if another pod has answered the POST or the gRPC call to the hung one.
 	IsHandedOver   bool `json:"isHandedOver,omitempty"`
 	IsCallRepeated bool `json:"isCallRepeated,omitempty"`
-	// AddressAtHungPod and AddressAtReceiver are the client's address as these servers saw it. Both are empty without
+	// AddressAtHungPod and AddressAtReceiver are the client's address as these pods saw it. Both are empty without
 	// a handover.
 	AddressAtHungPod  string `json:"addressAtHungPod,omitempty"`
 	AddressAtReceiver string `json:"addressAtReceiver,omitempty"`
@@ -45,9 +45,9 @@ type Result struct {
 	Error string `json:"error,omitempty"`
 }
 
-// RunClient connects to the server victim through its Service three times, and makes it hang. It then sends a POST,
+// RunClient connects to the pod victim through its Service three times, and makes it hang. It then sends a POST,
 // a gRPC call, and a request that only a reset can end. With or without that reset, it then checks that new
-// connections reach another server.
+// connections reach another pod.
 func RunClient(ctx context.Context, dial DialFunc, openGRPC func(DialFunc) (Channel, error), victim string) (r Result) {
 	c := client{dial: dial, victim: victim}
 	if err := c.run(ctx, openGRPC, &r); err != nil {
@@ -90,7 +90,7 @@ func (c *client) run(ctx context.Context, openGRPC func(DialFunc) (Channel, erro
 		r.AddressAtHungPod, r.AddressAtReceiver = seenAs, posts.seenAs
 	}
 	switch {
-	case post.server == c.victim, upgrade.err == nil:
+	case post.podName == c.victim, upgrade.err == nil:
 		return errors.New("the server hasn't stopped")
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -131,9 +131,9 @@ func (c *client) connectToVictim(ctx context.Context, open func() (Channel, erro
 
 // requestEnd says how and when a request has ended.
 type requestEnd struct {
-	server string
-	err    error
-	at     time.Time
+	podName string
+	err     error
+	at      time.Time
 }
 
 // askVictim sends a request on each opened channel at the same time.
@@ -142,8 +142,8 @@ func (c *client) askVictim(ctx context.Context) []requestEnd {
 	var all sync.WaitGroup
 	for i, channel := range c.opened {
 		all.Go(func() {
-			server, err := within(ctx, waitLimit, channel.Call)
-			ends[i] = requestEnd{server, err, time.Now()}
+			podName, err := within(ctx, waitLimit, channel.Call)
+			ends[i] = requestEnd{podName, err, time.Now()}
 		})
 	}
 	all.Wait()

@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/check/testapp/grpccall"
 )
 
-// pipeListener is a server's listener in memory, so that a test can use the time of a synctest bubble.
+// pipeListener is an application's listener in memory, so that a test can use the time of a synctest bubble.
 type pipeListener struct {
 	net.Listener
 	conns  chan net.Conn
@@ -31,9 +31,9 @@ func (l pipeListener) Accept() (net.Conn, error) {
 
 func (pipeListener) Close() error { return nil }
 
-// fakeService routes connections in turn to the servers "hung" and "working".
+// fakeService routes connections in turn to the pods "hung" and "working".
 type fakeService struct {
-	// closeAfter is when the connections of the hung server are closed. Zero: never.
+	// closeAfter is when the connections of the hung pod are closed. Zero: never.
 	closeAfter time.Duration
 	isDiverted bool
 
@@ -71,18 +71,18 @@ func (s *fakeService) hang(ctx context.Context) {
 func (s *fakeService) dial(context.Context) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	client, server := net.Pipe()
+	client, app := net.Pipe()
 	switch s.dials++; {
 	case s.dials%2 == 1 || s.hasHung && s.isDiverted:
-		s.listeners["working"].conns <- server
+		s.listeners["working"].conns <- app
 	case !s.hasHung:
-		s.toHung = append(s.toHung, server)
-		s.listeners["hung"].conns <- stoppable{server, s}
+		s.toHung = append(s.toHung, app)
+		s.listeners["hung"].conns <- stoppable{app, s}
 	}
 	return client, nil
 }
 
-// stoppable is a connection of the server "hung". After the hang, that gets nothing of what it reads.
+// stoppable is a connection of the pod "hung". After the hang, that gets nothing of what it reads.
 type stoppable struct {
 	net.Conn
 	service *fakeService

@@ -19,7 +19,7 @@ const (
 	// stacksAnnotation on a Failover names a ConfigMap in the same namespace, with the stacks of the hung pod. The
 	// operator in docs/examples/stacks sets it.
 	stacksAnnotation = "rollcall.dev/stacks"
-	// maxHistoryRows limits the hangs and the Events in the report about a server.
+	// maxHistoryRows limits the hangs and the Events in the report about a pod.
 	maxHistoryRows = 5
 )
 
@@ -30,7 +30,7 @@ type savedStacks struct {
 	FailoverCreatedAt time.Time `json:"failoverCreatedAt"`
 }
 
-type serverEvent struct {
+type podEvent struct {
 	At      time.Time `json:"at"`
 	Reason  string    `json:"reason"`
 	Message string    `json:"message"`
@@ -55,21 +55,21 @@ func recentHangs(p *v1alpha1.Presence, pod string) []hangRow {
 }
 
 // recentEvents returns the last Events, the newest first.
-func recentEvents(events []corev1.Event) (all []serverEvent) {
+func recentEvents(events []corev1.Event) (all []podEvent) {
 	for i := range events {
 		e := &events[i]
 		at := e.EventTime.Time
 		if e.Series != nil {
 			at = e.Series.LastObservedTime.Time
 		}
-		all = append(all, serverEvent{At: at, Reason: e.Reason, Message: e.Message})
+		all = append(all, podEvent{At: at, Reason: e.Reason, Message: e.Message})
 	}
-	slices.SortStableFunc(all, func(a, b serverEvent) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(all, func(a, b podEvent) int { return b.At.Compare(a.At) })
 	return all[:min(len(all), maxHistoryRows)]
 }
 
-// writeCause prints why the server hung, according to its newest Failover that says so.
-func (r *Server) writeCause(b *strings.Builder, now time.Time) {
+// writeCause prints why the pod hung, according to its newest Failover that says so.
+func (r *Pod) writeCause(b *strings.Builder, now time.Time) {
 	fo := cluster.NewestWithCause(r.Failovers, func(*v1alpha1.Failover) bool { return true })
 	if fo == nil || r.waitsForCallee() {
 		return
@@ -92,8 +92,8 @@ func (r *Server) writeCause(b *strings.Builder, now time.Time) {
 	}
 }
 
-// mayStillHang is false if the pod is gone, if its last hang has ended, or if it only waits for another server.
-func (r *Server) mayStillHang() bool {
+// mayStillHang is false if the pod is gone, if its last hang has ended, or if it only waits for a callee or a dependency.
+func (r *Pod) mayStillHang() bool {
 	switch {
 	case r.Pod == nil, r.onlySuffers():
 		return false
@@ -103,16 +103,16 @@ func (r *Server) mayStillHang() bool {
 	return r.Trouble != nil
 }
 
-func (r *Server) writeStacks(b *strings.Builder, now time.Time) {
+func (r *Pod) writeStacks(b *strings.Builder, now time.Time) {
 	if s := r.Stacks; s != nil {
-		namespace, _, _ := strings.Cut(r.ServerName, "/")
+		namespace, _, _ := strings.Cut(r.PodName, "/")
 		writeHeading(b, fmt.Sprintf("Where it hung (Failover %s, %s ago)", s.Failover, output.Age(s.FailoverCreatedAt, now)))
 		fmt.Fprintf(b, "%sTo read the saved stacks: kubectl get configmap %s -n %s -o jsonpath='{.data.stacks}'\n", sectionIndent, s.ConfigMap, namespace)
 	}
 }
 
-// writeStoredEvidence prints the evidence that the controller has left in the server's namespace.
-func (r *Server) writeStoredEvidence(b *strings.Builder, now time.Time) {
+// writeStoredEvidence prints the evidence that the controller has left in the pod's namespace.
+func (r *Pod) writeStoredEvidence(b *strings.Builder, now time.Time) {
 	rows := [][]string{{"AGE", "SOURCE", "MESSAGE"}}
 	if c := cmp.Or(r.FailingReason, r.SlowReason); c != nil {
 		rows = append(rows, []string{"-", "Presence", c.Message})
@@ -126,7 +126,7 @@ func (r *Server) writeStoredEvidence(b *strings.Builder, now time.Time) {
 	}
 	for i := range r.Failovers { // they outlive the Events
 		fo := &r.Failovers[i]
-		isShown := slices.ContainsFunc(events, func(e serverEvent) bool { return strings.HasSuffix(e.Message, fo.Spec.Evidence) })
+		isShown := slices.ContainsFunc(events, func(e podEvent) bool { return strings.HasSuffix(e.Message, fo.Spec.Evidence) })
 		if fo.Spec.Evidence != "" && !isShown {
 			rows = append(rows, []string{output.Age(fo.CreationTimestamp.Time, now), "Failover " + fo.Name, clarifyWaits(fo.Spec.Evidence)})
 		}
@@ -140,7 +140,7 @@ func (r *Server) writeStoredEvidence(b *strings.Builder, now time.Time) {
 	fmt.Fprintln(b, sectionIndent+"This report uses the Kubernetes API only. If no controller runs, it is as old as the last status change.")
 }
 
-func (r *Server) writeHangs(b *strings.Builder, now time.Time) {
+func (r *Pod) writeHangs(b *strings.Builder, now time.Time) {
 	if len(r.Hangs) == 0 {
 		return
 	}

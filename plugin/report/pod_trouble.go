@@ -14,28 +14,28 @@ import (
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
-// serverTrouble is what the clients of a server get, and whose fault that is.
-type serverTrouble struct {
+// podTrouble is what the clients of a pod get, and whose fault that is.
+type podTrouble struct {
 	PartyStatus
 	Message   string `json:"message,omitempty"`
 	IsOnTrial bool   `json:"onTrial,omitempty"`
-	// WaitsFor is the server's callee, and Culprit the root cause, which may be the same. Both are nil if the server is
+	// WaitsFor is the pod's callee, and Culprit the root cause, which may be the same. Both are nil if the pod is
 	// the cause itself.
 	WaitsFor *Party       `json:"waitsFor,omitempty"`
 	Culprit  *PartyStatus `json:"culprit,omitempty"`
-	// hasCallee is true if the server waits for a troubled pod, even in a cycle. It is false for a dependency.
+	// hasCallee is true if the pod waits for a troubled pod, even in a cycle. It is false for a dependency.
 	hasCallee bool
-	// answersAgain is true if the hang is over, and the server isn't back in service yet.
+	// answersAgain is true if the hang is over, and the pod isn't back in service yet.
 	answersAgain bool
 }
 
-// fillTrouble sets Trouble if the server's Presence lists it as troubled.
-func (r *Server) fillTrouble(s *cluster.Statuses, p *v1alpha1.Presence, pod string) {
+// fillTrouble sets Trouble if the pod's Presence lists it as troubled.
+func (r *Pod) fillTrouble(s *cluster.Statuses, p *v1alpha1.Presence, pod string) {
 	n := newCallGraph(s).findPod(p, pod)
 	if n == nil {
 		return
 	}
-	r.Trouble = &serverTrouble{
+	r.Trouble = &podTrouble{
 		PartyStatus: n.status(), Message: describeEvidence(n.trouble), IsOnTrial: n.isOnTrial(),
 		hasCallee: n.trouble.WaitsFor != nil, answersAgain: n.answersAgain(),
 	}
@@ -53,27 +53,27 @@ func (r *Server) fillTrouble(s *cluster.Statuses, p *v1alpha1.Presence, pod stri
 	}
 }
 
-// waitsForCallee reports whether the server only suffers from another pod. What the severer has found in the server
+// waitsForCallee reports whether the pod only suffers from another pod. What the severer has found in the pod
 // itself then misleads: a pod that waits for its callee can look like a deadlock.
-func (r *Server) waitsForCallee() bool {
+func (r *Pod) waitsForCallee() bool {
 	return r.Trouble != nil && r.Trouble.hasCallee || r.judgedCallee() != ""
 }
 
 // judgedCallee returns the callee that a controller names, or "". The status may name it only seconds later.
-func (r *Server) judgedCallee() string {
+func (r *Pod) judgedCallee() string {
 	if r.ControllerJudgement == nil {
 		return ""
 	}
 	return r.ControllerJudgement.WaitsFor
 }
 
-// writeHeadline prints what is wrong with the server in plain words, or else its state.
-func (r *Server) writeHeadline(b *strings.Builder, now time.Time) {
-	name, state := r.ServerName, r.StateFromPresence
+// writeHeadline prints what is wrong with the pod in plain words, or else its state.
+func (r *Pod) writeHeadline(b *strings.Builder, now time.Time) {
+	name, state := r.PodName, r.StateFromPresence
 	var symptom v1alpha1.Symptom
 	if j := r.ControllerJudgement; j != nil {
-		name, now, symptom = j.Server, j.At, symptomOfReason(j.State, j.Reason)
-		state = &reportedServerState{State: j.State, Since: j.Since, Message: j.Message}
+		name, now, symptom = j.Pod, j.At, symptomOfReason(j.State, j.Reason)
+		state = &reportedPodState{State: j.State, Since: j.Since, Message: j.Message}
 	}
 	since, message, t := state.Since, clarifyWaits(state.Message), r.Trouble
 	if t != nil && t.Symptom != cluster.SymptomOverloaded && t.Symptom != cluster.SymptomSuspect {
@@ -110,7 +110,7 @@ func (r *Server) writeHeadline(b *strings.Builder, now time.Time) {
 }
 
 // describeWait returns a clause that names the culprit.
-func (t *serverTrouble) describeWait() string {
+func (t *podTrouble) describeWait() string {
 	if t.Culprit.Symptom == "" {
 		return t.Culprit.describe(t.Namespace) + " keeps it waiting"
 	}
@@ -127,13 +127,13 @@ func symptomOfReason(state, reason string) v1alpha1.Symptom {
 	return ""
 }
 
-// onlySuffers reports whether the server waits for a callee or for a dependency.
-func (r *Server) onlySuffers() bool {
+// onlySuffers reports whether the pod waits for a callee or for a dependency.
+func (r *Pod) onlySuffers() bool {
 	return r.waitsForCallee() || r.Trouble != nil && r.Trouble.Culprit != nil
 }
 
-// describeWaitingPolicy says what Rollcall does about a server that only suffers from a fault.
-func (r *Server) describeWaitingPolicy() string {
+// describeWaitingPolicy says what Rollcall does about a pod that only suffers from a fault.
+func (r *Pod) describeWaitingPolicy() string {
 	if r.Trouble != nil && r.Trouble.OutOfService {
 		return "The fault isn't in this pod. Rollcall has taken it out of service, because its clients would go on waiting there."
 	}

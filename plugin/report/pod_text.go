@@ -20,7 +20,7 @@ import (
 const sectionIndent = "  "
 
 // FormatText returns the report as a text for people.
-func (r *Server) FormatText(now time.Time) string {
+func (r *Pod) FormatText(now time.Time) string {
 	var b strings.Builder
 	r.writeHeadline(&b, now)
 	if s := r.StalenessWarning(now); s != "" {
@@ -73,7 +73,7 @@ func writeImpact(b *strings.Builder, fo *v1alpha1.Failover, now time.Time) {
 
 func writeHeading(b *strings.Builder, s string) { fmt.Fprintf(b, "\n%s:\n", s) }
 
-// writeEvidence prints the evidence that a controller has about a server. Ages are computed with the controller's clock.
+// writeEvidence prints the evidence that a controller has about a pod. Ages are computed with the controller's clock.
 func writeEvidence(b *strings.Builder, j *explain.Judgement) {
 	e := j.Evidence
 	if len(e.Observers) > 0 {
@@ -96,7 +96,7 @@ func otherEvidenceRows(e *explain.Evidence) [][]string {
 	if e.NodeState != "" {
 		node += ", which is " + e.NodeState
 	}
-	if e.ApplicationServer {
+	if e.IsApplication {
 		return [][]string{{"node", node}}
 	}
 	left := fmt.Sprintf("%d in the last seconds (%d or more are evidence)", e.LeftLate, e.LeftLateLimit)
@@ -118,7 +118,7 @@ func otherEvidenceRows(e *explain.Evidence) [][]string {
 }
 
 // StalenessWarning returns why the reported state may be out of date, or "" if it is current.
-func (r *Server) StalenessWarning(now time.Time) string {
+func (r *Pod) StalenessWarning(now time.Time) string {
 	if j := r.ControllerJudgement; j != nil {
 		return ControllerStalenessWarning(j.Controller, j.Leading || r.hasControllerFlag, j.At, now)
 	}
@@ -136,9 +136,9 @@ func ControllerStalenessWarning(controller string, isLeader bool, at, now time.T
 	return ""
 }
 
-// DescribeActions returns sentences about what Rollcall does with the server, and what prevents it from
+// DescribeActions returns sentences about what Rollcall does with the pod, and what prevents it from
 // acting.
-func (r *Server) DescribeActions(now time.Time) []string {
+func (r *Pod) DescribeActions(now time.Time) []string {
 	at := now
 	if r.ControllerJudgement != nil {
 		at = r.ControllerJudgement.At
@@ -169,7 +169,7 @@ func (r *Server) DescribeActions(now time.Time) []string {
 	for _, w := range r.Warnings { // no full stop is added, because a message may end in a command
 		sentences = append(sentences, fmt.Sprintf("The Presence reports %s: %s", w.Reason, output.SingleLine(w.Message)))
 	}
-	namespace, _, _ := strings.Cut(r.ServerName, "/")
+	namespace, _, _ := strings.Cut(r.PodName, "/")
 	for _, object := range r.PausedObjects {
 		sentences = append(sentences, fmt.Sprintf("%s is paused. To resume: kubectl presence resume %s -n %s", object, strings.TrimPrefix(object, "presence/"), namespace))
 	}
@@ -205,8 +205,8 @@ func (r *Server) DescribeActions(now time.Time) []string {
 	return sentences
 }
 
-// describeFailoverPolicy returns a sentence about what Rollcall does if the server fails.
-func (r *Server) describeFailoverPolicy() string {
+// describeFailoverPolicy returns a sentence about what Rollcall does if the pod fails.
+func (r *Pod) describeFailoverPolicy() string {
 	namespace, presence, _ := strings.Cut(r.PresenceName, "/")
 	stopped := r.FailoverFreeze != nil || r.DivertBlockedReason != nil || len(r.PausedObjects) > 0 || r.ControllerJudgement != nil && r.ControllerJudgement.Exempt != ""
 	switch v1alpha1.FailoverMode(r.FailoverMode) {
@@ -234,7 +234,7 @@ func (r *Server) describeFailoverPolicy() string {
 
 // describeObstacle says why Rollcall holds back for this pod, or returns "". It prefers the message of a Failover that
 // leaves the pod in service, because that needs no controller.
-func (r *Server) describeObstacle() string {
+func (r *Pod) describeObstacle() string {
 	for i := range r.Failovers {
 		s := &r.Failovers[i].Status
 		if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionProcessing); c != nil && s.Sever != nil && s.Sever.Handover.InService {
@@ -247,8 +247,8 @@ func (r *Server) describeObstacle() string {
 	return ""
 }
 
-// describeUndo returns a sentence if the server's last Failover was undone, and otherwise "".
-func (r *Server) describeUndo(now time.Time) string {
+// describeUndo returns a sentence if the pod's last Failover was undone, and otherwise "".
+func (r *Pod) describeUndo(now time.Time) string {
 	fo := cluster.LastMoveIfUndone(r.Failovers, func(*v1alpha1.Failover) bool { return true })
 	if fo == nil || fo.Status.CompletedAt == nil {
 		return ""
@@ -257,7 +257,7 @@ func (r *Server) describeUndo(now time.Time) string {
 }
 
 // describeOutOfService returns why the pod gets no new clients, or "" if the pod is in service.
-func (r *Server) describeOutOfService() string {
+func (r *Pod) describeOutOfService() string {
 	out := "The pod is out of service: its "
 	switch {
 	case r.Pod == nil:
@@ -274,7 +274,7 @@ func (r *Server) describeOutOfService() string {
 		return ""
 	}
 	if r.Pod.DrainFailoverName != "" {
-		namespace, _, _ := strings.Cut(r.ServerName, "/")
+		namespace, _, _ := strings.Cut(r.PodName, "/")
 		out += fmt.Sprintf(" To put it back: kubectl delete failover %s -n %s", r.Pod.DrainFailoverName, namespace)
 	}
 	return out

@@ -1,5 +1,5 @@
 // Package report builds the reports that the plugin prints and that its web page shows: about a namespace, a
-// server, hangs, sessions, recordings, current requests and NetworkPolicies. It changes nothing in the cluster.
+// pod, hangs, sessions, recordings, current requests and NetworkPolicies. It changes nothing in the cluster.
 package report
 
 import (
@@ -30,36 +30,36 @@ const maxFinishedFailovers = 3
 // stateGone is the state of a deleted pod that its Presence no longer lists.
 const stateGone = "Gone"
 
-// Server is the output of kubectl presence why SERVER.
-type Server struct {
-	// ServerName and PresenceName have the form "namespace/name". FailoverMode is the mode that is in effect.
-	ServerName   string `json:"server"`
+// Pod is the output of kubectl presence why for one pod.
+type Pod struct {
+	// PodName and PresenceName have the form "namespace/name". FailoverMode is the mode that is in effect.
+	PodName      string `json:"server"`
 	PresenceName string `json:"presence,omitempty"`
 	FailoverMode string `json:"mode,omitempty"`
 	// IsObservedOnly is true if the Presence asks for the mode Automatic, but the installation only observes.
 	IsObservedOnly bool `json:"observeOnly,omitempty"`
 	// DerivedFrom is the Service that the Presence is derived from. It is empty for a user's Presence.
 	DerivedFrom string `json:"derivedFrom,omitempty"`
-	// StateFromPresence is the server's state according to the status of its Presence. It is nil if that couldn't be
+	// StateFromPresence is the pod's state according to the status of its Presence. It is nil if that couldn't be
 	// read.
-	StateFromPresence *reportedServerState `json:"status,omitempty"`
+	StateFromPresence *reportedPodState `json:"status,omitempty"`
 	// FailoverFreeze explains why failover is currently stopped. It is nil if failover isn't stopped, or if
 	// IsFreezeStateKnown is false.
 	FailoverFreeze     *explain.Frozen `json:"frozen,omitempty"`
 	IsFreezeStateKnown bool            `json:"frozenKnown"`
-	// DivertBlockedReason explains why Rollcall can't take this server out of its Services, and so can't move
+	// DivertBlockedReason explains why Rollcall can't take this pod out of its Services, and so can't move
 	// its clients. It is copied from the Presence's Diverted condition.
 	DivertBlockedReason *conditionSummary `json:"stuck,omitempty"`
-	// UnbalancedReason is set if servers.rebalance is on and a server has more than its share of connections. It
+	// UnbalancedReason is set if servers.rebalance is on and a pod has more than its share of connections. It
 	// comes from the condition Balanced, and includes what Rollcall does about the imbalance.
 	UnbalancedReason *conditionSummary `json:"unbalanced,omitempty"`
 	// Warnings are other problems of the Presence, such as a blocked probe. Their messages include the fix.
 	Warnings []conditionSummary `json:"warnings,omitempty"`
 	// PausedObjects lists the objects with the annotation rollcall.dev/paused.
 	PausedObjects []string `json:"exempt,omitempty"`
-	// Pod is the state of the server's pod. It is nil if the pod doesn't exist or couldn't be read.
+	// Pod is the state of the Pod object. It is nil if the pod doesn't exist or couldn't be read.
 	Pod *podState `json:"pod,omitempty"`
-	// ControllerJudgement is the server's state and the evidence for it, as a controller reports them. If it
+	// ControllerJudgement is the pod's state and the evidence for it, as a controller reports them. If it
 	// is nil, ControllerError says why, unless the pod is gone.
 	ControllerJudgement *explain.Judgement `json:"judgement,omitempty"`
 	ControllerError     string             `json:"unasked,omitempty"`
@@ -69,23 +69,23 @@ type Server struct {
 	// APIError is the reason why the Kubernetes API couldn't be read. It is empty on success.
 	APIError  string              `json:"unread,omitempty"`
 	Failovers []v1alpha1.Failover `json:"failovers"`
-	// Hangs are the server's last hangs, the newest first.
+	// Hangs are the pod's last hangs, the newest first.
 	Hangs []hangRow `json:"hangs,omitempty"`
-	// Events are the last Events about the server, the newest first. They are only read if ControllerJudgement is nil.
-	Events []serverEvent `json:"events,omitempty"`
+	// Events are the last Events about the pod, the newest first. They are only read if ControllerJudgement is nil.
+	Events []podEvent `json:"events,omitempty"`
 	// Stacks are the newest saved stacks, or nil.
 	Stacks *savedStacks `json:"stacks,omitempty"`
 	// SlowReason is set while the Presence's condition Healthy names this pod as slow. Such a pod is Alive.
 	SlowReason *conditionSummary `json:"slow,omitempty"`
 	// FailingReason is set while that condition says that this pod fails its clients, and why it stays in service.
 	FailingReason *conditionSummary `json:"failing,omitempty"`
-	// Trouble is set while the server fails its clients or makes them wait, or is out of service because it did.
-	Trouble *serverTrouble `json:"trouble,omitempty"`
+	// Trouble is set while the pod fails its clients or makes them wait, or is out of service because it did.
+	Trouble *podTrouble `json:"trouble,omitempty"`
 }
 
-type reportedServerState struct {
+type reportedPodState struct {
 	State string `json:"state"`
-	// Since is when the server entered the state. It is zero if that isn't known.
+	// Since is when the pod entered the state. It is zero if that isn't known.
 	Since   time.Time `json:"since,omitzero"`
 	Message string    `json:"message"`
 	// StaleReason explains why the status may be out of date. It is empty if the status is current.
@@ -111,10 +111,10 @@ type podState struct {
 	DrainFailoverName string `json:"drained,omitempty"`
 }
 
-// ForServer collects the data that kubectl presence why prints for a server.
-func ForServer(ctx context.Context, c *cluster.Client, in cluster.Installation, key client.ObjectKey) (*Server, error) {
-	r := &Server{ServerName: key.String(), hasControllerFlag: in.ControllerURL != ""}
-	s, apiErr := c.ReadServerObjects(ctx, key)
+// ForPod collects the data that kubectl presence why prints for a pod.
+func ForPod(ctx context.Context, c *cluster.Client, in cluster.Installation, key client.ObjectKey) (*Pod, error) {
+	r := &Pod{PodName: key.String(), hasControllerFlag: in.ControllerURL != ""}
+	s, apiErr := c.ReadPodObjects(ctx, key)
 	if apiErr != nil {
 		r.APIError = apiErr.Error()
 		if in.ControllerURL == "" {
@@ -126,15 +126,15 @@ func ForServer(ctx context.Context, c *cluster.Client, in cluster.Installation, 
 		c.ReadCallees(ctx, statuses, key.Namespace)
 		r.fillTrouble(statuses, presence, key.Name)
 	} else {
-		return nil, c.UnknownServerError(ctx, s)
+		return nil, c.UnknownPodError(ctx, s)
 	}
-	j, err := in.FetchServerJudgement(ctx, c, key)
+	j, err := in.FetchPodJudgement(ctx, c, key)
 	if err != nil {
 		if apiErr != nil {
 			return nil, output.Failuref("neither the Kubernetes API nor a controller answers: %s. %w", apiErr, err)
 		}
 		r.setControllerError(err, in)
-		r.Events = recentEvents(c.ListServerEvents(ctx, key))
+		r.Events = recentEvents(c.ListPodEvents(ctx, key))
 		return r, nil
 	}
 	r.FailoverFreeze = currentFreeze(r.FailoverFreeze, j.Frozen)
@@ -151,7 +151,7 @@ func currentFreeze(ofPresence, ofController *explain.Frozen) *explain.Frozen {
 	return ofController
 }
 
-func (r *Server) setControllerError(err error, in cluster.Installation) {
+func (r *Pod) setControllerError(err error, in cluster.Installation) {
 	r.NoControllerFound = errors.As(err, new(cluster.NoControllerError))
 	switch {
 	case r.StateFromPresence.State == stateGone: // the controllers have forgotten it
@@ -163,8 +163,8 @@ func (r *Server) setControllerError(err error, in cluster.Installation) {
 }
 
 // fillFromKubeObjects fills in the parts of the report that come from the Kubernetes API. It returns the Presence
-// of the server, or nil.
-func (r *Server) fillFromKubeObjects(s *cluster.ServerObjects) *v1alpha1.Presence {
+// of the pod, or nil.
+func (r *Pod) fillFromKubeObjects(s *cluster.PodObjects) *v1alpha1.Presence {
 	r.Failovers = slices.Clip(recentFailovers(slices.Clone(s.Failovers)))
 	pod := &corev1.Pod{}
 	var presence *v1alpha1.Presence
@@ -186,9 +186,9 @@ func (r *Server) fillFromKubeObjects(s *cluster.ServerObjects) *v1alpha1.Presenc
 	}
 	r.PresenceName, r.FailoverMode = presence.Namespace+"/"+presence.Name, string(presence.Spec.Servers.Failover.Mode)
 	r.DerivedFrom = cluster.DerivedFrom(presence)
-	r.StateFromPresence = serverStateFromPresence(presence, s.Name)
+	r.StateFromPresence = podStateFromPresence(presence, s.Name)
 	if s.Pod == nil && findNotAliveMember(presence, s.Name) == nil {
-		r.StateFromPresence = &reportedServerState{State: stateGone, Message: "The pod no longer exists. This is what Rollcall has recorded about it"}
+		r.StateFromPresence = &reportedPodState{State: stateGone, Message: "The pod no longer exists. This is what Rollcall has recorded about it"}
 	}
 	if isObservedOnly(presence) {
 		r.FailoverMode, r.IsObservedOnly = presence.Status.Mode, true
@@ -219,7 +219,7 @@ func (r *Server) fillFromKubeObjects(s *cluster.ServerObjects) *v1alpha1.Presenc
 
 // findFormerPresence returns the Presence that still lists a pod, or has a hang or a Failover of a deleted pod. It
 // returns nil if there is none.
-func findFormerPresence(s *cluster.ServerObjects) *v1alpha1.Presence {
+func findFormerPresence(s *cluster.PodObjects) *v1alpha1.Presence {
 	for i := range s.Presences {
 		p := &s.Presences[i]
 		hasFailover := slices.ContainsFunc(s.Failovers, func(fo v1alpha1.Failover) bool { return fo.Spec.Presence == p.Name })
@@ -266,9 +266,9 @@ func findNotAliveMember(presence *v1alpha1.Presence, pod string) *v1alpha1.Membe
 	return nil
 }
 
-// serverStateFromPresence returns the state of a server according to the status of its Presence.
-func serverStateFromPresence(presence *v1alpha1.Presence, pod string) *reportedServerState {
-	s := reportedServerState{State: "Alive", Message: "The Presence doesn't list it among the servers that aren't alive"}
+// podStateFromPresence returns the state of a pod according to the status of its Presence.
+func podStateFromPresence(presence *v1alpha1.Presence, pod string) *reportedPodState {
+	s := reportedPodState{State: "Alive", Message: "The Presence doesn't list it among the servers that aren't alive"}
 	conditions := presence.Status.Conditions
 	ready := meta.FindStatusCondition(conditions, v1alpha1.ConditionReady)
 	acceptedCond := meta.FindStatusCondition(conditions, v1alpha1.ConditionAccepted)
@@ -279,16 +279,16 @@ func serverStateFromPresence(presence *v1alpha1.Presence, pod string) *reportedS
 	}
 	switch {
 	case acceptedCond != nil && acceptedCond.Status == metav1.ConditionFalse:
-		s = reportedServerState{State: "Unknown", Message: "Rollcall doesn't apply Presence " + presence.Name + " (" + acceptedCond.Reason + "): " + acceptedCond.Message}
+		s = reportedPodState{State: "Unknown", Message: "Rollcall doesn't apply Presence " + presence.Name + " (" + acceptedCond.Reason + "): " + acceptedCond.Message}
 	case ready == nil:
-		s = reportedServerState{State: "Unknown", Message: "Presence " + presence.Name + " has no status yet. A controller writes it within seconds, if one runs"}
+		s = reportedPodState{State: "Unknown", Message: "Presence " + presence.Name + " has no status yet. A controller writes it within seconds, if one runs"}
 	case ready.Status != metav1.ConditionTrue:
 		s.StaleReason = "This is the last known state. The controller can't tell the current one (" + ready.Reason + "): " + ready.Message
 	}
 	return &s
 }
 
-// PresenceWarnings returns the problems of a Presence that limit what Rollcall does for its servers, each with
+// PresenceWarnings returns the problems of a Presence that limit what Rollcall does for its pods, each with
 // its fix.
 func PresenceWarnings(p *v1alpha1.Presence) (all []conditionSummary) {
 	reasons := []string{

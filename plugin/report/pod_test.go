@@ -20,7 +20,7 @@ import (
 func hungJudgement() *explain.Judgement {
 	dur := func(d time.Duration) metav1.Duration { return metav1.Duration{Duration: d} }
 	return &explain.Judgement{
-		Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", At: plugintest.Ago(40 * time.Millisecond), Controller: "controller-0", Leading: true,
+		Pod: "im/server-2", Presence: "im/servers", Mode: "Automatic", At: plugintest.Ago(40 * time.Millisecond), Controller: "controller-0", Leading: true,
 		State: "Overloaded", Since: plugintest.Ago(12 * time.Second), Reason: "NotAnswering", Proven: true,
 		Message: "2 of 3 observers (node-4 in a, node-5 in b) wait 1.4s for an answer, although the kernel has the request",
 		Evidence: explain.Evidence{
@@ -76,57 +76,57 @@ func TestWhyReportsMatchGoldenFiles(t *testing.T) {
 	unobserved.State, unobserved.Message, unobserved.Evidence.Observers = "Unknown", "None of its 0 observers has sent a usable report", nil
 	unobserved.Changes = []string{"No agent can observe it. Run an agent on at least one other node."}
 
-	for name, r := range map[string]Server{
+	for name, r := range map[string]Pod{
 		"overloaded": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
 			ControllerJudgement: hungJudgement(), Failovers: []v1alpha1.Failover{moving, earlier},
 		},
 		"undone": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"},
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"},
 			ControllerJudgement: hungJudgement(), Failovers: []v1alpha1.Failover{undone},
 			FailoverFreeze: &explain.Frozen{Reason: "NoHeadroom", Message: "The other pods can't take more clients. Add pods.", Since: plugintest.Ago(4 * time.Minute)},
 		},
 		"moved-after-an-undo": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
 			ControllerJudgement: hungJudgement(), Failovers: []v1alpha1.Failover{helped, undone},
 		},
 		"out-of-its-endpointslices": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{RemovedFromServices: []string{"chat"}, DrainFailoverName: "server-2-9dq2z"}, ControllerJudgement: healthy,
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{RemovedFromServices: []string{"chat"}, DrainFailoverName: "server-2-9dq2z"}, ControllerJudgement: healthy,
 		},
-		"alive": {ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Advise", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: healthy},
+		"alive": {PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Advise", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: healthy},
 		"not-ready": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true", ReadinessGateStatus: corev1.ConditionFalse}, ControllerJudgement: hungJudgement(),
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true", ReadinessGateStatus: corev1.ConditionFalse}, ControllerJudgement: hungJudgement(),
 		},
 		"stuck": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: hungJudgement(),
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: hungJudgement(),
 			DivertBlockedReason: &conditionSummary{Reason: "NotFollowing", Message: "Service web doesn't select rollcall.dev/accepting, so clients would reconnect to the failed pod. Run: kubectl presence adopt web -n im"},
 		},
 		"unbalanced": {
-			ServerName: "shop/web-0", PresenceName: "shop/web", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: healthy,
+			PodName: "shop/web-0", PresenceName: "shop/web", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: healthy,
 			UnbalancedReason: &conditionSummary{Reason: "SessionAffinity", Message: "Service shop/web has sessionAffinity, so clients would reconnect to the same pod."},
 		},
 		"drained": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false", DrainFailoverName: "server-2-9dq2z"}, ControllerJudgement: healthy,
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false", DrainFailoverName: "server-2-9dq2z"}, ControllerJudgement: healthy,
 			Failovers: []v1alpha1.Failover{uncounted},
 		},
 		"braked": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: hungJudgement(),
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: hungJudgement(),
 			FailoverFreeze: &explain.Frozen{Reason: "TooManyLost", Message: "2 of 5 servers are lost (im/server-2, im/server-4), and at most 1 may be: nothing is done", Since: plugintest.Ago(9 * time.Second)},
 		},
 		"exempt-told-by-a-standby": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{}, ControllerJudgement: standby,
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{}, ControllerJudgement: standby,
 			PausedObjects: []string{"pod/server-2", "presence/servers"},
 		},
-		"unwatched": {ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Off", ControllerJudgement: unobserved, Failovers: []v1alpha1.Failover{fresh}},
+		"unwatched": {PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Off", ControllerJudgement: unobserved, Failovers: []v1alpha1.Failover{fresh}},
 		"api-alone": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
-			StateFromPresence:  &reportedServerState{State: "Overloaded", Since: plugintest.Ago(12 * time.Second), Message: hungJudgement().Message},
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
+			StateFromPresence:  &reportedPodState{State: "Overloaded", Since: plugintest.Ago(12 * time.Second), Message: hungJudgement().Message},
 			IsFreezeStateKnown: true,
 			ControllerError:    `controller pod controller-0: you aren't allowed to query it. You need the permission "get pods/proxy" in namespace rollcall-system`, Failovers: []v1alpha1.Failover{moving},
 		},
 		"api-alone-and-stale": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"},
-			StateFromPresence: &reportedServerState{
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"},
+			StateFromPresence: &reportedPodState{
 				State: "Alive", Message: "The Presence doesn't list it among the servers that aren't alive",
 				StaleReason: "This is the last known state. The controller can't tell the current one (StoreAway): etcd doesn't answer",
 			},
@@ -134,7 +134,7 @@ func TestWhyReportsMatchGoldenFiles(t *testing.T) {
 			ControllerError: "there is no controller pod in namespace rollcall-system",
 		},
 		"controller-alone": {
-			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", ControllerJudgement: hungJudgement(),
+			PodName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", ControllerJudgement: hungJudgement(),
 			APIError: "listing the Presences in namespace im: can't reach the Kubernetes API at https://k. Check the connection, or choose another cluster with --context (connection refused)",
 		},
 	} {
@@ -148,7 +148,7 @@ func TestReportFromChosenControllerNeedsNoLeader(t *testing.T) {
 	standby := hungJudgement()
 	standby.Leading = false
 	for _, chosen := range []bool{true, false} {
-		r := Server{ControllerJudgement: standby, hasControllerFlag: chosen}
+		r := Pod{ControllerJudgement: standby, hasControllerFlag: chosen}
 		if warns := strings.Contains(r.FormatText(plugintest.Now), "The leader didn't answer."); warns == chosen {
 			t.Errorf("with --controller: %t, the report says that the leader didn't answer: %t", chosen, warns)
 		}
@@ -190,12 +190,12 @@ func TestWhyRepeatsTheSeverersReasonForOpenRequests(t *testing.T) {
 }
 
 func TestWhySaysWhyAFailedPodStaysInService(t *testing.T) {
-	r := &Server{ControllerJudgement: &explain.Judgement{Obstacle: "shop/web-1 stays in service", ObstacleFix: "Set servers.interchangeable."}}
+	r := &Pod{ControllerJudgement: &explain.Judgement{Obstacle: "shop/web-1 stays in service", ObstacleFix: "Set servers.interchangeable."}}
 	if got := r.DescribeActions(plugintest.Now); !slices.Contains(got, "Rollcall holds back: shop/web-1 stays in service. Set servers.interchangeable.") {
 		t.Errorf("before a Failover, got %q", got)
 	}
 	const message = "Callers pick the pod by its address."
-	r = &Server{Failovers: []v1alpha1.Failover{plugintest.NewFailover("web-1-x", v1alpha1.FailoverOverloaded, plugintest.Now, v1alpha1.FailoverStatus{
+	r = &Pod{Failovers: []v1alpha1.Failover{plugintest.NewFailover("web-1-x", v1alpha1.FailoverOverloaded, plugintest.Now, v1alpha1.FailoverStatus{
 		Conditions: plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, message),
 		Sever:      &v1alpha1.SeverOrder{Handover: v1alpha1.HandoverOrder{InService: true}},
 	})}}
@@ -204,7 +204,7 @@ func TestWhySaysWhyAFailedPodStaysInService(t *testing.T) {
 	}
 }
 
-func TestServerStateComesFromPresenceStatus(t *testing.T) {
+func TestPodStateComesFromPresenceStatus(t *testing.T) {
 	judging := metav1.Condition{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonJudging}
 	full := make([]v1alpha1.MemberStatus, v1alpha1.MaxNotAlive)
 	for _, tt := range []struct {
@@ -231,7 +231,7 @@ func TestServerStateComesFromPresenceStatus(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			presence := plugintest.NewPresence("brokers", nil)
 			presence.Status = tt.status
-			s := serverStateFromPresence(&presence, "server-2")
+			s := podStateFromPresence(&presence, "server-2")
 			if s.State != tt.state || !strings.Contains(s.Message, tt.wantMessage) || (s.StaleReason != "") != tt.stale {
 				t.Errorf("%+v", s)
 			}
@@ -239,10 +239,10 @@ func TestServerStateComesFromPresenceStatus(t *testing.T) {
 	}
 }
 
-func TestWhyOmitsHeartbeatRowsForOtherServers(t *testing.T) {
+func TestWhyOmitsHeartbeatRowsForApplications(t *testing.T) {
 	for _, isApplication := range []bool{true, false} {
 		j := explain.Of(explain.Explanation{Evidence: verdict.ServerEvidence{Name: "shop/web-0", IsApplicationServer: isApplication}})
-		text := (&Server{ControllerJudgement: &j}).FormatText(plugintest.Now)
+		text := (&Pod{ControllerJudgement: &j}).FormatText(plugintest.Now)
 		for _, row := range []string{"late answers", "work queue", "record in etcd", "last healthy"} {
 			if strings.Contains(text, row) == isApplication {
 				t.Errorf("the row %q is wrong for an application server (%t):\n%s", row, isApplication, text)
@@ -258,8 +258,8 @@ func TestWhyShowsSlowPodsAndFailedHandoversWithoutAController(t *testing.T) {
 	if got := findHealthReason(&p, v1alpha1.ReasonSlowAnswers, client.ObjectKey{Namespace: "im", Name: "web"}); got != nil {
 		t.Errorf("another pod gets %+v", got)
 	}
-	var r Server
-	r.fillFromKubeObjects(&cluster.ServerObjects{ObjectKey: client.ObjectKey{Namespace: "im", Name: "web-0"}, Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{p}, Failovers: []v1alpha1.Failover{fo}})
+	var r Pod
+	r.fillFromKubeObjects(&cluster.PodObjects{ObjectKey: client.ObjectKey{Namespace: "im", Name: "web-0"}, Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{p}, Failovers: []v1alpha1.Failover{fo}})
 	for _, want := range []string{"The pod im/web-0 is slow.", "couldn't hand requests over: i/o timeout."} {
 		if got := r.FormatText(plugintest.Now); !strings.Contains(got, want) {
 			t.Errorf("%s lacks %q", got, want)
@@ -280,7 +280,7 @@ func TestOnlyANameIsTakenForSavedStacks(t *testing.T) {
 }
 
 func TestWhyShowsTheCauseAsText(t *testing.T) {
-	r := Server{Failovers: []v1alpha1.Failover{plugintest.FailoverWithCause(plugintest.HangBegan, &v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod waits for \x1b[2Jpostgres.shop:5432."})}}
+	r := Pod{Failovers: []v1alpha1.Failover{plugintest.FailoverWithCause(plugintest.HangBegan, &v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod waits for \x1b[2Jpostgres.shop:5432."})}}
 	var b strings.Builder
 	if r.writeCause(&b, plugintest.HangBegan.Add(time.Minute)); !strings.Contains(b.String(), "postgres.shop:5432. Check that server") || strings.Contains(b.String(), "\x1b") {
 		t.Errorf("got %q, want the cause and advice, without control characters", b.String())

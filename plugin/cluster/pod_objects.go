@@ -17,23 +17,23 @@ import (
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
-// ServerObjects are the Kubernetes objects that concern one server.
-type ServerObjects struct {
+// PodObjects are the Kubernetes objects that concern one pod.
+type PodObjects struct {
 	client.ObjectKey
 	Pod       *corev1.Pod         // nil if the pod doesn't exist
-	Presences []v1alpha1.Presence // the result of ServerPresences for the namespace
-	Failovers []v1alpha1.Failover // the server's Failovers, the newest first
+	Presences []v1alpha1.Presence // the result of PodPresences for the namespace
+	Failovers []v1alpha1.Failover // the pod's Failovers, the newest first
 	// RemovedFromServices are the Services that Rollcall has taken the pod out of.
 	RemovedFromServices []string
 }
 
-// ReadServerObjects reads the objects that concern a server. A missing pod isn't an error.
-func (c *Client) ReadServerObjects(ctx context.Context, key client.ObjectKey) (*ServerObjects, error) {
+// ReadPodObjects reads the objects that concern a pod. A missing pod isn't an error.
+func (c *Client) ReadPodObjects(ctx context.Context, key client.ObjectKey) (*PodObjects, error) {
 	var presences v1alpha1.PresenceList
 	if err := c.ListInNamespace(ctx, "Presences", key.Namespace, &presences); err != nil {
 		return nil, err
 	}
-	s := &ServerObjects{ObjectKey: key, Pod: &corev1.Pod{}, Presences: ServerPresences(&presences)}
+	s := &PodObjects{ObjectKey: key, Pod: &corev1.Pod{}, Presences: PodPresences(&presences)}
 	if err := c.Get(ctx, key, s.Pod); apierrors.IsNotFound(err) {
 		s.Pod = nil
 	} else if err != nil {
@@ -77,9 +77,9 @@ func (c *Client) servicesExcludingPod(ctx context.Context, pod *corev1.Pod) (nam
 	return slices.Compact(names)
 }
 
-// ListServerEvents returns the Events of Presences that are about a server. It ignores a failure to list them, because
+// ListPodEvents returns the Events of Presences that are about a pod. It ignores a failure to list them, because
 // the rest of the output is still useful.
-func (c *Client) ListServerEvents(ctx context.Context, key client.ObjectKey) []corev1.Event {
+func (c *Client) ListPodEvents(ctx context.Context, key client.ObjectKey) []corev1.Event {
 	var all corev1.EventList
 	if c.List(ctx, &all, client.InNamespace(key.Namespace), client.MatchingFields{"involvedObject.kind": "Presence"}) != nil {
 		return nil
@@ -89,25 +89,25 @@ func (c *Client) ListServerEvents(ctx context.Context, key client.ObjectKey) []c
 	})
 }
 
-// UnknownServerError returns the error for a server that doesn't exist, or that no Presence selects.
-func (c *Client) UnknownServerError(ctx context.Context, s *ServerObjects) error {
+// UnknownPodError returns the error for a pod that doesn't exist, or that no Presence selects.
+func (c *Client) UnknownPodError(ctx context.Context, s *PodObjects) error {
 	if s.Pod != nil {
-		return output.Failuref("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.suggestServers(ctx, s))
+		return output.Failuref("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.suggestPods(ctx, s))
 	}
-	return output.Failuref("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.suggestServers(ctx, s))
+	return output.Failuref("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.suggestPods(ctx, s))
 }
 
-// suggestServers returns a sentence that lists the servers in the namespace, for the error about an unknown
-// server.
-func (c *Client) suggestServers(ctx context.Context, server *ServerObjects) string {
+// suggestPods returns a sentence that lists the pods in the namespace, for the error about an unknown
+// pod.
+func (c *Client) suggestPods(ctx context.Context, objects *PodObjects) string {
 	var names []string
-	for i := range server.Presences {
-		s, err := metav1.LabelSelectorAsSelector(&server.Presences[i].Spec.Servers.Selector)
+	for i := range objects.Presences {
+		s, err := metav1.LabelSelectorAsSelector(&objects.Presences[i].Spec.Servers.Selector)
 		if err != nil {
 			continue
 		}
 		var pods corev1.PodList
-		if c.List(ctx, &pods, client.InNamespace(server.Namespace), client.MatchingLabelsSelector{Selector: s}) != nil {
+		if c.List(ctx, &pods, client.InNamespace(objects.Namespace), client.MatchingLabelsSelector{Selector: s}) != nil {
 			continue
 		}
 		for _, p := range pods.Items {
@@ -126,9 +126,9 @@ func (c *Client) suggestServers(ctx context.Context, server *ServerObjects) stri
 	}
 }
 
-// ActiveDrainFailover returns the Failover that has drained a server, if it still keeps the server out of
-// service. Otherwise it returns nil. The server's pod must exist.
-func ActiveDrainFailover(s *ServerObjects) *v1alpha1.Failover {
+// ActiveDrainFailover returns the Failover that has drained a pod, if it still keeps the pod out of
+// service. Otherwise it returns nil. The pod must exist.
+func ActiveDrainFailover(s *PodObjects) *v1alpha1.Failover {
 	pod, failovers := s.Pod, s.Failovers
 	if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse && len(s.RemovedFromServices) == 0 {
 		return nil

@@ -1,4 +1,4 @@
-// Package testapp has the server and the client with which package check tries an installation. They know nothing
+// Package testapp has the application and the client with which package check tries an installation. They know nothing
 // of Rollcall, like the programs of its users.
 package testapp
 
@@ -15,15 +15,15 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Port is the port on which the server listens in its pod.
+// Port is the port on which the application listens in its pod.
 const Port = 8080
 
-// GRPCMethod takes an empty message, and returns a StringValue with the name of the server.
+// GRPCMethod takes an empty message, and returns a StringValue with the name of the pod.
 const GRPCMethod = "/rollcall.check.Web/Name"
 
 const hangPath = "/hang"
 
-// clientAddressHeader has the IP address from which the server got a request.
+// clientAddressHeader has the IP address from which the application got a request.
 const clientAddressHeader = "Client-Address"
 
 // Serve answers each request with name, until ctx ends. After it has answered a POST to /hang, it calls hang.
