@@ -141,7 +141,7 @@ func buildTCPProtocol(spec *v1alpha1.TCPProbe) (prober.Protocol, error) {
 }
 
 // probeTLSConfig returns the TLS settings of a probe, or nil for plain TCP. Sessions are resumed, so that the
-// server doesn't compute a signature for each probe request.
+// application doesn't compute a signature for each probe request.
 func probeTLSConfig(spec *v1alpha1.ProbeTLS) (*tls.Config, error) {
 	if spec == nil {
 		return nil, nil //nolint:nilnil // nil means plain TCP

@@ -2,7 +2,7 @@
 // agent/prober sends the requests, and test/sim/heartbeats simulates them.
 //
 // Each request gets two replies. The kernel of the pod's machine acknowledges the packet, and the application
-// process answers. Evidence records both. Judge turns them into a probe result, such as ok, slow or hung.
+// answers. Evidence records both. Judge turns them into a probe result, such as ok, slow or hung.
 // decision/verdict then decides from the results of several observers.
 package probe
 

@@ -140,7 +140,7 @@ func DecodeProbeList(data map[string]string) ([]ProbeTarget, error) {
 	for i := range pods {
 		p := &pods[i]
 		if _, err := netip.ParseAddr(p.IP); err != nil || p.Name == "" || p.UID == "" || p.ObserverIndex < 0 || p.ObserverIndex >= p.ObserverCount {
-			return nil, fmt.Errorf("%s: the entry for pod %s is invalid", ProbeListKey, p.Server())
+			return nil, fmt.Errorf("%s: the entry for pod %s is invalid", ProbeListKey, p.NamespacedName())
 		}
 	}
 	return pods, nil

@@ -33,7 +33,7 @@ func checkComparison[T any](t *testing.T, base T, differs func(a, b T) bool, ign
 func TestEachFieldOfAnObservationIsComparedOrIgnored(t *testing.T) {
 	const limit = 500 * time.Millisecond
 	needsReport := func(a, b Observation) bool { return ObservationNeedsReport(a, b, limit) }
-	alwaysIgnored := []string{"ServerHasAnswered", "Pressure.Detail", "CannotCloseConnections", "CannotCloseDetail", "AreClientsMovable", "Callers"}
+	alwaysIgnored := []string{"PodHasAnswered", "Pressure.Detail", "CannotCloseConnections", "CannotCloseDetail", "AreClientsMovable", "Callers"}
 	for _, c := range []struct {
 		name        string
 		base        Observation

@@ -92,7 +92,7 @@ func (r *Pod) writeCause(b *strings.Builder, now time.Time) {
 	}
 }
 
-// mayStillHang is false if the pod is gone, if its last hang has ended, or if it only waits for a callee or a dependency.
+// mayStillHang is false if the pod is gone, if its last hang has ended, or if it only suffers from a fault elsewhere.
 func (r *Pod) mayStillHang() bool {
 	switch {
 	case r.Pod == nil, r.onlySuffers():

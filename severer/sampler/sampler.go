@@ -408,7 +408,7 @@ func (s *Sampler) publishObservation(podKey string, o wire.Observation) {
 }
 
 func (s *Sampler) removePod(podKey string) {
-	s.collector.RemoveServer(podKey)
+	s.collector.RemovePod(podKey)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if previous, known := s.lastObservations[podKey]; known {

@@ -78,10 +78,10 @@ func (t *nodeTraffic) report(now time.Time) wire.TrafficReport {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.viewedAt = now
-	report := wire.TrafficReport{Servers: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
+	report := wire.TrafficReport{Pods: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
 	for podKey, readings := range t.readings {
 		if summary, ok := readings.summarize(now); ok {
-			report.Servers[podKey] = summary
+			report.Pods[podKey] = summary
 		}
 		if callers := t.callers[podKey]; len(callers) > 0 {
 			report.Callers[podKey] = callers
