@@ -345,7 +345,7 @@ func (env *testEnv) startControllerAs(id string, config *rest.Config) (c *Contro
 	c, err := New(Config{
 		Store: env.openStore(), RestConfig: config, Namespace: env.namespace, ID: id, DivertsInSlices: env.divertsInSlices,
 		WatchServices: env.watchesServices, DerivedSettings: env.derivedSettings, NodeFailoverMode: env.nodeMode, Readers: env.readers,
-		RecordingTime: 30 * time.Second, RecordingMemory: 1 << 30, // with a RecordingTime of 30 s, a segment lasts 5 s
+		RecordingTime: time.Hour, RecordingMemory: 1 << 30,
 		Logger:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("test", env.t.Name(), "replica", id),
 		Registerer: prometheus.NewRegistry(),
 	})
@@ -356,21 +356,19 @@ func (env *testEnv) startControllerAs(id string, config *rest.Config) (c *Contro
 	done := make(chan error, 1)
 	go func() { done <- c.Run(ctx) }()
 	stop = sync.OnceFunc(func() {
-		recently := time.Now().Add(-5 * time.Second)
 		cancel()
 		if err := <-done; err != nil {
 			env.t.Errorf("controller %s: %v", id, err)
 		}
-		env.verifyReplay(c, time.Time{})
-		env.verifyReplay(c, recently)
+		env.verifyReplay(c)
 	})
 	env.t.Cleanup(stop)
 	return c, stop
 }
 
-// verifyReplay repeats what a controller has recorded since a time. The decisions must be the same.
-func (env *testEnv) verifyReplay(c *Controllers, since time.Time) {
-	recorded, err := c.loop.recording.Since(since)
+// verifyReplay repeats what a controller has recorded since its start. The decisions must be the same.
+func (env *testEnv) verifyReplay(c *Controllers) {
+	recorded, err := c.loop.recording.Since(time.Time{})
 	if err != nil {
 		env.t.Error(err)
 		return

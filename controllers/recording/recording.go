@@ -1,7 +1,7 @@
 // Package recording keeps the latest inputs and decisions of a controller, so that users can replay an
 // incident. The recording is compressed, and only in memory.
 //
-// A recording consists of segments. Each begins with a snapshot of the core, so the remaining segments can
+// A recording consists of segments. Each begins with a core.Snapshot, so the remaining segments can
 // still be replayed after the oldest one is dropped. Package core defines the format of the lines.
 package recording
 

@@ -157,7 +157,7 @@ func TestRecordingRestartsWhenQueueIsFull(t *testing.T) {
 }
 
 func TestWithoutRoomForASnapshotNothingIsRecorded(t *testing.T) {
-	l := newFakeLoop(Config{Time: time.Hour, Memory: 1000}, testStartTime)
+	l := newFakeLoop(Config{Time: time.Hour, Memory: 400}, testStartTime)
 	l.advanceTime(time.Minute)
 	if _, err := l.Since(time.Time{}); err == nil || !strings.Contains(err.Error(), "--recording-memory") {
 		t.Errorf("got error %v, want one that names --recording-memory", err)

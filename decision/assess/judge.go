@@ -68,9 +68,9 @@ type Judge struct {
 	// podsWithHiddenSockets are the pods that answer on a port on which the node's kernel sees no socket.
 	podsWithHiddenSockets map[types.UID]bool
 
-	shortcuts            *shortcuts `snapshot:"-"`
-	assignmentGeneration int        `snapshot:"-"`
-	nodeGeneration       int        `snapshot:"-"`
+	shortcuts            *shortcuts
+	assignmentGeneration int
+	nodeGeneration       int
 }
 
 // New returns a Judge for a controller that starts now.
@@ -85,6 +85,25 @@ func New(cfg Config, now time.Time) *Judge {
 		podsWithHiddenSockets:     map[types.UID]bool{},
 		lastAliveAt:               map[string]time.Time{},
 		restartCountWhenLastAlive: map[string]int32{},
+	}
+}
+
+// LastVerdicts returns the verdicts of the last call of Evaluate: those on servers by Presence, and those on nodes under
+// the empty key. The inner maps never change.
+func (j *Judge) LastVerdicts() map[types.NamespacedName]map[string]verdict.Verdict {
+	all := map[types.NamespacedName]map[string]verdict.Verdict{{}: j.nodeJudgement.Verdicts}
+	for presence, judgement := range j.serverJudgements {
+		all[presence] = judgement.Verdicts
+	}
+	return all
+}
+
+// SetLastVerdicts lets a new Judge continue from an entry of another Judge's LastVerdicts.
+func (j *Judge) SetLastVerdicts(presence types.NamespacedName, verdicts map[string]verdict.Verdict) {
+	if presence == (types.NamespacedName{}) {
+		j.nodeJudgement.Verdicts = verdicts
+	} else {
+		j.serverJudgements[presence] = verdict.Judgement{Verdicts: verdicts}
 	}
 }
 
@@ -233,6 +252,13 @@ func (j *Judge) controllerState(in Input) verdict.ControllerState {
 // is exempt from failover, it returns the failed state that the server would otherwise have.
 func (j *Judge) lastServerState(server string) verdict.State {
 	v := j.lastResult.ServerVerdict(server)
+	if isFirst := j.lastResult.Inventory == nil; isFirst { // SetLastVerdicts may have supplied one
+		for _, judgement := range j.serverJudgements {
+			if last, known := judgement.Verdicts[server]; known {
+				v = last
+			}
+		}
+	}
 	if v.StateWithoutExemption.IsFailed() {
 		return v.StateWithoutExemption
 	}

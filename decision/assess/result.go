@@ -37,7 +37,7 @@ type Result struct {
 	NodeFailoverBrake verdict.Brake
 	// LoneFailedNode is the node that has failed alone, or empty. It has the only outage, or the only one that is a
 	// current failure. All other outages count as one of several, so a zone stays one while it ages or returns.
-	LoneFailedNode string `snapshot:"-"`
+	LoneFailedNode string
 	// HasLostMinority is true if the only reason why the brake in NodeJudgement stops failover is that a minority of
 	// the nodes is really off. Rollcall then still moves the clients of Services. See verdict.NodeLoss.
 	HasLostMinority bool
@@ -45,8 +45,8 @@ type Result struct {
 	Failovers     []*v1alpha1.Failover
 	NodeFailovers []*v1alpha1.Failover
 	// RecentFailovers has at least those Failovers of pods that are unfinished, or can still get a cause or an
-	// impact. It is nil in a result that was restored from a snapshot.
-	RecentFailovers []*v1alpha1.Failover `snapshot:"-"`
+	// impact.
+	RecentFailovers []*v1alpha1.Failover
 	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
 	FallbackAssignments map[string]record.FallbackProbeAssignment
 	// FailoverPause is set while a user has stopped all actions with `rollcall pause`.
@@ -61,10 +61,9 @@ type Result struct {
 	findings blame.Findings
 	// These counters let a caller skip work if two results of one Judge are alike. AssignmentGeneration stays the
 	// same while the nodes, the Presences, the pods and their observers stay the same. NodeGeneration stays the
-	// same while the nodes and the verdicts on them stay the same. Both are zero only in a result that was restored
-	// from a snapshot.
-	AssignmentGeneration int `snapshot:"-"`
-	NodeGeneration       int `snapshot:"-"`
+	// same while the nodes and the verdicts on them stay the same.
+	AssignmentGeneration int
+	NodeGeneration       int
 }
 
 // MemberGroup holds a Presence, the servers, nodes or clients that it covers, and their current states.
@@ -127,8 +126,8 @@ type MemberGroup struct {
 	hasPenalties      bool
 	// In a Presence of nodes, judgedNodes are the members that this call of Evaluate has judged. quietNodeCount is
 	// the number of members that it has skipped because they are quiet.
-	judgedNodes    []string `snapshot:"-"`
-	quietNodeCount int      `snapshot:"-"`
+	judgedNodes    []string
+	quietNodeCount int
 }
 
 // ClientCounts holds the number of clients of one Presence in each state.

@@ -145,7 +145,7 @@ func (d *Diversion) detectAffinities(servers []*corev1.Pod, services []*corev1.S
 
 // DescribeAffinity returns a clause that says why a Service has affinity, such as "web has sessionAffinity".
 func (d *Diversion) DescribeAffinity(service string) string {
-	var found v1alpha1.SessionAffinity // older recordings have no Affinities
+	var found v1alpha1.SessionAffinity
 	if i := slices.IndexFunc(d.Affinities, func(a v1alpha1.SessionAffinity) bool { return a.Service == service }); i >= 0 {
 		found = d.Affinities[i]
 	}

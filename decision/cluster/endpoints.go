@@ -25,7 +25,7 @@ type EndpointSlices struct {
 	// installation.
 	withOutOfServicePods map[types.NamespacedName]*discoveryv1.EndpointSlice
 	// changedServices collects the result of the next call of TakeChangedServices. It is nil before the first call.
-	changedServices map[types.NamespacedName]bool `snapshot:"-"`
+	changedServices map[types.NamespacedName]bool
 }
 
 // NewEndpointSlices returns an empty collection.

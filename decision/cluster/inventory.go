@@ -24,7 +24,7 @@ type Inventory struct {
 	// Presences are the Presences of this installation, the oldest first.
 	Presences []PresenceSelection
 	// NodePresences are those of Presences that select nodes, in the same order.
-	NodePresences []*PresenceSelection `snapshot:"-"`
+	NodePresences []*PresenceSelection
 	// SelectedPods are the pods that this installation's Presences select. PresenceByPod maps each selected
 	// pod to its Presence, and also covers other Rollcall installations.
 	SelectedPods  map[string]bool
@@ -36,11 +36,11 @@ type Inventory struct {
 	// CrowdedNode is the node whose failure would stop Rollcall.
 	CrowdedNode CrowdedNode
 	// NodeGeneration differs from that of the previous inventory if a node has changed.
-	NodeGeneration int `snapshot:"-"`
+	NodeGeneration int
 
 	// original is the last inventory in which more than the statuses of Presences had changed. Inventories with the
 	// same original differ only in these statuses.
-	original *Inventory `snapshot:"-"`
+	original *Inventory
 }
 
 // DiffersOnlyInStatuses reports whether two inventories are the same but for the statuses of Presences. other
@@ -63,7 +63,7 @@ type PresenceSelection struct {
 
 	// original points to the selection that the builder has published. All copies of that selection have the same
 	// pointer, so it identifies one version.
-	original *PresenceSelection `snapshot:"-"`
+	original *PresenceSelection
 }
 
 // IsSameVersion reports whether two selections are copies of the same published selection. If so, the Presence and

@@ -30,7 +30,7 @@ type ObjectCache struct {
 	gatewayObjects     affinity.Graph
 	optedOutNamespaces map[string]bool                  // namespaces that have opted out of node failover with a label
 	namespaceModes     map[string]v1alpha1.FailoverMode // those that have a mode
-	podIndex           *podIndex                        `snapshot:"-"` // see indexedPods
+	podIndex           *podIndex                        // see indexedPods
 }
 
 // NewObjectCache returns an empty ObjectCache.

@@ -45,7 +45,7 @@ func (idx *podIndex) replace(old, updated *corev1.Pod) {
 	}
 }
 
-// indexedPods returns the index. It builds the index on first use, because a snapshot has none.
+// indexedPods returns the index. It builds the index on first use.
 func (o *ObjectCache) indexedPods() *podIndex {
 	if o.podIndex == nil {
 		o.podIndex = &podIndex{byNode: podsByKey{}, byIP: podsByKey{}}

@@ -65,7 +65,7 @@ type Pod struct {
 	// HasIdentity is true if the pod may have data or a role of its own: see pods.HasIdentity.
 	HasIdentity bool
 	// PolicyKey is a checksum of pods.OwnLabels and the ServiceAccount. Pods with the same key have the same
-	// NetworkPolicies. It is zero in the snapshots of older recordings.
+	// NetworkPolicies.
 	PolicyKey uint64
 }
 

@@ -38,9 +38,7 @@ func TestMovingClientsLeaveTheNumberOfMembersAlone(t *testing.T) {
 						Incarnation: "2", Sessions: map[string]int{"shop/app": onReceiver}, Takeovers: map[string]record.TakeoverCounts{"1": {Redirected: takeovers}},
 					},
 				}})
-				if err := d.RunFor(lasts); err != nil {
-					t.Fatal(err)
-				}
+				d.RunFor(lasts)
 			}
 			total := 2000 - c.left
 			report(2000, 0, 0, 10*time.Second)

@@ -10,7 +10,7 @@
 //     nodes, nodes taints dead nodes, and orphans finds clients that are offline.
 //   - presence writes all of this into the statuses of Presences, hangs keeps their list of hangs, and checkpoint
 //     stores what the next leader must know.
-//   - effect has the actions that a decision returns, and snapshot copies the state for recordings.
+//   - effect has the actions that a decision returns, and snapshot reads the beginning of old recordings.
 package core
 
 import (
@@ -109,16 +109,18 @@ type Core struct {
 	pendingEvents     []effect.Effect // Kubernetes Events about finished effects, to be sent with the next decision
 	objectsChanged    bool            // an object has changed since the last decision, watched or not
 
-	builder      *cluster.InventoryBuilder `snapshot:"-"` // see inventoryBuilder
-	template     *derivation.Template      `snapshot:"-"` // see labelSettings
-	skipsNothing bool                      `snapshot:"-"` // see assess.Input.SkipsNothing
+	builder       *cluster.InventoryBuilder // all changes of objects must pass through it
+	labelSettings derivation.Template       // Config.DerivedSettings, parsed
+	skipsNothing  bool                      // see assess.Input.SkipsNothing
 }
 
 // New returns the Core of a controller that starts now.
 func New(cfg Config, now time.Time) *Core {
 	cache, objects, endpoints := evidence.New(), cluster.NewObjectCache(), cluster.NewEndpointSlices()
 	failovers := failover.New(cfg.Installation, objects)
+	labelSettings, _ := derivation.ParseTemplate(cfg.DerivedSettings) // a controller doesn't start with invalid settings
 	return &Core{
+		builder: newInventoryBuilder(cfg, objects), labelSettings: labelSettings,
 		cfg: cfg, startedAt: now, nextDecisionAt: now, evidence: cache, objects: objects, endpoints: endpoints, failovers: failovers,
 		judge: assess.New(assess.Config{
 			Evidence: cache, Endpoints: endpoints, Failovers: failovers, Installation: cfg.Installation, GossipOnHostNetwork: cfg.GossipOnHostNetwork, FallbackObserver: cfg.FallbackObserver,
@@ -126,6 +128,11 @@ func New(cfg Config, now time.Time) *Core {
 		nodes:       nodes.Reconciler{InstallationNamespace: cfg.Installation.Namespace},
 		permissions: permissionCache{}, workloadSelectors: selectorCache{}, duplicateIDEvents: duplicateIDEventTimes{}, inflightEffects: effectTracker{},
 	}
+}
+
+func newInventoryBuilder(cfg Config, objects *cluster.ObjectCache) *cluster.InventoryBuilder {
+	admission := cluster.AdmissionFeatures{HasEndpointSliceAdmission: cfg.HasEndpointSliceAdmission, InjectsReadinessGate: cfg.InjectsReadinessGate}
+	return cluster.NewInventoryBuilder(objects, cfg.Installation, admission)
 }
 
 // HasSynced reports whether all etcd watches have delivered their initial contents.
@@ -157,7 +164,7 @@ func (c *Core) minDecisionInterval() time.Duration {
 // storeUnavailableFor is how long etcd has been unreachable.
 func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision {
 	objectsChanged := c.objectsChanged || c.inventory == nil
-	c.inventory, c.objectsChanged = c.inventoryBuilder().Inventory(), false
+	c.inventory, c.objectsChanged = c.builder.Inventory(), false
 	r := c.judge.Evaluate(assess.Input{
 		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory, ObjectsChanged: objectsChanged, SkipsNothing: c.skipsNothing,
 		PodStatusWriteForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.problem(), WorkloadsRequiringLabel: c.workloadSelectors.workloadsRequiringLabel(),
@@ -178,32 +185,13 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 	return Decision{JudgeResult: r, EffectsToStart: start, EffectKeysToStop: stop, PodsLeavingWithNode: leaving}
 }
 
-// inventoryBuilder returns the builder of the inventory. All changes of objects must pass through it. It is created
-// on first use, because a Core that was restored from a snapshot has none.
-func (c *Core) inventoryBuilder() *cluster.InventoryBuilder {
-	if c.builder == nil {
-		admission := cluster.AdmissionFeatures{HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission, InjectsReadinessGate: c.cfg.InjectsReadinessGate}
-		c.builder = cluster.NewInventoryBuilder(c.objects, c.cfg.Installation, admission)
-	}
-	return c.builder
-}
-
-// labelSettings parses Config.DerivedSettings on first use, for the same reason.
-func (c *Core) labelSettings() derivation.Template {
-	if c.template == nil {
-		t, _ := derivation.ParseTemplate(c.cfg.DerivedSettings) // a controller doesn't start with invalid settings
-		c.template = &t
-	}
-	return *c.template
-}
-
 // desiredEffects collects everything that should be done now. If two effects have the same key, only the
 // first is used.
 func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, leavingWithNode map[types.UID]bool, next time.Time) {
 	now := r.Controller.Now
 	statuses := presence.Input{
 		Result: r, LeaderTerm: c.leaderTerm, Objects: c.objects, Nodes: &c.nodes, Evictions: &c.evictions, EvictionPermissionDenied: c.permissions.isDenied(evictPodsPermission),
-		LabelSettings: c.labelSettings(), PreStopDelay: c.cfg.PreStopDelay,
+		LabelSettings: c.labelSettings, PreStopDelay: c.cfg.PreStopDelay,
 	}
 	failedNodes := outage.Input{
 		Result: r, Judge: c.judge, LeaderTerm: c.leaderTerm, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,

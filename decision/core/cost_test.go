@@ -108,7 +108,7 @@ func decideAndCheck(b *testing.B, c *Core, presences int) {
 
 // BenchmarkInventory measures a decision after a change of a pod, a Service or a Presence.
 func BenchmarkInventory(b *testing.B) {
-	benchmarkDecisions(b, func(c *Core) { c.builder = nil })
+	benchmarkDecisions(b, func(c *Core) { c.builder = newInventoryBuilder(c.cfg, c.objects) })
 }
 
 // BenchmarkJudgement measures a decision after any other change, such as a report of an observer.

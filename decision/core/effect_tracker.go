@@ -65,9 +65,7 @@ func (t effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 			delete(t, k)
 		}
 	}
-	slices.SortStableFunc(start, func(a, b effect.Effect) int {
-		return cmp.Or(cmp.Compare(effectPriority(a), effectPriority(b)), cmp.Compare(a.Key(), b.Key()))
-	})
+	slices.SortStableFunc(start, compareEffects)
 	slices.Sort(stop)
 	return start, stop, nextRepeatAt
 }
@@ -102,6 +100,11 @@ func withdrawsOrder(old, wanted effect.Effect) bool {
 	a, isStatus := old.(effect.WriteFailoverStatus)
 	b, _ := wanted.(effect.WriteFailoverStatus)
 	return isStatus && (b.ReplacesStaleOrder && !a.ReplacesStaleOrder || failover.WithdrawsBatchedOrder(&a.Failover.Status, &b.Failover.Status))
+}
+
+// compareEffects orders the effects of a decision.
+func compareEffects(a, b effect.Effect) int {
+	return cmp.Or(cmp.Compare(effectPriority(a), effectPriority(b)), cmp.Compare(a.Key(), b.Key()))
 }
 
 // effectPriority returns the order in which simultaneous effects start, lowest value first. Effects that move

@@ -2,7 +2,6 @@ package core
 
 import (
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"flag"
 	"io"
@@ -14,68 +13,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/decision/effect"
-	"github.com/rollcall-dev/rollcall/decision/snapshot"
 )
-
-// visitStructs calls visit with each struct type of an internal package that a value of type t can refer to.
-func visitStructs(t reflect.Type, seen map[reflect.Type]bool, visit func(reflect.Type)) {
-	if seen[t] {
-		return
-	}
-	seen[t] = true
-	switch t.Kind() {
-	case reflect.Map:
-		visitStructs(t.Key(), seen, visit)
-		visitStructs(t.Elem(), seen, visit)
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		visitStructs(t.Elem(), seen, visit)
-	case reflect.Struct:
-		if t.PkgPath() != "" && !strings.Contains(t.PkgPath(), "/rollcall/internal/") {
-			return
-		}
-		visit(t)
-		for f := range t.Fields() {
-			if !snapshot.IsCache(f) {
-				visitStructs(f.Type, seen, visit)
-			}
-		}
-	}
-}
-
-func TestEveryFieldOfSnapshotsHasUniqueFixedName(t *testing.T) {
-	seen := map[reflect.Type]bool{}
-	check := func(owner reflect.Type) {
-		names := map[string]bool{}
-		for f := range owner.Fields() {
-			name := strings.ToLower(snapshot.FieldName(owner, f))
-			if f.Type.Kind() != reflect.Func && !snapshot.IsCache(f) && names[name] {
-				t.Errorf("%s.%s needs a name of its own in snapshot/stored_names.go", owner, f.Name)
-			}
-			names[name] = true
-		}
-	}
-	visitStructs(reflect.TypeFor[Core](), seen, check)
-	for _, kind := range effect.TypesByName {
-		visitStructs(kind, seen, check)
-	}
-}
-
-func TestEveryFieldOfInputsAndEffectsHasFixedName(t *testing.T) {
-	seen := map[reflect.Type]bool{}
-	check := func(owner reflect.Type) {
-		for f := range owner.Fields() {
-			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name == "" && f.IsExported() && !f.Anonymous {
-				t.Errorf("%s.%s needs a tag `json` with a name", owner, f.Name)
-			}
-		}
-	}
-	visitStructs(reflect.TypeFor[Config](), seen, check)
-	for _, kinds := range []snapshot.TypeRegistry{inputTypesByName, effect.TypesByName} {
-		for _, kind := range kinds {
-			visitStructs(kind, seen, check)
-		}
-	}
-}
 
 func openRecording(t *testing.T, path string) io.Reader {
 	t.Helper()
@@ -108,29 +46,37 @@ func TestRecordingOfAnEarlierPolicyReplaysToItsEnd(t *testing.T) {
 	}
 }
 
-// storedNames returns the names that recordings can contain: the kinds of inputs and effects, and the names of all
-// fields. The name of a struct's first field identifies the struct, so the result doesn't depend on Go names.
-func storedNames() []string {
-	var all []string
-	seen := map[reflect.Type]bool{}
-	addFields := func(owner reflect.Type) {
-		first := ""
-		for f := range owner.Fields() {
-			if name := snapshot.FieldName(owner, f); f.Type.Kind() != reflect.Func && !snapshot.IsCache(f) {
-				first = cmp.Or(first, name)
-				all = append(all, strings.ToLower(first+" "+name))
+// storedNames returns the path of each field that recordings can contain, such as "input Lead.Term". The paths end at the
+// types of Kubernetes and of v1alpha1, whose names their APIs promise.
+func storedNames(t *testing.T) (all []string) {
+	var visit func(path string, kind reflect.Type)
+	visit = func(path string, kind reflect.Type) {
+		all = append(all, path)
+		for slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map}, kind.Kind()) {
+			kind = kind.Elem()
+		}
+		isOurs := strings.HasPrefix(kind.PkgPath(), "github.com/rollcall-dev/") && !strings.HasSuffix(kind.PkgPath(), "/api/v1alpha1")
+		if kind.Kind() != reflect.Struct || !isOurs {
+			return
+		}
+		for f := range kind.Fields() {
+			switch name, _, _ := strings.Cut(f.Tag.Get("json"), ","); {
+			case name == "-" || !f.IsExported():
+			case name != "":
+				visit(path+"."+name, f.Type)
+			case f.Anonymous:
+				visit(path, f.Type)
+			default:
+				t.Errorf("%s.%s needs a tag `json` with a name", kind, f.Name)
 			}
 		}
-		for _, name := range snapshot.RemovedFields[owner.String()] {
-			all = append(all, strings.ToLower(first+" "+name))
-		}
 	}
-	visitStructs(reflect.TypeFor[Core](), seen, addFields)
-	for _, types := range []snapshot.TypeRegistry{inputTypesByName, effect.TypesByName} {
-		for name, t := range types {
-			all = append(all, "(kind) "+name)
-			visitStructs(t, seen, addFields)
-		}
+	visit("config", reflect.TypeFor[Config]())
+	for name, kind := range inputTypesByName {
+		visit("input "+name, reflect.TypeOf(storedFormOf(reflect.Zero(kind).Interface().(Input))))
+	}
+	for name, kind := range effect.TypesByName {
+		visit("effect "+name, kind)
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
@@ -144,10 +90,10 @@ func TestStoredNamesNeverChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	current := storedNames()
+	current := storedNames(t)
 	for line := range strings.Lines(string(text)) {
 		if name := strings.TrimSuffix(line, "\n"); !slices.Contains(current, name) {
-			t.Fatalf("%q is gone, but older recordings contain it. Add it to snapshot/stored_names.go, and keep the first field of its struct first", name)
+			t.Fatalf("%q is gone, but older recordings contain it. Restore the name. Delete its line only if no replay needs the value", name)
 		}
 	}
 	if want := strings.Join(current, "\n") + "\n"; *rewrite {

@@ -75,6 +75,12 @@ type (
 // StoreDataLost signals that etcd has lost data.
 type StoreDataLost struct{}
 
+// ObserverStarts reports that processes of observers have sent their first reports. It occurs only in a Snapshot.
+type ObserverStarts struct {
+	// BootTimes identifies the process of each observer.
+	BootTimes map[string]int64 `json:"BootTimes"`
+}
+
 // ObjectUpdate is a Kubernetes object that was created, changed or deleted. Exactly one of its pointer fields
 // is set.
 type ObjectUpdate struct {
@@ -142,6 +148,13 @@ func (StoreDataLost) apply(c *Core, now time.Time) decisionUrgency {
 	return decideSoon
 }
 
+func (in ObserverStarts) apply(c *Core, now time.Time) decisionUrgency {
+	for observer, bootTime := range in.BootTimes {
+		c.evidence.NoteObserverStart(now, observer, bootTime)
+	}
+	return decideSoon
+}
+
 func (in LeaseUpdate) apply(c *Core, _ time.Time) decisionUrgency {
 	if c.evidence.UpdateKubeletLease(in.KubeletLease) {
 		return decideSoon
@@ -169,27 +182,27 @@ func (in EndpointSliceUpdate) apply(c *Core, _ time.Time) decisionUrgency {
 	if len(c.evidence.Directives()) == 0 && len(c.endpoints.WithOutOfServicePods()) == 0 { // no pod is out of service, so the change needs no reaction
 		return decideLater
 	}
-	if wasAnnotated || c.endpoints.WithOutOfServicePods()[key] != nil || c.outages.HasPodsIn(key.Namespace) || c.inventoryBuilder().IsSliceWatched(in.Slice) {
+	if wasAnnotated || c.endpoints.WithOutOfServicePods()[key] != nil || c.outages.HasPodsIn(key.Namespace) || c.builder.IsSliceWatched(in.Slice) {
 		return decideSoon
 	}
 	return decideLater
 }
 
 func (in IngressUpdate) apply(c *Core, _ time.Time) decisionUrgency {
-	return c.noteRouting(c.inventoryBuilder().SetIngress(in.Namespace, in.Name, in.Ingress))
+	return c.noteRouting(c.builder.SetIngress(in.Namespace, in.Name, in.Ingress))
 }
 
 func (in IngressAccessChange) apply(c *Core, _ time.Time) decisionUrgency {
-	c.inventoryBuilder().SetIngressesDenied(in.IsDenied)
+	c.builder.SetIngressesDenied(in.IsDenied)
 	return c.noteRouting(true)
 }
 
 func (in GatewayObjectUpdate) apply(c *Core, _ time.Time) decisionUrgency {
-	return c.noteRouting(c.inventoryBuilder().SetGatewayObject(in.Ref, in.Object))
+	return c.noteRouting(c.builder.SetGatewayObject(in.Ref, in.Object))
 }
 
 func (in GatewayAccessChange) apply(c *Core, _ time.Time) decisionUrgency {
-	c.inventoryBuilder().SetGatewayKindDenied(in.Kind, in.IsDenied)
+	c.builder.SetGatewayKindDenied(in.Kind, in.IsDenied)
 	return c.noteRouting(true)
 }
 
@@ -216,7 +229,7 @@ func (in ObjectUpdate) apply(c *Core, now time.Time) decisionUrgency {
 	if in.Presence != nil && c.cfg.ObserveOnly {
 		in.Presence = cluster.ObserveOnly(in.Presence, c.cfg.Installation.Namespace)
 	}
-	change := c.inventoryBuilder().Apply(in.object(), in.Deleted)
+	change := c.builder.Apply(in.object(), in.Deleted)
 	if in.Presence != nil && change != cluster.NoChange {
 		c.failovers.ForgetOwned()
 	}

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/json"
 	"io"
@@ -8,22 +9,21 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/decision/effect"
-	"github.com/rollcall-dev/rollcall/decision/snapshot"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// RecordingVersion is the version of the recording format. The first line of a recording has this version,
-// the Config, and a snapshot of the Core.
-const RecordingVersion = 1
+// RecordingVersion is the version of the format that a Recorder writes. Format 1 differs only in its first line.
+const RecordingVersion = 2
 
 // recordingLine is one line of a recording: the header, an input, or a decision.
 type recordingLine struct {
 	At time.Time `json:"at"`
-	// Version, Config and Snapshot are only set in the first line of a recording. Snapshot is empty if the
-	// recording began with a new Core.
-	Version  int             `json:"version,omitempty"`
-	Config   *Config         `json:"config,omitempty"`
-	Snapshot json.RawMessage `json:"snapshot,omitempty"`
+	// The header has Version, Config, and a Snapshot: ControllerStartedAt and InitialInputs, or Dump in format 1.
+	Version             int             `json:"version,omitempty"`
+	Config              *Config         `json:"config,omitempty"`
+	ControllerStartedAt time.Time       `json:"started,omitzero"`
+	InitialInputs       []recordingLine `json:"inputs,omitempty"`
+	Dump                json.RawMessage `json:"snapshot,omitempty"`
 	// InputKind is the name of the input's type, and Input is the input as JSON.
 	InputKind string          `json:"kind,omitempty"`
 	Input     json.RawMessage `json:"input,omitempty"`
@@ -47,26 +47,27 @@ type Recorder struct {
 func NewRecorder(to io.Writer) *Recorder { return &Recorder{to, json.NewEncoder(to)} }
 
 // WriteHeader writes the first line. The snapshot can be large, so it is streamed and not built in memory.
-func (r *Recorder) WriteHeader(now time.Time, state Snapshot) error {
+func (r *Recorder) WriteHeader(now time.Time, s Snapshot) error {
 	if r == nil {
 		return nil
 	}
-	return r.writeHeaderWithCodec(now, state, snapshotCodec)
-}
-
-func (r *Recorder) writeHeaderWithCodec(now time.Time, state Snapshot, codec snapshot.Codec) error {
-	head, err := json.Marshal(recordingLine{At: now, Version: RecordingVersion, Config: &state.core.cfg})
+	head, err := json.Marshal(recordingLine{At: now, Version: RecordingVersion, Config: &s.cfg, ControllerStartedAt: s.startedAt})
 	if err != nil {
 		return err
 	}
-	if _, err := r.out.Write(append(bytes.TrimSuffix(head, []byte("}")), `,"snapshot":`...)); err != nil {
-		return err
+	out, separator := bufio.NewWriterSize(r.out, 64<<10), "" // Flush returns the errors of all writes
+	_, _ = out.Write(append(bytes.TrimSuffix(head, []byte("}")), `,"inputs":[`...))
+	for at, in := range s.Inputs {
+		text, err := encodeInput(at, in)
+		if err != nil {
+			return err
+		}
+		_, _ = out.WriteString(separator)
+		_, _ = out.Write(text)
+		separator = ","
 	}
-	if err := snapshot.Write(codec, r.out, state.core); err != nil {
-		return err
-	}
-	_, err = io.WriteString(r.out, "}\n")
-	return err
+	_, _ = out.WriteString("]}\n")
+	return out.Flush()
 }
 
 // WriteInput records an input of the Core.
@@ -74,15 +75,25 @@ func (r *Recorder) WriteInput(now time.Time, in Input) error {
 	if r == nil {
 		return nil
 	}
-	value, err := marshalInput(in)
+	text, err := encodeInput(now, in)
 	if err != nil {
 		return err
 	}
+	_, err = r.out.Write(append(text, '\n'))
+	return err
+}
+
+// encodeInput returns the JSON of a recordingLine with an input.
+func encodeInput(at time.Time, in Input) ([]byte, error) {
 	kind, err := inputTypesByName.NameOf(reflect.TypeOf(in))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return r.encoder.Encode(recordingLine{At: now, InputKind: kind, Input: value})
+	return json.Marshal(struct {
+		At    time.Time `json:"at"`
+		Kind  string    `json:"kind"`
+		Input any       `json:"input"`
+	}{at, kind, storedFormOf(in)})
 }
 
 // WriteDecision writes what the Core has decided.
@@ -123,18 +134,18 @@ type sessionJSON struct {
 	Session record.Session    `json:"session"`
 }
 
-// marshalInput encodes an input. It keeps only the fields of a session that the core reads, so that the
-// attributes of sessions stay out of recordings.
-func marshalInput(input Input) ([]byte, error) {
+// storedFormOf returns what to encode for an input. It keeps only the fields of a session that the core reads, so
+// that the attributes of sessions stay out of recordings.
+func storedFormOf(input Input) any {
 	in, hasSessions := input.(AgentSessionUpdate)
 	if !hasSessions {
-		return json.Marshal(input)
+		return input
 	}
 	s := sessionUpdateJSON{Reset: in.Reset, Revision: in.Revision, Deleted: in.Deleted}
 	for k, v := range in.Put {
 		s.Put = append(s.Put, sessionJSON{k, record.Session{Server: v.Server, Incarnation: v.Incarnation, Offline: v.Offline, Since: v.Since, LastSeen: v.LastSeen}})
 	}
-	return json.Marshal(s)
+	return s
 }
 
 // unmarshalInput decodes JSON text into an Input of the given Go type.

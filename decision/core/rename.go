@@ -1,16 +1,13 @@
 package core
 
 import (
-	"cmp"
 	"encoding/json"
 	"io"
-	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rollcall-dev/rollcall/decision/effect"
-	"github.com/rollcall-dev/rollcall/decision/snapshot"
-	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 // RenameClients copies a recording and replaces all client IDs. A replay of the copy makes the same
@@ -23,7 +20,15 @@ func RenameClients(from io.Reader, to io.Writer, rename func(client string) stri
 	}
 	x := recordingClientIDReplacer{rename: rename, newQuotedIDByOld: map[string]string{}}
 	recorder := NewRecorder(to)
-	if err := recorder.writeHeaderWithCodec(r.StartedAt, Snapshot{r.Core}, x.codec()); err != nil {
+	renamed := r.Snapshot
+	renamed.Inputs = func(yield func(time.Time, Input) bool) {
+		for at, in := range r.Snapshot.Inputs {
+			if !yield(at, x.renameInput(in)) {
+				return
+			}
+		}
+	}
+	if err := recorder.WriteHeader(r.StartedAt, renamed); err != nil {
 		return err
 	}
 	for e, err := range r.Entries() {
@@ -52,30 +57,13 @@ func (x *recordingClientIDReplacer) renameClient(id string) string {
 	return renamed
 }
 
-func (x *recordingClientIDReplacer) renameDuplicate(d record.DuplicateClientID) record.DuplicateClientID {
-	d.Client = x.renameClient(d.Client)
-	return d
-}
-
-// codec returns a snapshot codec that writes the new client IDs.
-func (x *recordingClientIDReplacer) codec() snapshot.Codec {
-	c := snapshotCodec
-	c.WriteTransforms = map[reflect.Type]func(any) any{
-		reflect.TypeFor[record.DuplicateClientID](): func(v any) any { return x.renameDuplicate(v.(record.DuplicateClientID)) },
-		reflect.TypeFor[duplicateClientKey](): func(v any) any {
-			d := v.(duplicateClientKey)
-			return duplicateClientKey{presence: d.presence, client: x.renameClient(d.client)}
-		},
-	}
-	return c
-}
-
 func (x *recordingClientIDReplacer) renameInput(in Input) Input {
 	switch in := in.(type) {
 	case ServerUpdate:
 		for name, s := range in.Put {
+			s.DuplicateClientIDs = slices.Clone(s.DuplicateClientIDs) // records of format 1 can share the list
 			for i, d := range s.DuplicateClientIDs {
-				s.DuplicateClientIDs[i] = x.renameDuplicate(d)
+				s.DuplicateClientIDs[i].Client = x.renameClient(d.Client)
 			}
 			in.Put[name] = s
 		}
@@ -105,6 +93,6 @@ func (x *recordingClientIDReplacer) copyDecision(to *Recorder, e RecordingEntry)
 			d.EffectsToStart[i].Effect = event
 		}
 	}
-	slices.SortStableFunc(d.EffectsToStart, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // sort the effects by key, to match the order that a replay produces
+	slices.SortStableFunc(d.EffectsToStart, func(a, b effect.Envelope) int { return compareEffects(a.Effect, b.Effect) })
 	return to.encodeDecision(e.At, &d)
 }

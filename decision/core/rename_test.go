@@ -16,7 +16,7 @@ import (
 
 func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 	secrets := []string{"alice", "bob\n\"x\"", strings.Repeat("long", 200), "a and disconnect", "7", "<é>", "zoe"}
-	c := newCoreWithPresences(1)
+	c := New(Config{}, benchStart)
 	now := benchStart
 	var recording bytes.Buffer
 	recorder := NewRecorder(&recording)
@@ -43,8 +43,13 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 	}
 	c.Apply(now, ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
 	c.Apply(now, LeadershipChange{Term: 1})
-	c.Apply(now, serverUpdate(secrets[:2]...))
-	c.Decide(now, 0)
+	for _, in := range []Input{
+		ServerUpdate{Reset: true}, ObservationUpdate{Reset: true}, SuspicionUpdate{Reset: true}, AgentSessionUpdate{Reset: true}, DirectiveUpdate{Reset: true},
+		FailoverPauseUpdate{Reset: true}, FallbackAssignmentUpdate{Reset: true}, PendingFailbackUpdate{Reset: true}, FlapPenaltyUpdate{Reset: true},
+		serverUpdate(secrets[:2]...),
+	} {
+		c.Apply(now, in)
+	}
 	if err := recorder.WriteHeader(now, c.Snapshot()); err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +87,7 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(named) != maxDuplicateIDEvents {
-		t.Errorf("Events name %d clients, want %d", len(named), maxDuplicateIDEvents)
+	if len(named) != len(secrets) {
+		t.Errorf("Events name %d clients, want %d", len(named), len(secrets))
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/decision/snapshot"
+	"github.com/rollcall-dev/rollcall/decision/effect"
 )
 
 // inputTypesByName maps the names in recordings to the types of inputs. The names are the stored format and
 // must never change.
-var inputTypesByName = snapshot.TypeRegistry{
+var inputTypesByName = effect.TypeRegistry{
 	"Servers":      reflect.TypeFor[ServerUpdate](),
 	"Observations": reflect.TypeFor[ObservationUpdate](),
 	"Suspicions":   reflect.TypeFor[SuspicionUpdate](),
@@ -26,6 +26,8 @@ var inputTypesByName = snapshot.TypeRegistry{
 	"Due":          reflect.TypeFor[PendingFailbackUpdate](),
 	"Penalties":    reflect.TypeFor[FlapPenaltyUpdate](),
 	"Rewound":      reflect.TypeFor[StoreDataLost](),
+	"Observers":    reflect.TypeFor[ObserverStarts](),
+	"Verdicts":     reflect.TypeFor[LastVerdicts](),
 	"Object":       reflect.TypeFor[ObjectUpdate](),
 	"Ingress":      reflect.TypeFor[IngressUpdate](),
 	"IngressRight": reflect.TypeFor[IngressAccessChange](),
@@ -62,13 +64,16 @@ func (e RecordingEntry) Decision() (d Decision, err error) {
 
 // RecordingReader reads a recording.
 type RecordingReader struct {
-	// StartedAt is when the recording began, and Core is the controller's state at that time.
+	// StartedAt is when the recording began, and Snapshot is how things stood at that time.
 	StartedAt time.Time
-	Core      *Core
+	Snapshot  Snapshot
 
 	decoder    *json.Decoder
 	lineNumber int
 }
+
+// ErrSnapshotVersion is the error for a snapshot that this version can't read.
+var ErrSnapshotVersion = errors.New("the snapshot is from another version of Rollcall")
 
 // NewRecordingReader reads the first line of a recording.
 func NewRecordingReader(from io.Reader) (*RecordingReader, error) {
@@ -80,20 +85,49 @@ func NewRecordingReader(from io.Reader) (*RecordingReader, error) {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, errors.New("the recording ends in its first line, so there is nothing to replay")
 	case errors.As(err, new(*json.SyntaxError)), errors.As(err, new(*json.UnmarshalTypeError)), errors.As(err, new(*time.ParseError)),
-		err == nil && (l.Version == 0 || l.Version == RecordingVersion && l.Config == nil):
+		err == nil && (l.Version <= 0 || l.Version <= RecordingVersion && l.Config == nil):
 		return nil, errors.New("this isn't a recording of Rollcall. Make one with: kubectl presence record > incident.jsonl")
 	case err != nil:
 		return nil, err
-	case l.Version != RecordingVersion:
-		return nil, fmt.Errorf("the recording has format %d, and this program reads format %d. Use the version of Rollcall that recorded it", l.Version, RecordingVersion)
+	case l.Version > RecordingVersion:
+		return nil, fmt.Errorf("the recording has format %d, and this program reads formats up to %d. Use the version of Rollcall that recorded it", l.Version, RecordingVersion)
 	}
 	r.StartedAt = l.At
-	if l.Snapshot == nil { // without a snapshot, the recording began with a new Core
-		r.Core = New(*l.Config, l.At)
-		return r, nil
+	if l.Version == 1 {
+		r.Snapshot, err = readVersion1(l)
+	} else {
+		r.Snapshot, err = readSnapshot(l)
 	}
-	r.Core, err = Restore(l.Snapshot)
-	return r, err
+	if err != nil {
+		return nil, fmt.Errorf("%w (%w). Use the kubectl-presence of the version that recorded it", ErrSnapshotVersion, err)
+	}
+	return r, nil
+}
+
+func readSnapshot(header recordingLine) (Snapshot, error) {
+	entries := make([]RecordingEntry, len(header.InitialInputs))
+	for i, l := range header.InitialInputs {
+		in, err := l.decodeInput()
+		if err != nil {
+			return Snapshot{}, err
+		}
+		entries[i] = RecordingEntry{At: l.At, Input: in}
+	}
+	return Snapshot{*header.Config, header.ControllerStartedAt, func(yield func(time.Time, Input) bool) {
+		for _, e := range entries {
+			if !yield(e.At, e.Input) {
+				return
+			}
+		}
+	}}, nil
+}
+
+func (l *recordingLine) decodeInput() (Input, error) {
+	kind, known := inputTypesByName[l.InputKind]
+	if !known {
+		return nil, fmt.Errorf("unknown input %q", l.InputKind)
+	}
+	return unmarshalInput(kind, l.Input)
 }
 
 // Entries iterates over the lines after the header. If a line can't be read, the iteration ends with its
@@ -125,11 +159,7 @@ func (r *RecordingReader) nextEntry() (RecordingEntry, error) {
 		e.StoreUnavailableFor = recorded.StoreUnavailableFor
 		return e, nil
 	}
-	kind, known := inputTypesByName[l.InputKind]
-	if !known {
-		return RecordingEntry{}, fmt.Errorf("line %d: unknown input %q", r.lineNumber, l.InputKind)
-	}
-	if e.Input, err = unmarshalInput(kind, l.Input); err != nil {
+	if e.Input, err = l.decodeInput(); err != nil {
 		return RecordingEntry{}, fmt.Errorf("line %d: %w", r.lineNumber, err)
 	}
 	return e, nil
@@ -146,21 +176,22 @@ func (r *RecordingReader) readLine() (l recordingLine, err error) {
 }
 
 // Replay feeds a recording to a new Core. For each decision, it calls compare with the new decision and the
-// recorded one, both as JSON.
+// recorded one, both as JSON. They are only sure to be equal if the recording began with its controller.
 func Replay(from io.Reader, compare func(at time.Time, replayed, recorded []byte) error) error {
 	r, err := NewRecordingReader(from)
 	if err != nil {
 		return err
 	}
+	c := r.Snapshot.NewCore()
 	for e, err := range r.Entries() {
 		if err != nil {
 			return err
 		}
 		if e.Input != nil {
-			r.Core.Apply(e.At, e.Input)
+			c.Apply(e.At, e.Input)
 			continue
 		}
-		replayed, err := json.Marshal(toRecordedDecision(e.StoreUnavailableFor, r.Core.Decide(e.At, e.StoreUnavailableFor)))
+		replayed, err := json.Marshal(toRecordedDecision(e.StoreUnavailableFor, c.Decide(e.At, e.StoreUnavailableFor)))
 		if err == nil {
 			err = compare(e.At, replayed, e.DecisionJSON)
 		}

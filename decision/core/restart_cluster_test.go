@@ -159,11 +159,7 @@ func (w *restartCluster) reportFrom(p *corev1.Pod, o wire.Observation, nodes ...
 	w.apply(core.ObservationUpdate{Put: put})
 }
 
-func (w *restartCluster) runFor(d time.Duration) {
-	if err := w.RunFor(d); err != nil {
-		w.t.Fatal(err)
-	}
-}
+func (w *restartCluster) runFor(d time.Duration) { w.RunFor(d) }
 
 func (w *restartCluster) handleEffects() {
 	// A directive stays until the test deletes it, and a new controller finds no checkpoints.

@@ -4,7 +4,7 @@ import "time"
 
 // DecideFromScratch is Decide with a new inventory, and a full judgement of all nodes and servers.
 func (c *Core) DecideFromScratch(now time.Time, storeUnavailableFor time.Duration) Decision {
-	c.builder, c.skipsNothing = nil, true
+	c.builder, c.skipsNothing = newInventoryBuilder(c.cfg, c.objects), true
 	c.outages.ForgetIndex()
 	return c.Decide(now, storeUnavailableFor)
 }

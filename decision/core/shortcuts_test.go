@@ -3,8 +3,6 @@ package core_test
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -74,8 +72,6 @@ func compareWithFullJudgement(t *testing.T, seed uint64) {
 			undos = undos[1:]
 		case n == 50:
 			f.now = f.now.Add(pick(f, time.Minute, time.Hour, 8*24*time.Hour))
-		case n == 51:
-			f.core = throughRecording(t, f.core)
 		}
 		var storeUnavailableFor time.Duration
 		if !f.storeLostAt.IsZero() {
@@ -260,20 +256,6 @@ func encodeDecision(t *testing.T, d core.Decision) string {
 		t.Fatal(err)
 	}
 	return b.String()
-}
-
-// throughRecording returns the core that a recording which begins now would restore.
-func throughRecording(t *testing.T, c *core.Core) *core.Core {
-	var recording bytes.Buffer
-	var header struct{ Snapshot json.RawMessage }
-	err := errors.Join(core.NewRecorder(&recording).WriteHeader(time.Time{}, c.Snapshot()), json.Unmarshal(recording.Bytes(), &header))
-	if err == nil {
-		c, err = core.Restore(header.Snapshot)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
 }
 
 func TestChangeAffectsOnlyItsPart(t *testing.T) {

@@ -3,15 +3,14 @@ package core
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"io"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/effect"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
@@ -22,30 +21,50 @@ func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
 		t.Fatal(err)
 	}
 	var lines bytes.Buffer
-	hasDecided := false // earlier statuses come from the snapshot, and must stay equal to it
 	for line := range bytes.Lines(recording) {
-		hasDecided = hasDecided || bytes.Contains(line, []byte(`"decision":`))
-		if !hasDecided || !bytes.Contains(line, []byte(`"subject":`)) {
+		if bytes.Contains(line, []byte(`"snapshot":`)) || !bytes.Contains(line, []byte(`"subject":`)) {
 			lines.Write(line)
 		} else if err := json.NewEncoder(&lines).Encode(withFixes(decodeJSON(t, line))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	effects, areClientsMoving := 0, false
-	err = Replay(&lines, func(_ time.Time, replayed, recorded []byte) error {
-		effects += bytes.Count(recorded, []byte(`"kind"`))
-		got, want := decodeJSON(t, replayed), withFailoverModes(decodeJSON(t, recorded))
+	r, err := NewRecordingReader(&lines)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, effects, areClientsMoving := r.Snapshot.NewCore(), 0, false
+	for e, err := range r.Entries() {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if e.Input != nil {
+			c.Apply(e.At, e.Input)
+			continue
+		}
+		d := c.Decide(e.At, e.StoreUnavailableFor)
+		if !d.JudgeResult.Controller.WarmedUp { // these statuses depend on those from before the recording
+			for _, write := range d.EffectsToStart {
+				c.Apply(e.At, EffectDone{effect.Result{Request: effect.Envelope{Effect: write}}})
+			}
+			continue
+		}
+		replayed, err := json.Marshal(toRecordedDecision(e.StoreUnavailableFor, d))
+		if err != nil {
+			t.Fatal(err)
+		}
+		replayed = bytes.ReplaceAll(replayed, []byte(`,"IsUpdate":true`), nil) // the recording is older than PutDirective.IsUpdate
+		effects += len(d.EffectsToStart)
+		got, want := decodeJSON(t, replayed), withFailoverModes(decodeJSON(t, e.DecisionJSON))
 		if areClientsMoving {
 			got, want = withoutClientCounts(got), withoutClientCounts(want)
 		}
-		areClientsMoving = areClientsMoving || bytes.Contains(recorded, []byte(`"CreateFailover"`))
+		areClientsMoving = areClientsMoving || bytes.Contains(e.DecisionJSON, []byte(`"CreateFailover"`))
 		if !reflect.DeepEqual(got, want) {
-			return fmt.Errorf("the core decides\n%s\nand the recording has\n%s", replayed, recorded)
+			t.Fatalf("at %v, the core decides\n%s\nand the recording has\n%s", e.At, replayed, e.DecisionJSON)
 		}
-		return nil
-	})
-	if err != nil || effects == 0 {
-		t.Errorf("compared %d effects, error: %v", effects, err)
+	}
+	if effects == 0 {
+		t.Error("no effect was compared")
 	}
 }
 

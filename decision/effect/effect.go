@@ -215,8 +215,14 @@ type UpdateTaint struct {
 	Node string  `json:"Node"`
 	Op   TaintOp `json:"Deed"`
 	// Presence is the Presence that requests the taint. It is empty if no Presence does any more.
-	Presence ObjectRef       `json:"Presence"`
-	Verdict  verdict.Verdict `json:"Verdict"`
+	Presence ObjectRef   `json:"Presence"`
+	Verdict  NodeVerdict `json:"Verdict"`
+}
+
+// NodeVerdict is the state of a node, and the evidence for it.
+type NodeVerdict struct {
+	State   verdict.State `json:"State"`
+	Message string        `json:"Message"`
 }
 
 // TaintOp is the change that UpdateTaint makes to a node.

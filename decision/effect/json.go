@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
-
-	"github.com/rollcall-dev/rollcall/decision/snapshot"
 )
 
 // Envelope wraps an effect for JSON. It adds the name of the effect's type, so that the effect can be
@@ -17,9 +15,22 @@ type envelopeJSON struct {
 	Value json.RawMessage `json:"value"`
 }
 
+// TypeRegistry maps the names in recordings to Go types, so that a decoder knows which type to create.
+type TypeRegistry map[string]reflect.Type
+
+// NameOf returns the name of a type.
+func (r TypeRegistry) NameOf(t reflect.Type) (string, error) {
+	for name, kind := range r {
+		if kind == t {
+			return name, nil
+		}
+	}
+	return "", fmt.Errorf("the type %s has no name in recordings", t)
+}
+
 // TypesByName maps the names in recordings to the types of effects. The names are the stored format and must
 // never change.
-var TypesByName = snapshot.TypeRegistry{
+var TypesByName = TypeRegistry{
 	"CreateFailover":  reflect.TypeFor[CreateFailover](),
 	"WriteFailover":   reflect.TypeFor[WriteFailoverStatus](),
 	"DeleteFailover":  reflect.TypeFor[DeleteFailover](),

@@ -1,8 +1,6 @@
 package evidence
 
 import (
-	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -38,13 +36,8 @@ type agentSession struct {
 	acquiredByServerAt time.Time
 }
 
-// agentSessions are the sessions of one agent, by client ID. The map is copied on write, so a snapshot
-// needn't copy it.
+// agentSessions are the sessions of one agent, by client ID.
 type agentSessions map[string]agentSession
-
-// ImmutableTypes returns the types of this package whose values never change. A snapshot refers to them instead of
-// copying them.
-func ImmutableTypes() []reflect.Type { return []reflect.Type{reflect.TypeFor[agentSessions]()} }
 
 // nodeOfClientID extracts the node name from an agent's client ID, which has the form "<node>:<number>".
 func nodeOfClientID(client string) string {
@@ -79,7 +72,7 @@ func (c *Cache) UpdateAgentSessions(now time.Time, u record.WatchUpdate[record.S
 		if known && old.incarnation == session.incarnation {
 			session.acquiredByServerAt = old.acquiredByServerAt
 		}
-		sessions := maps.Clone(c.sessionsByNode[node])
+		sessions := c.sessionsByNode[node]
 		if sessions == nil {
 			sessions = agentSessions{}
 			c.agentSetGeneration++
@@ -105,7 +98,6 @@ func (c *Cache) removeAgentSession(node, client string) {
 		c.agentSetGeneration++
 		return
 	}
-	c.sessionsByNode[node] = maps.Clone(c.sessionsByNode[node])
 	delete(c.sessionsByNode[node], client)
 }
 

@@ -54,13 +54,13 @@ type Cache struct {
 	failoverPause       *record.FailoverPause
 
 	// changes is what TakeChanges returns next. It is nil before the first call.
-	changes *Changes `snapshot:"-"`
+	changes *Changes
 	// areObserversPruned is true if observerProcesses has no stale entry, so that Prune needn't scan it.
-	areObserversPruned bool `snapshot:"-"`
+	areObserversPruned bool
 	// agentStatuses is keyed like sessionsByNode. An entry must go when the agent's sessions change, and all must go
 	// when a server appears, restarts or disappears.
-	agentStatuses  map[string]agentStatus `snapshot:"-"`
-	sweepReporters reporterIndex          `snapshot:"-"`
+	agentStatuses  map[string]agentStatus
+	sweepReporters reporterIndex
 }
 
 // New returns an empty Cache.
@@ -132,6 +132,12 @@ func (c *Cache) trackObserverProcess(observer string, bootTime int64, now time.T
 	c.changes.noteObserver(observer)
 }
 
+// NoteObserverStart records that a process of an observer has sent its first report at the given time.
+func (c *Cache) NoteObserverStart(at time.Time, observer string, bootTime int64) {
+	c.observerProcesses[observer], c.areObserversPruned = observerProcess{bootTime: bootTime, firstReportAt: at}, false
+	c.changes.noteObserver(observer)
+}
+
 // cachedObservation is what one observer reports about one server.
 type cachedObservation struct {
 	record.Observation
@@ -175,15 +181,6 @@ func (c *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.Ob
 		return cachedObservation{o, now}
 	})
 	c.markSynced(now, watchObservations, u.Reset)
-}
-
-// AllObservations returns the newest reports about all servers, in a new map.
-func (c *Cache) AllObservations() map[record.ObservationKey]record.Observation {
-	all := make(map[record.ObservationKey]record.Observation, len(c.observations))
-	for k, o := range c.observations {
-		all[k] = o.Observation
-	}
-	return all
 }
 
 // Observations returns the probe results for a server from the given observers. It skips observers that have

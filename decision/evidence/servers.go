@@ -252,17 +252,6 @@ func (c *Cache) Server(now time.Time, name string) ServerInfo {
 	}
 }
 
-// ServerRecords returns the records that are in etcd, by server.
-func (c *Cache) ServerRecords() map[string]record.Server {
-	all := make(map[string]record.Server, len(c.servers))
-	for name, s := range c.servers {
-		if s.hasLiveRecord {
-			all[name] = s.record
-		}
-	}
-	return all
-}
-
 // Servers returns what is known about all servers now, in a new map.
 func (c *Cache) Servers(now time.Time) map[string]ServerInfo {
 	all := make(map[string]ServerInfo, len(c.servers))

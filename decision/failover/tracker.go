@@ -39,7 +39,7 @@ type Tracker struct {
 	batch            batchRenewal
 	// owned caches the last result of Owned. Set it to nil whenever an entry is added or removed, or its object
 	// changes.
-	owned *Owned `snapshot:"-"`
+	owned *Owned
 }
 
 type trackedFailover struct {

@@ -1,10 +1,7 @@
 package fake
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -117,9 +114,8 @@ func (d *Driver) deliver(in core.Input) {
 	}
 }
 
-// RunFor lets time pass, and carries out the decisions that are due. It then replaces the core by a copy, as a
-// recording would restore it. So a test fails if a snapshot loses state that the test needs.
-func (d *Driver) RunFor(duration time.Duration) error {
+// RunFor lets time pass, and carries out the decisions that are due.
+func (d *Driver) RunFor(duration time.Duration) {
 	now := d.Config.Now
 	for end := now.Add(duration); now.Before(end); *now = now.Add(d.Config.Tick) {
 		if d.Config.BeforeTick != nil {
@@ -130,24 +126,6 @@ func (d *Driver) RunFor(duration time.Duration) error {
 			d.Execute(c.Decide(*now, storeUnavailableFor).EffectsToStart...)
 		}
 	}
-	restored, err := restoreFromRecording(*now, *d.Config.Core)
-	if err != nil {
-		return fmt.Errorf("restoring the core from a recording: %w", err)
-	}
-	*d.Config.Core = restored
-	return nil
-}
-
-func restoreFromRecording(now time.Time, c *core.Core) (*core.Core, error) {
-	var recording bytes.Buffer
-	if err := core.NewRecorder(&recording).WriteHeader(now, c.Snapshot()); err != nil {
-		return nil, err
-	}
-	var header struct{ Snapshot json.RawMessage }
-	if err := json.Unmarshal(recording.Bytes(), &header); err != nil {
-		return nil, err
-	}
-	return core.Restore(header.Snapshot)
 }
 
 // Execute carries out effects. The core receives their results, and the changes that watches would show.

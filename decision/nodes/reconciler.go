@@ -49,7 +49,7 @@ type Reconciler struct {
 	nodesOverTaintLimit   []string
 	taintPermissionDenied bool
 	taintEnabled          map[types.NamespacedName]bool // by Presence
-	affected              affectedNodes                 `snapshot:"-"`
+	affected              affectedNodes
 }
 
 // trackedEvacuation is the Evacuation of one tainted node, together with the data needed to send a Kubernetes
@@ -118,7 +118,8 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		nodes []string
 	}{{effect.TaintAdd, d.NodesToTaint}, {effect.TaintRemove, d.NodesToUntaint}, {effect.TaintRemoveAnnotation, d.NodesWithStaleAnnotation}} {
 		for _, n := range change.nodes {
-			e := effect.UpdateTaint{Node: n, Op: change.op, Verdict: r.NodeJudgement.Verdicts[n]}
+			v := r.NodeJudgement.Verdicts[n]
+			e := effect.UpdateTaint{Node: n, Op: change.op, Verdict: effect.NodeVerdict{State: v.State, Message: v.Message}}
 			if p := wanted[n]; p != nil {
 				e.Presence = effect.RefOf("Presence", p)
 			}

@@ -359,8 +359,7 @@ func TestTheNextLeaderFinishesTheSweepOfAZone(t *testing.T) {
 	z.StartController()
 	clear(z.sweeps)
 	z.runUntilOrdered()
-	z.runFor(second) // with a snapshot
-	z.run(9 * second)
+	z.run(10 * second)
 	z.wantAll("Moved", "")
 }
 

@@ -268,11 +268,7 @@ func (w *testCluster) syncSlices() {
 	}
 }
 
-func (w *testCluster) runFor(d time.Duration) {
-	if err := w.RunFor(d); err != nil {
-		w.t.Fatal(err)
-	}
-}
+func (w *testCluster) runFor(d time.Duration) { w.RunFor(d) }
 
 // pollLease reads the Lease of failingNode, if that is due.
 func (w *testCluster) pollLease() {

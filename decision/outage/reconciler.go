@@ -54,7 +54,7 @@ type Decision struct {
 // Reconciler creates and reconciles the Failovers of failed nodes. It remembers the pods of those nodes.
 type Reconciler struct {
 	podsByNode map[string]*failedNodePods
-	index      *failedPodIndex `snapshot:"-"` // see indexedPods
+	index      *failedPodIndex // see indexedPods
 }
 
 // Decide reconciles the existing Failovers of nodes, and queues a new Failover for each failed node that

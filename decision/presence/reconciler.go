@@ -67,8 +67,8 @@ type statusWriter struct {
 
 	// idleWith are the inputs with which decideWrite last found nothing to write. With the same inputs, there is
 	// nothing to write before idleUntil. If idleUntil is zero, that lasts until the inputs change.
-	idleWith  statusInputs `snapshot:"-"`
-	idleUntil time.Time    `snapshot:"-"`
+	idleWith  statusInputs
+	idleUntil time.Time
 }
 
 // statusInputs identifies everything that the status of a quiet group depends on.

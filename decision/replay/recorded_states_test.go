@@ -33,7 +33,7 @@ func edit(t *testing.T, recording []byte, editInput func(core.Input) bool, editD
 	must(err)
 	var b bytes.Buffer
 	to := core.NewRecorder(&b)
-	must(to.WriteHeader(r.StartedAt, r.Core.Snapshot()))
+	must(to.WriteHeader(r.StartedAt, r.Snapshot))
 	for e, err := range r.Entries() {
 		must(err)
 		if e.Input != nil {

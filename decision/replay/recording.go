@@ -23,9 +23,7 @@ import (
 
 // Recording holds the inputs that a controller has recorded. It is safe for concurrent use.
 type Recording struct {
-	// decider has the state of the controller when the recording began, until buildTimeline applies the entries to
-	// it. So buildTimeline must run only once.
-	decider   *core.Core
+	snapshot  core.Snapshot
 	startedAt time.Time
 	entries   []recordingEntry
 	// truncationNote describes the part of the recording that couldn't be read. It is empty if the whole
@@ -55,7 +53,7 @@ func Read(from io.Reader) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Recording{decider: lines.Core, startedAt: lines.StartedAt}
+	r := &Recording{snapshot: lines.Snapshot, startedAt: lines.StartedAt}
 	r.cachedTimeline = sync.OnceValue(r.buildTimeline)
 	for e, err := range lines.Entries() {
 		var decision core.Decision
@@ -91,10 +89,10 @@ func (r *Recording) Timeline() *Timeline { return r.cachedTimeline() }
 // buildTimeline builds two timelines, one from the recorded decisions and one from today's rules, and returns the
 // first with the differences. Both take the evidence and the objects from the same Core.
 func (r *Recording) buildTimeline() *Timeline {
-	decider, throttle, outage := r.decider, newDecisionThrottle(r.startedAt), storeOutage{}
+	decider, throttle, outage := r.snapshot.NewCore(), newDecisionThrottle(r.startedAt), storeOutage{}
 	recorded, today, states := newTimelineBuilder(r.startedAt), newTimelineBuilder(r.startedAt), newRecordedStates()
 	recorded.recordedStates = states
-	for _, in := range decider.StateAsInputs() {
+	for _, in := range r.snapshot.Inputs {
 		states.applyInput(in)
 	}
 	decide := func(at time.Time, recordedEffects []effect.Effect) {

@@ -145,10 +145,11 @@ func TestReadExplainsInvalidFiles(t *testing.T) {
 		`{"kind": "List", "items": []}`: other,
 		`{"at": "yesterday"}`:           other,
 		`{"version": 1, "name": "x"}`:   other,
-		`{"version": 9, "config": {}}`:  "has format 9, and this program reads format 1",
+		`{"version": 9, "config": {}}`:  "has format 9, and this program reads formats up to 2",
 		`{"at": "2026-`:                 "ends in its first line",
 		"\x1f\x8b\x08":                  "gzip",
-		`{"version": 1, "config": {}, "snapshot": {"new": 1}}`: "is from another version of Rollcall (core.Core has no field new). Use ",
+		`{"version": 1, "config": {}, "snapshot": {"term": "x"}}`:      "is from another version of Rollcall (x isn't a int64). Use ",
+		`{"version": 2, "config": {}, "inputs": [{"kind": "Future"}]}`: `is from another version of Rollcall (unknown input "Future"). Use `,
 	} {
 		if _, err := Read(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: the error is %v, want %q", text, err, want)

@@ -1,28 +1,41 @@
+// Package snapshot reads the first line of a recording in format 1, which releases up to 0.7.0 have written. It is a
+// dump of the core's private fields.
+//
+// The dump is JSON that preserves shared references. A pointer, a map or a slice has a number where it first occurs,
+// as in [7, {"Name": "node-a"}], and is that number alone later. A map is a list of keys and values.
 package snapshot
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// Read decodes JSON that Write has produced into *v. Fields that are missing from the JSON keep their values.
-func Read[T any](c Codec, text []byte, v *T) error {
-	r := &reader{Codec: c, decoder: json.NewDecoder(bytes.NewReader(text)), valuesByRefID: map[int]reflect.Value{}, fieldIndexes: map[reflect.Type]map[string]int{}}
-	r.decoder.UseNumber()
-	return r.readValue(reflect.ValueOf(v).Elem())
+// Read decodes a dump into *v. It skips the fields that v lacks.
+func Read[T any](text []byte, v *T) error {
+	r := reader{text: text, valuesByRefID: map[int]reflect.Value{}, fieldIndexes: map[reflect.Type]map[string]int{}, isSearching: map[int]bool{}}
+	return r.readAt(0, reflect.ValueOf(v).Elem())
 }
 
 type reader struct {
-	Codec
+	text          []byte
 	decoder       *json.Decoder
 	valuesByRefID map[int]reflect.Value
 	fieldIndexes  map[reflect.Type]map[string]int // for each struct type, the index of each field by its lower-case name
+	isSearching   map[int]bool                    // the references that readSharedValue is reading
+}
+
+// readAt decodes the value that begins at an offset of the text.
+func (r *reader) readAt(offset int, v reflect.Value) error {
+	inner := *r
+	inner.decoder = json.NewDecoder(bytes.NewReader(r.text[offset:]))
+	inner.decoder.UseNumber()
+	return inner.readValue(v)
 }
 
 func (r *reader) readValue(v reflect.Value) error {
@@ -53,8 +66,6 @@ func (r *reader) readValue(v reflect.Value) error {
 				}
 			}
 			return r.readClosingDelim()
-		case typed == '[' && v.Kind() == reflect.Interface:
-			return r.readInterface(v)
 		case typed == '[' && (v.Kind() == reflect.Pointer || v.Kind() == reflect.Map || v.Kind() == reflect.Slice):
 			return r.readReference(v)
 		}
@@ -86,13 +97,37 @@ func (r *reader) readNumber(v reflect.Value, text string) error {
 		v.SetUint(n)
 		return err
 	case reflect.Pointer, reflect.Map, reflect.Slice:
-		n, err := strconv.Atoi(text)
-		if known, ok := r.valuesByRefID[n]; err == nil && ok && known.Type() == v.Type() {
-			v.Set(known)
+		refID, err := strconv.Atoi(text)
+		if err != nil {
+			return err
+		}
+		return r.readSharedValue(v, refID)
+	}
+	return typeMismatchError(v, text)
+}
+
+// readSharedValue sets v to a value that has occurred before. If that was in a skipped field, it searches the text.
+func (r *reader) readSharedValue(v reflect.Value, refID int) error {
+	if known, ok := r.valuesByRefID[refID]; ok && known.Type() == v.Type() {
+		v.Set(known)
+		return nil
+	}
+	if r.isSearching[refID] {
+		return fmt.Errorf("value %d contains itself", refID)
+	}
+	r.isSearching[refID] = true
+	defer delete(r.isSearching, refID)
+	beginning := fmt.Appendf(nil, "[%d,", refID)
+	for offset := 0; ; offset++ {
+		distance := bytes.Index(r.text[offset:], beginning)
+		if distance < 0 {
+			return fmt.Errorf("value %d is missing, or isn't a %s", refID, v.Type())
+		}
+		offset += distance
+		if r.readAt(offset, v) == nil { // a list of numbers can begin in the same way
 			return nil
 		}
 	}
-	return typeMismatchError(v, text)
 }
 
 func (r *reader) readString(v reflect.Value, text string) (err error) {
@@ -103,7 +138,7 @@ func (r *reader) readString(v reflect.Value, text string) (err error) {
 		var f float64
 		f, err = strconv.ParseFloat(text, 64)
 		v.SetFloat(f)
-	case v.Type() == timeType:
+	case v.Type() == reflect.TypeFor[time.Time]():
 		var at time.Time
 		if err = at.UnmarshalText([]byte(text)); at.Location() != time.UTC {
 			at = at.Local()
@@ -120,9 +155,7 @@ func (r *reader) readStruct(v reflect.Value) error {
 	if !known {
 		fields = map[string]int{}
 		for i := range v.NumField() {
-			if f := v.Type().Field(i); !IsCache(f) {
-				fields[strings.ToLower(FieldName(v.Type(), f))] = i
-			}
+			fields[strings.ToLower(fieldName(v.Type(), v.Type().Field(i)))] = i
 		}
 		r.fieldIndexes[v.Type()] = fields
 	}
@@ -132,13 +165,11 @@ func (r *reader) readStruct(v reflect.Value) error {
 			return err
 		}
 		i, known := fields[strings.ToLower(name.(string))] // the decoder only returns strings as keys
-		switch {
-		case known:
-			err = r.readValue(makeAccessible(v.Field(i)))
-		case slices.Contains(RemovedFields[v.Type().String()], name.(string)):
+		if known {
+			field := v.Field(i)
+			err = r.readValue(reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()) // a resource.Quantity has private fields
+		} else {
 			err = r.decoder.Decode(new(json.RawMessage))
-		default:
-			err = fmt.Errorf("%s has no field %s", v.Type(), name)
 		}
 		if err != nil {
 			return err
@@ -147,23 +178,14 @@ func (r *reader) readStruct(v reflect.Value) error {
 	return r.readClosingDelim()
 }
 
-// readInterface decodes a value of an interface type. The JSON is a list of the concrete type's name and the
-// value.
-func (r *reader) readInterface(v reflect.Value) error {
-	name := ""
-	if err := r.readValue(reflect.ValueOf(&name).Elem()); err != nil {
-		return err
+// fieldName returns the name of a field in a dump: the one in its tag `json`, or else its Go name. The types of
+// Kubernetes and of v1alpha1 always have their Go names.
+func fieldName(owner reflect.Type, f reflect.StructField) string {
+	if path := owner.PkgPath(); strings.HasPrefix(path, "k8s.io/") || strings.HasSuffix(path, "/api/v1alpha1") {
+		return f.Name
 	}
-	kind, known := r.InterfaceTypes[name]
-	if !known || !kind.AssignableTo(v.Type()) {
-		return typeMismatchError(v, name)
-	}
-	value := reflect.New(kind).Elem()
-	if err := r.readValue(value); err != nil {
-		return err
-	}
-	v.Set(value)
-	return r.readClosingDelim()
+	jsonName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	return cmp.Or(jsonName, f.Name)
 }
 
 // readReference decodes a pointer, a map or a slice where it first occurs in the JSON. Later occurrences

@@ -1,13 +1,12 @@
 // Command released fails if the working tree lacks a name that the newest release has promised. `make verify-api`
 // runs it. With -last, it only prints the commit of that release.
 //
-// A release promises the API of three Go packages, the names that its user docs show, and the names in its
-// recordings. A deliberate break of the first two passes if the changelog's upgrade notes have the name in backticks.
+// A release promises the API of three Go packages, and the names that its user docs show. A deliberate break passes
+// if the changelog's upgrade notes have the name in backticks.
 // test/released runs the release's examples.
 package main
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -62,11 +61,7 @@ func run(apidiff string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(
-		checkAnnounced(slices.Concat(goBreaks, nameBreaks), notes),
-		checkStoredNames(os.DirFS(baseline), os.DirFS(root)),
-		checkStoredAPIFields(os.DirFS(baseline), os.DirFS(root)),
-	)
+	return checkAnnounced(slices.Concat(goBreaks, nameBreaks), notes)
 }
 
 // An apiBreak is an incompatible change since the baseline.

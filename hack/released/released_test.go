@@ -79,28 +79,6 @@ func TestOnlyAnnouncedBreaksPass(t *testing.T) {
 	}
 }
 
-func TestStoredNamesMayGoOnlyWithASkippedField(t *testing.T) {
-	old := treeWith(map[string]string{releasedNamesList: "a Kept\na lost\nb skipped\n"})
-	current := treeWith(map[string]string{storedNamesList: "a kept\n", storedNamesSource: `// Relief had "b skipped".`})
-	const want = ":\n" + `"a lost"`
-	if err := checkStoredNames(old, current); !strings.HasSuffix(fmt.Sprint(err), want) {
-		t.Errorf("got %v, want %q", err, want)
-	}
-}
-
-func TestAPIFieldsMayGoOnlyIfReadersSkipThem(t *testing.T) {
-	const types = "api/v1alpha1/types.go"
-	old := treeWith(map[string]string{types: "package v1alpha1; type Spec struct{ Kept, Lost int; Skipped Inner }; type Inner struct{ A int }"})
-	current := treeWith(map[string]string{
-		types:             "package v1alpha1; type Spec struct{ Kept int }",
-		storedNamesSource: `"v1alpha1.Spec": {"Skipped"}, "v1alpha1.Other": {"Lost"},`,
-	})
-	const want = ":\n" + `"v1alpha1.Spec": {"Lost"},`
-	if err := checkStoredAPIFields(old, current); !strings.HasSuffix(fmt.Sprint(err), want) {
-		t.Errorf("got %v, want %q", err, want)
-	}
-}
-
 // If a kind of name weren't found in any tree, the comparison would pass.
 func TestEachKindOfNameIsFound(t *testing.T) {
 	names, err := readNames(os.DirFS("../.."))

@@ -2,6 +2,7 @@ package affinity
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -70,7 +71,7 @@ type Link struct {
 type Graph struct {
 	objects     map[Ref]*Object
 	deniedKinds map[string]bool
-	sources     map[Ref]map[Ref]bool `snapshot:"-"` // see sourcesByTarget
+	sources     map[Ref]map[Ref]bool // see sourcesByTarget
 }
 
 // Set adds or replaces an Object. nil deletes it. It returns targets that cover all Services whose Finding may change.
@@ -95,6 +96,11 @@ func (g *Graph) Set(ref Ref, updated *Object) (services []Ref) {
 	g.objects[ref] = updated
 	g.index(ref, updated)
 	return append(services, g.servicesBehind(updated)...)
+}
+
+// Contents returns copies of what Set and SetDenied have stored.
+func (g *Graph) Contents() (objects map[Ref]*Object, deniedKinds map[string]bool) {
+	return maps.Clone(g.objects), maps.Clone(g.deniedKinds)
 }
 
 // SetDenied records whether the objects of a Kind exist, but can't be read.
