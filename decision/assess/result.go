@@ -98,7 +98,7 @@ type MemberGroup struct {
 	StuckBlockedReason string
 
 	// PinnedPods are the pods that callers pick by their addresses. It is empty if the servers are interchangeable.
-	PinnedPods map[types.UID]bool `json:",omitempty"`
+	PinnedPods map[types.UID]bool
 
 	// Hangs has the servers that are Overloaded or have a hung process.
 	Hangs map[string]Hang

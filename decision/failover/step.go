@@ -115,8 +115,8 @@ type Progress struct {
 	DirectiveWrittenAt time.Time
 	StartedAt          time.Time
 	// IsHeld is true while the pod stays in its Services in spite of the directive. HoldEndedAt is when that ended.
-	IsHeld      bool      `json:",omitempty"`
-	HoldEndedAt time.Time `json:",omitzero"`
+	IsHeld      bool
+	HoldEndedAt time.Time
 	// Pace holds the current move rate and target servers. SlowestMoveRate is the lowest rate used so far, in
 	// clients per second, or 0 if no rate was set yet. TotalPausedTime is how long the Failover has been
 	// paused in total.

@@ -12,7 +12,7 @@ type ClientTest struct {
 	Incarnation string
 	Before      policy.ClientTest
 	// TroubleSeenAt is the last sign of the trouble after the test has failed.
-	TroubleSeenAt time.Time `json:",omitzero"`
+	TroubleSeenAt time.Time
 }
 
 // maxTroubleGap is how long the trouble of a failed test may be out of sight, and still count as the same.

@@ -37,7 +37,7 @@ type Decision struct {
 	// Rulings says whether a pod should get clients, by its name. It lacks the pods to which RuleWorks applies.
 	Rulings map[string]Ruling
 	// MoveChecks has the pods with a Move that still answer, by name.
-	MoveChecks map[string]MoveCheck `json:",omitempty"`
+	MoveChecks map[string]MoveCheck
 	// ServerToRestart is the server to restart now. Empty: none.
 	ServerToRestart string
 	// InServiceRestart is the next restart of a server that stays in service. It happens now if ServerToRestart names
@@ -48,11 +48,11 @@ type Decision struct {
 	// BlockedMessage explains which action is blocked now, and why. Empty: nothing is blocked.
 	BlockedMessage string
 	// BlockedFix says how a user can allow the blocked action. It may be empty.
-	BlockedFix string `json:",omitempty"`
+	BlockedFix string
 	// ReliefObstacle says why the clients of a slow server stay, although Policy.Relief is enabled. It may be empty.
-	ReliefObstacle string `json:",omitempty"`
+	ReliefObstacle string
 	// HungProcessObstacle says why the connections of hung processes stay open, although failover isn't stopped.
-	HungProcessObstacle string `json:",omitempty"`
+	HungProcessObstacle string
 	// BlockedByCapacity is true if clients of a failed server stay there, because the receivers don't have
 	// enough free capacity, or would be busier than Policy.MaxLoadPercent.
 	BlockedByCapacity bool

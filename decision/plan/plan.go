@@ -49,7 +49,7 @@ type Policy struct {
 	// ConnectionRebalance configures how the load of pods is evened. It must be zero for heartbeat servers.
 	ConnectionRebalance ConnectionRebalancePolicy
 	// HungProcesses says what to do for the clients of a pod's hung process.
-	HungProcesses HungProcessPolicy `json:",omitzero"`
+	HungProcesses HungProcessPolicy
 	// Relief says what to do for the clients of slow servers.
 	Relief ReliefPolicy
 	// MaxLoadPercent is the highest ServerState.Load, in percent, that the other servers may reach if an Overloaded
@@ -103,12 +103,12 @@ type DecisionHistory struct {
 	// returned to service. The time is zero while the server is still out of service. Each decision creates a
 	// new map.
 	ReturnedToServiceAt map[string]time.Time
-	Pauses              Pauses `json:",omitzero"`
+	Pauses              Pauses
 	// LastRound is the last round in which slow or busy pods gave up their surplus.
-	LastRound Move       `json:",omitzero"`
-	Test      ClientTest `json:",omitzero"`
+	LastRound Move
+	Test      ClientTest
 	// Trials has the last trial of each pod, by its incarnation. The map is never changed in place.
-	Trials map[string]Trial `json:",omitempty"`
+	Trials map[string]Trial
 }
 
 func (p Policy) withDefaults() Policy {

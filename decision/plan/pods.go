@@ -16,7 +16,7 @@ type Ruling struct {
 	GetsClients bool
 	// HasNotLeft is true if the pod has a directive, but stays in its Services: see stayForPinnedCallers and
 	// stayForRepeats.
-	HasNotLeft bool `json:",omitempty"`
+	HasNotLeft bool
 	// Returns is true if the pod's Failover ends, and its directive is deleted.
 	Returns bool
 	// Obstacle says why the rule holds back an action, and Fix how a user can allow it. Both can be empty.

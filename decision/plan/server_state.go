@@ -22,20 +22,20 @@ type ServerState struct {
 	// from receiving the clients of a failed server. Instead, checkMoves shows afterwards whether it can handle them.
 	AreWaitsMeasured bool
 	// Clients says what the pod's clients get. HasAnswers is true if some have recently got an answer, even a bad one.
-	Clients    policy.Experience `json:",omitzero"`
+	Clients    policy.Experience
 	HasAnswers bool
 	// HasQueue is true if new connections or probes wait for their turn, or if policy.IsFull.
 	HasQueue  bool
-	Move      Move `json:",omitzero"`
+	Move      Move
 	IsUnready bool
 	// QueuePercent is that of wire.ClientWaits.
-	QueuePercent int `json:",omitempty"`
+	QueuePercent int
 	// IsIndispensable is true if one of the pod's Services has no other ready pod in service.
 	IsIndispensable bool
 	// HungProcess is set if one process of a pod hangs, while the others work.
-	HungProcess     HungProcess     `json:",omitzero"`
-	BlockingRequest BlockingRequest `json:",omitzero"`
-	PinnedCallers   PinnedCallers   `json:",omitzero"`
+	HungProcess     HungProcess
+	BlockingRequest BlockingRequest
+	PinnedCallers   PinnedCallers
 	// IsDependencyShared is true if the pod or its hung process waits for a dependency that other pods use too.
 	// IsDependencyUndecided is true while the severers find that out.
 	IsDependencyShared, IsDependencyUndecided bool
@@ -53,9 +53,9 @@ type ServerState struct {
 	// from or to it.
 	ExemptFromFailover bool
 	// IsPaused is true if a user has paused the server, or the node of a Service's pod.
-	IsPaused bool `json:",omitempty"`
+	IsPaused bool
 	// WasPutBack is true if the server has returned to service while etcd was away, so that its directive is outdated.
-	WasPutBack bool `json:",omitempty"`
+	WasPutBack bool
 	// ServiceLacksAcceptingLabel is true if Rollcall can't remove the pod from its Services, for any reason (see
 	// cluster.Diversion.CanDivertFrom). For example, a Service doesn't select the label rollcall.dev/accepting.
 	// Rollcall then moves no clients off the server, because they would reconnect to it.
@@ -92,7 +92,7 @@ type ServerState struct {
 	// session affinity. Zero: at once.
 	KeepsSessionsUntil time.Time
 	// HasAffinity is true if a failed pod would leave a Service with session affinity.
-	HasAffinity bool `json:",omitempty"`
+	HasAffinity bool
 	// WhyNotReplaced explains why no new pod would follow an eviction. Empty: one would.
 	WhyNotReplaced string
 	// MayRejectOnlyProbes is true if the server is Dead, but neither its kernel nor its readiness confirms that.

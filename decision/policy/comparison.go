@@ -5,15 +5,15 @@ import "github.com/rollcall-dev/rollcall/internal/wire"
 // Comparison holds the request counts of one pod and those of its peers.
 type Comparison struct {
 	// Own has only the failures that count against the pod.
-	Own wire.RequestCounts `json:"Own"`
+	Own wire.RequestCounts
 	// Peers leaves out the peers that fail nearly all requests.
-	Peers Tally `json:"Peers"`
+	Peers Tally
 	// CanPeersHelp is false if there is an Obstacle.
-	CanPeersHelp bool `json:"CanPeersHelp"`
+	CanPeersHelp bool
 	// DoPeersReject is true if half of the peers reject nearly all requests. For a cache, that can be normal.
-	DoPeersReject bool `json:"DoPeersReject,omitempty"`
+	DoPeersReject bool
 	// NeedsTest is true if the pod stands out, but its requests may be the cause: see ClientTest.
-	NeedsTest bool `json:"NeedsTest,omitempty"`
+	NeedsTest bool
 }
 
 // CompareRequests compares a pod with its peers. Errors and rejections count against the pod only with countsErrors.

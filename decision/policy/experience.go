@@ -25,7 +25,7 @@ type Experience struct {
 	// Waiting is the number of clients that have waited for MinWait, and still do.
 	Waiting int
 	// Late is that of wire.AnswerTimes.
-	Late [wire.LateLimits]int32 `json:",omitzero"`
+	Late [wire.LateLimits]int32
 }
 
 // ExperienceOf describes the clients of one pod.

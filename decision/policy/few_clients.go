@@ -64,9 +64,9 @@ func (c Comparison) isWorthATest() bool {
 
 // OwnHistory remembers the answers of a pod whose peers are idle. Its own past is then all that it can be compared with.
 type OwnHistory struct {
-	Usual wire.AnswerTimes `json:"Usual"`
+	Usual wire.AnswerTimes
 	// SlowerSince is set while the pod's clients wait longer than Usual.
-	SlowerSince time.Time `json:"SlowerSince"`
+	SlowerSince time.Time
 }
 
 // next keeps the history of a pod that has become slower, even if its peers have got clients meanwhile.

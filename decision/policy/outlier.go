@@ -26,17 +26,17 @@ const (
 type Outlier struct {
 	// StandsOutSince is zero unless the pod stands out now. FirstFailureMillis is the LastFailureMillis that the pod
 	// had at StandsOutSince. minFailureSpan counts from it.
-	StandsOutSince     time.Time `json:"StandsOutSince"`
-	FirstFailureMillis int64     `json:"FirstFailureMillis"`
+	StandsOutSince     time.Time
+	FirstFailureMillis int64
 	// IsProven is true while the pod stands out, and has done so for long enough. Proof is the last comparison for
 	// which IsProven was true.
-	IsProven bool       `json:"IsProven"`
-	Proof    Comparison `json:"Proof"`
+	IsProven bool
+	Proof    Comparison
 	// ReturnAt is when the pod may return, Delay after its failure was proven.
-	ReturnAt time.Time     `json:"ReturnAt"`
-	Delay    time.Duration `json:"Delay"`
+	ReturnAt time.Time
+	Delay    time.Duration
 	// The pod can't stand out before ExcusedUntil.
-	ExcusedUntil time.Time `json:"ExcusedUntil"`
+	ExcusedUntil time.Time
 }
 
 // HasFailed reports whether the pod must be out of service.

@@ -10,17 +10,17 @@ import (
 type RestartEvidence struct {
 	// IsDatabaseRecovering is true while an agent gets an error that means that a database loads its data or
 	// waits for its primary. A restart would make it begin again.
-	IsDatabaseRecovering bool `json:"DatabaseRecovering"`
+	IsDatabaseRecovering bool
 	// MayBeIdle is true while only gauges that may be stale show a stall, and all connections of the server may
 	// come from monitoring.
-	MayBeIdle bool `json:"MayBeIdle"`
+	MayBeIdle bool
 	// DoubtEndedAt is when IsDatabaseRecovering or MayBeIdle last became false. The delay before a restart begins again
 	// at that time. Otherwise a single late answer, or the next few clients, would cause a restart at once.
-	DoubtEndedAt time.Time `json:"DoubtEnded"`
+	DoubtEndedAt time.Time
 	// EndlessScriptSince is since when Redis has refused all commands because a script runs, or zero.
-	EndlessScriptSince time.Time `json:"EndlessScript"`
+	EndlessScriptSince time.Time
 	// IsRemembered is true if only waiting clients showed the failure, and their connections have gone since.
-	IsRemembered bool `json:"Remembered,omitempty"`
+	IsRemembered bool
 }
 
 // RestartFindings is what the current reports show about a failed pod.

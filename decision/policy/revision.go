@@ -22,9 +22,9 @@ const (
 // Revision identifies the pods that one workload has created from one template.
 type Revision struct {
 	// OwnerKind and OwnerName are empty for a pod without an owner, and Hash for one without a label for its template.
-	OwnerKind string `json:"OwnerKind"`
-	OwnerName string `json:"OwnerName"`
-	Hash      string `json:"Hash"`
+	OwnerKind string
+	OwnerName string
+	Hash      string
 }
 
 // Describe completes "the pods".

@@ -11,13 +11,13 @@ const replacementTime = 30 * time.Second
 // The newest pod often gets no kept-alive clients. Beside it, pods with long requests look like pods with a queue. After
 // a scale-up, only moving clients can tell the two apart. After a rollout, the earlier wait does.
 type Rollout struct {
-	WaitBefore time.Duration `json:"WaitBefore"`
+	WaitBefore time.Duration
 	// IsRunning is true while a pod terminates. Otherwise, EndedAt is when the last one was gone.
-	IsRunning bool      `json:"IsRunning"`
-	EndedAt   time.Time `json:"EndedAt"`
+	IsRunning bool
+	EndedAt   time.Time
 	// PodsAtStart is the number of pods when the first one began to terminate, and Pods the number afterwards.
-	PodsAtStart int `json:"PodsAtStart"`
-	Pods        int `json:"Pods"`
+	PodsAtStart int
+	Pods        int
 }
 
 // FollowRollout returns the state after a change. Call it after all calls of Add, and before NextSlowness.

@@ -98,19 +98,19 @@ func (s *Service) MayHaveSlowPod() bool { return s.longestTypicalWait >= MinSlow
 // WaitComparison says how the clients of a pod fare, beside those of its peers. It is zero unless the pod stands out.
 type WaitComparison struct {
 	// Own and Peers are typical waits.
-	Own          time.Duration `json:"Own"`
-	Peers        time.Duration `json:"Peers"`
-	ArePeersIdle bool          `json:"ArePeersIdle"`
+	Own          time.Duration
+	Peers        time.Duration
+	ArePeersIdle bool
 	// ArePeersBusy is true if their Room is doubtful.
-	ArePeersBusy bool `json:"ArePeersBusy"`
+	ArePeersBusy bool
 	// Load is the pod's load as a multiple of the mean, if the pod has a surplus. Otherwise it is zero.
-	Load float64 `json:"Load"`
+	Load float64
 	// AnswersMost is true if the pod's number of answers alone shows the surplus. The pod then is no weaker than its peers.
-	AnswersMost bool `json:"AnswersMost"`
+	AnswersMost bool
 	// CanPeersTakeAll is true if the pod has become slower, and its peers can serve its clients.
-	CanPeersTakeAll bool `json:"CanPeersTakeAll"`
+	CanPeersTakeAll bool
 	// NeedsTest is true if the pod's requests may be the cause: see ClientTest.
-	NeedsTest bool `json:"NeedsTest,omitempty"`
+	NeedsTest bool
 }
 
 // confirmationTime returns how long the pod must stand out. In a nearly full Service, chance gives one pod after another
@@ -191,16 +191,16 @@ func (s *Service) areUsedPeersEmptier(a wire.AnswerTimes, peers Traffic) bool {
 
 // Slowness follows a pod that makes its clients wait longer than its peers do. A slow pod hasn't failed.
 type Slowness struct {
-	WaitComparison `json:"Waits"`
+	WaitComparison
 	// StandsOutSince is zero unless the pod stands out now. IsSlow is true once it has done so for long enough.
-	StandsOutSince time.Time `json:"StandsOutSince"`
-	IsSlow         bool      `json:"IsSlow"`
+	StandsOutSince time.Time
+	IsSlow         bool
 	// WarmsUpUntil is set for a pod that has joined a working Service, and hasn't been as quick as its peers yet. Such
 	// a pod needs requests to become quick, so only a surplus makes it stand out.
-	WarmsUpUntil time.Time `json:"WarmsUpUntil"`
+	WarmsUpUntil time.Time
 	// IsCold is true if the pod would stand out, but warms up.
-	IsCold bool       `json:"IsCold,omitempty"`
-	Past   OwnHistory `json:"Past,omitzero"`
+	IsCold bool
+	Past   OwnHistory
 }
 
 // NextSlowness returns the state of a pod after new reports. isNew is true while the pod starts.

@@ -28,18 +28,18 @@ const (
 // does work. The zero value means that there is no such stall.
 type DoubtfulStall struct {
 	// IsIgnored is true while the server counts as idle, and false while the stall counts as a failure.
-	IsIgnored bool `json:"Ignored"`
+	IsIgnored bool
 	// NextProbationAt is when a server that is out of service returns on probation. It is zero while IsIgnored is true.
-	NextProbationAt time.Time `json:"NextTrial"`
+	NextProbationAt time.Time
 	// ProbationCount is how often the server has returned on probation.
-	ProbationCount int `json:"Trials"`
+	ProbationCount int
 	// MonitoringConnections is how many connections the server had while it was out of service. They don't
 	// count as clients.
-	MonitoringConnections int `json:"Monitoring"`
+	MonitoringConnections int
 	// HasClientsSince is zero while the server has no client. TimeWithClients is the sum of the earlier periods
 	// with clients, since the stall has been ignored.
-	HasClientsSince time.Time     `json:"ClientsSince"`
-	TimeWithClients time.Duration `json:"WithClients"`
+	HasClientsSince time.Time
+	TimeWithClients time.Duration
 }
 
 // GaugeEvidence describes a pod while its gauges show a stall.

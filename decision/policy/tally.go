@@ -17,8 +17,8 @@ const (
 
 // Tally is a number of requests, and how many of them have failed.
 type Tally struct {
-	Ended  int `json:"Ended"`
-	Failed int `json:"Failed"`
+	Ended  int
+	Failed int
 }
 
 // HasManyFailures reports whether enough requests fail to matter.

@@ -21,9 +21,9 @@ const (
 
 // WaitRange spans the typical waits of the pods that have clients. It is zero without such a pod.
 type WaitRange struct {
-	Shortest time.Duration `json:"Shortest"`
-	Longest  time.Duration `json:"Longest"`
-	Pods     int           `json:"Pods"`
+	Shortest time.Duration
+	Longest  time.Duration
+	Pods     int
 }
 
 func (r WaitRange) with(a *wire.AnswerTimes) WaitRange {
@@ -56,24 +56,24 @@ func isMultiple(long, short time.Duration, factor float64) bool {
 type WaitHistory struct {
 	// Usual is the range that has held for most of the time. Lead is how much longer it has held than all others, up to
 	// maxWaitMemory. So if all pods refuse their work for a while, the first one to recover isn't slow.
-	Usual WaitRange     `json:"Usual"`
-	Lead  time.Duration `json:"Lead"`
+	Usual WaitRange
+	Lead  time.Duration
 	// LastEven is the last range for which isEven was true.
-	LastEven WaitRange `json:"LastEven"`
+	LastEven WaitRange
 	// Shared is a wait within LastEven. It changes only if all pods have passed it.
-	Shared time.Duration `json:"Shared"`
+	Shared time.Duration
 	// WereAlike is false while one pod has always been far quicker than another. It may have refused its work all along.
-	WereAlike bool `json:"WereAlike"`
+	WereAlike bool
 	// Current has held since ChangedAt. Lead doesn't include that time yet, so time alone never changes the history.
-	Current   WaitRange `json:"Current"`
-	ChangedAt time.Time `json:"ChangedAt"`
+	Current   WaitRange
+	ChangedAt time.Time
 	// DivertedSince is set while a pod is out of service. Its peers have more to do then, so their waits count only once
 	// that has lasted longer than any trial.
-	DivertedSince time.Time `json:"DivertedSince"`
+	DivertedSince time.Time
 	// BeganAt is when two pods first had clients.
-	BeganAt time.Time `json:"BeganAt"`
+	BeganAt time.Time
 	// SlowerSince is set while all pods with clients are far slower than Usual.
-	SlowerSince time.Time `json:"SlowerSince,omitzero"`
+	SlowerSince time.Time
 }
 
 // FollowWaits returns the history after new reports. Call it after all calls of Add, and before AddRoom.

@@ -11,10 +11,10 @@ import (
 // BadRevision is set for a pod that keeps its clients, because its revision may be the cause of its trouble.
 type BadRevision struct {
 	// Description completes "the pods". It is empty for any other pod.
-	Description string `json:"Description"`
+	Description string
 	// WouldHaveFailed is true if only its revision keeps the pod from counting as failed. Other pods aren't compared with
 	// such a pod, because its errors would hide theirs.
-	WouldHaveFailed bool `json:"WouldHaveFailed"`
+	WouldHaveFailed bool
 }
 
 // HasBadRevision reports whether Rollcall only reports the pod's trouble, because its revision may be the cause.

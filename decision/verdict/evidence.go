@@ -153,10 +153,10 @@ type ServerEvidence struct {
 	// IsOutOfService is true if a Failover or a missing label keeps new clients away from the pod.
 	IsOutOfService bool
 	// Callee is set if another pod explains this one's trouble.
-	Callee Callee `json:",omitzero"`
+	Callee Callee
 	// Revision and CreatedUnix, the pod's creation time, are only set for the pod of a Service.
-	Revision    policy.Revision `json:",omitzero"`
-	CreatedUnix int64           `json:",omitempty"`
+	Revision    policy.Revision
+	CreatedUnix int64
 }
 
 // PenaltyCheckpoint is what the previous leader stored about a server's failures. It is used until

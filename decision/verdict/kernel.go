@@ -35,15 +35,15 @@ type KernelObservation struct {
 	// CannotHandOver says why failover.handover doesn't work for this server, or is empty.
 	CannotHandOver string
 	// CannotTellOrigins, HasPinnedCallers and HasDirectHTTP2Callers are those of wire.Observation.
-	CannotTellOrigins     string `json:",omitempty"`
-	HasPinnedCallers      bool   `json:",omitempty"`
-	HasDirectHTTP2Callers bool   `json:",omitempty"`
+	CannotTellOrigins     string
+	HasPinnedCallers      bool
+	HasDirectHTTP2Callers bool
 	// UnmovableConnections is about how many HTTP connections, on all ports, began before the severer followed the pod.
 	UnmovableConnections int
 	// AreClientsMovable is true if the severer could drain all clients.
-	AreClientsMovable bool `json:",omitempty"`
+	AreClientsMovable bool
 	// Callers is that of wire.Observation.
-	Callers wire.Callers `json:",omitempty"`
+	Callers wire.Callers
 	// Hang is what the severer has found out about the cause of a hang.
 	Hang wire.HangFindings
 	// OtherPortConnections is the number of client connections on the other ports that Services route to.

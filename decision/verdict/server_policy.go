@@ -30,7 +30,7 @@ type ServerPolicy struct {
 	ActsOnErrors, ActsOnSlowAnswers bool
 	// MayTest is true if Rollcall may move clients as a test: see policy.ClientTest. HasTestFailed is true while the
 	// trouble of a failed test lasts.
-	MayTest, HasTestFailed bool `json:",omitempty"`
+	MayTest, HasTestFailed bool
 }
 
 // hungAfter returns how long a request must be unanswered before an observer reports that the server hangs.

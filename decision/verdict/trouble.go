@@ -34,9 +34,9 @@ type Trouble struct {
 // Callee is a troubled pod that explains the trouble of the pod that calls it.
 type Callee struct {
 	// Description names it as far as the caller's owner may know it. It is empty if there is no such pod.
-	Description string `json:"Description"`
+	Description string
 	// The caller can't fail or count as slow before ExcusesUntil.
-	ExcusesUntil time.Time `json:"ExcusesUntil"`
+	ExcusesUntil time.Time
 }
 
 // TroubleOf describes the pod of a Service.

@@ -31,77 +31,77 @@ const (
 
 // Verdict is the result for one server or node.
 type Verdict struct {
-	State State `json:"State"`
+	State State
 	// Since is when the state began.
-	Since time.Time `json:"Since"`
+	Since time.Time
 	// DetectedAt is when the first evidence of the present failure was seen. Zero: there is none.
-	DetectedAt time.Time `json:"Detected"`
+	DetectedAt time.Time
 	// Reason is one of the Reason constants.
-	Reason string `json:"Reason"`
+	Reason string
 	// Message explains the verdict to people, with the evidence for it.
-	Message string `json:"Message"`
+	Message string
 	// RecoveringSince is when a server or node that was Overloaded or Dead started to answer again
 	// without a break. Zero: it isn't recovering.
-	RecoveringSince time.Time `json:"Recovering"`
+	RecoveringSince time.Time
 	// EvidenceSources names the observers, reporters and other sources of the evidence.
-	EvidenceSources []string `json:"Witnesses"`
+	EvidenceSources []string
 	// FailureProven is true if the present evidence is enough for the state Overloaded or Dead. It is false
 	// if the member was in this state before and just hasn't recovered yet. Then the controller takes
 	// no new action. In other states it is always false.
-	FailureProven bool `json:"Proven"`
+	FailureProven bool
 
 	// The remaining fields of Verdict are inputs of the next judgement, so the caller must pass them back
 	// unchanged.
 
 	// Incarnation is the server's incarnation. HasAnsweredProbe is true if this incarnation has answered an
 	// observer before.
-	Incarnation      string `json:"Incarnation"`
-	HasAnsweredProbe bool   `json:"Answered"`
+	Incarnation      string
+	HasAnsweredProbe bool
 	// StateWithoutExemption is the real state, Overloaded or Dead, of a failed server that is exempt from
 	// failover. The State of such a server is Suspect.
-	StateWithoutExemption State `json:"Held"`
+	StateWithoutExemption State
 	// FailedAt is when the server or node failed. It is zero if there is no current failure, and for a server
 	// that is stopping only because its pod is being deleted.
-	FailedAt time.Time `json:"Failed"`
+	FailedAt time.Time
 	// IsOldFailure is true if the failure is too old to have a common cause with new failures. The limits on
 	// simultaneous failures ignore an old failure. See relatedFailures.
-	IsOldFailure bool `json:"Old"`
+	IsOldFailure bool
 	// FlapPenalty is the sum of penalties for a server's failures. It was computed at PenaltyUpdatedAt, the
 	// start of the last failure, and decays from then on. See penalty.go.
-	FlapPenalty      float64   `json:"Penalty"`
-	PenaltyUpdatedAt time.Time `json:"PenaltyAt"`
+	FlapPenalty      float64
+	PenaltyUpdatedAt time.Time
 	// FlapSuppressedUntil is set for a server that fails too often. If it is taken out of service, it stays
 	// out until this time, even if it answers.
-	FlapSuppressedUntil time.Time `json:"Suppressed"`
+	FlapSuppressedUntil time.Time
 	// PenaltyDeferred is true while the present failure has added no penalty, because it may be a short pause.
-	PenaltyDeferred bool `json:"Excused"`
+	PenaltyDeferred bool
 	// BlockedSince is since when observers can't connect to a server that runs (see IsProbeBlocked).
 	// RefusalsContradicted is true if they are refused, although its kernel shows that it listens.
-	BlockedSince         time.Time `json:"BlockedSince,omitzero"`
-	RefusalsContradicted bool      `json:"RefusalsContradicted,omitempty"`
+	BlockedSince         time.Time
+	RefusalsContradicted bool
 	// BlockedAloneSince is since when observers can't connect to this server, although they reach most of its peers.
-	BlockedAloneSince time.Time `json:"BlockedAloneSince,omitzero"`
+	BlockedAloneSince time.Time
 	// StalledSince is the time by which a failed server had stopped answering. It is zero if observers get
 	// answers, even late or wrong ones.
-	StalledSince time.Time `json:"Stalled"`
+	StalledSince time.Time
 	// IsUnresponsive is true if an application's server answered no client when its failure was last proven.
-	IsUnresponsive bool `json:"IsUnresponsive,omitempty"`
+	IsUnresponsive bool
 	// PauseEndedAt is when the server last began to answer again after a failure that was only a pause, or zero.
-	PauseEndedAt time.Time `json:"PauseEndedAt,omitzero"`
+	PauseEndedAt time.Time
 	// Outlier is set from the time that the server's requests stand out, until policy.Outlier forgets its failures.
-	Outlier policy.Outlier `json:"Outlier,omitzero"`
+	Outlier policy.Outlier
 	// Slowness is set while the server's clients wait longer than those of its peers, and while it warms up.
-	Slowness policy.Slowness `json:"Slowness,omitzero"`
+	Slowness policy.Slowness
 	// BadRevision is set while the server stays Alive, because its revision may be the cause of its trouble.
-	BadRevision BadRevision `json:"BadRevision,omitzero"`
+	BadRevision BadRevision
 	// IgnoredErrors describes the errors that would fail the server with ServerPolicy.ActsOnErrors.
-	IgnoredErrors string `json:"IgnoredErrors,omitempty"`
+	IgnoredErrors string
 	// LooksBrokenSinceMillis is policy.HeldBack.SinceMillis.
-	LooksBrokenSinceMillis int64 `json:"LooksBrokenSinceMillis,omitempty"`
+	LooksBrokenSinceMillis int64
 	// DoubtfulStall is set while only gauges that may be stale show a stall.
-	DoubtfulStall policy.DoubtfulStall `json:"DoubtfulStall,omitzero"`
+	DoubtfulStall policy.DoubtfulStall
 	// RestartEvidence says whether a restart would help a failed server.
-	RestartEvidence policy.RestartEvidence `json:"RestartEvidence,omitzero"`
+	RestartEvidence policy.RestartEvidence
 }
 
 // IsFailed reports whether the state is Overloaded or Dead, the states in which the controller moves clients
