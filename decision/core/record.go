@@ -57,13 +57,15 @@ func (r *Recorder) WriteHeader(now time.Time, s Snapshot) error {
 	}
 	out, separator := bufio.NewWriterSize(r.out, 64<<10), "" // Flush returns the errors of all writes
 	_, _ = out.Write(append(bytes.TrimSuffix(head, []byte("}")), `,"inputs":[`...))
+	var line bytes.Buffer
+	lines := NewRecorder(&line)
 	for at, in := range s.Inputs {
-		text, err := encodeInput(at, in)
-		if err != nil {
+		line.Reset()
+		if err := lines.WriteInput(at, in); err != nil {
 			return err
 		}
 		_, _ = out.WriteString(separator)
-		_, _ = out.Write(text)
+		_, _ = out.Write(bytes.TrimSuffix(line.Bytes(), []byte("\n")))
 		separator = ","
 	}
 	_, _ = out.WriteString("]}\n")
@@ -75,25 +77,15 @@ func (r *Recorder) WriteInput(now time.Time, in Input) error {
 	if r == nil {
 		return nil
 	}
-	text, err := encodeInput(now, in)
+	kind, err := inputTypesByName.NameOf(reflect.TypeOf(in))
 	if err != nil {
 		return err
 	}
-	_, err = r.out.Write(append(text, '\n'))
-	return err
-}
-
-// encodeInput returns the JSON of a recordingLine with an input.
-func encodeInput(at time.Time, in Input) ([]byte, error) {
-	kind, err := inputTypesByName.NameOf(reflect.TypeOf(in))
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(struct {
+	return r.encoder.Encode(struct { // a recordingLine would encode the input twice
 		At    time.Time `json:"at"`
 		Kind  string    `json:"kind"`
 		Input any       `json:"input"`
-	}{at, kind, storedFormOf(in)})
+	}{now, kind, storedFormOf(in)})
 }
 
 // WriteDecision writes what the Core has decided.
