@@ -147,7 +147,7 @@ func (s *state) addRecords(add addInputFunc) {
 	add(r.SyncedAt, SuspicionUpdate{Reset: true})
 	add(r.SyncedAt, AgentSessionUpdate{Reset: true})
 
-	addDated(add, r.Observations, func(k record.ObservationKey) string { return k.Server + " " + k.Observer }, putAll)
+	addDated(add, r.Observations, func(k record.ObservationKey) string { return k.Pod + " " + k.Observer }, putAll)
 	addDated(add, r.Suspicions, func(k record.SuspicionKey) string { return k.Node + " " + k.Reporter }, putAll)
 	addDated(add, r.AgentSessions, func(client string) string { return client }, putSessions)
 	// These follow the reports, because a report also counts as the start of its observer.

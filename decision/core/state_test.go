@@ -24,7 +24,7 @@ func TestSnapshotKeepsEachKindOfInput(t *testing.T) {
 	for _, in := range []Input{
 		ServerUpdate{Reset: true, Put: map[string]record.Server{"ns/a": {Incarnation: "1"}, "ns/lost": {Incarnation: "2"}}},
 		ObservationUpdate{Reset: true, Put: map[record.ObservationKey]record.Observation{
-			{Server: "ns/a", Observer: "node-a"}: {Observation: wire.Observation{Result: wire.ProbeHung}, ObserverBootTime: 7},
+			{Pod: "ns/a", Observer: "node-a"}: {Observation: wire.Observation{Result: wire.ProbeHung}, ObserverBootTime: 7},
 		}},
 		SuspicionUpdate{Reset: true, Put: map[record.SuspicionKey]record.Suspicion{{Node: "node-b", Reporter: "node-a"}: {ReporterBootTime: 7}}},
 		AgentSessionUpdate{Reset: true, Put: map[record.SessionKey]record.Session{{Client: "node-a:0"}: {Server: "ns/a", Offline: true, LastSeen: 5, Since: 9}}},

@@ -38,7 +38,7 @@ func (env *testEnv) testStrangersReadNothing(t *testing.T) {
 	}
 	for i := range controllers {
 		out, err := env.runCommand(ctx, "", filepath.Join(env.repoRoot, "bin", "kubectl-presence"), "record", "--replica", controllers[i].Name)
-		if err != nil || !strings.Contains(out, `"snapshot":`) {
+		if err != nil || !strings.Contains(out, `"inputs":`) {
 			t.Errorf("the plugin gets no recording from %s: %v", controllers[i].Name, err)
 		}
 	}
