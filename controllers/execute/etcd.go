@@ -11,9 +11,9 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
+	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/decision/effect"
 	"github.com/rollcall-dev/rollcall/decision/evidence"
-	"github.com/rollcall-dev/rollcall/decision/orphans"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
@@ -122,7 +122,7 @@ func (x *Executor) expireOrphanedClients(ctx context.Context, t *lead.Term, e ef
 		if err != nil {
 			return r, err
 		}
-		tombstone, retention, recheckAt := orphans.DecideSession(now, e, x.cfg.Installation.Namespace, s.Key, *s.Session)
+		tombstone, retention, recheckAt := core.DecideSession(now, e, x.cfg.Installation.Namespace, s.Key, *s.Session)
 		if tombstone == nil {
 			if r.NextOrphanCheckAt.IsZero() || recheckAt.Before(r.NextOrphanCheckAt) {
 				r.NextOrphanCheckAt = recheckAt

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/decision/blame"
 	"github.com/rollcall-dev/rollcall/decision/plan"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/pods"
@@ -20,7 +19,7 @@ const moveTime = 15 * time.Second
 
 // traceBlame sets the findings of a result. A group that wasn't judged is quiet, and has no pod that stands out.
 func (j *Judge) traceBlame(r *Result, in Input, judged []*MemberGroup) {
-	var suspects []blame.Pod
+	var suspects []TracedPod
 	for _, g := range judged {
 		for i := 0; g.hasServicePods() && !g.isQuiet && i < len(g.Pods); i++ {
 			if p := r.describeForBlame(g, i); p.StandsOut && (p.Symptom != verdict.SymptomDead || g.hasJustDied(r.Controller.Now, i)) {
@@ -28,7 +27,7 @@ func (j *Judge) traceBlame(r *Result, in Input, judged []*MemberGroup) {
 			}
 		}
 	}
-	r.findings = blame.Trace(r.Controller.Now, j.lastResult.findings, suspects, func(ip string) *blame.Pod {
+	r.findings = TraceCalls(r.Controller.Now, j.lastResult.findings, suspects, func(ip string) *TracedPod {
 		for _, pod := range in.PodsWithIP(ip) {
 			name := pods.NamespacedName(pod)
 			if !r.IsServicePod(name) || pod.Spec.HostNetwork || pods.IsFinished(pod) {
@@ -50,10 +49,10 @@ func (g *MemberGroup) hasJustDied(now time.Time, i int) bool {
 }
 
 // describeForBlame describes the pod with an index in Pods.
-func (r *Result) describeForBlame(g *MemberGroup, i int) blame.Pod {
+func (r *Result) describeForBlame(g *MemberGroup, i int) TracedPod {
 	now, s := r.Controller.Now, &g.PlanServerStates[i]
 	e := g.Evidence[s.Name]
-	p := blame.Pod{Name: s.Name, Presence: r.Inventory.PresenceByPod[s.Name], Peers: len(g.Pods) - 1, Trouble: g.troubleOf(now, s, &e), Callers: e.Kernel.Callers}
+	p := TracedPod{Name: s.Name, Presence: r.Inventory.PresenceByPod[s.Name], Peers: len(g.Pods) - 1, Trouble: g.troubleOf(now, s, &e), Callers: e.Kernel.Callers}
 	p.CanLeave = g.mayMoveClients() && !s.ServiceLacksAcceptingLabel
 	if !p.StandsOut || !p.CanLeave {
 		return p

@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/decision/blame"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/decision/failover"
@@ -58,7 +57,7 @@ type Result struct {
 	// DuplicateClients are the client IDs that several devices use.
 	DuplicateClients []record.DuplicateClientID
 	// findings says which pods wait for which: see callees.go.
-	findings blame.Findings
+	findings Blames
 	// These counters let a caller skip work if two results of one Judge are alike. AssignmentGeneration stays the
 	// same while the nodes, the Presences, the pods and their observers stay the same. NodeGeneration stays the
 	// same while the nodes and the verdicts on them stay the same.

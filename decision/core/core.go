@@ -22,15 +22,12 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/assess"
-	"github.com/rollcall-dev/rollcall/decision/checkpoint"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/derivation"
 	"github.com/rollcall-dev/rollcall/decision/effect"
 	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/decision/nodes"
-	"github.com/rollcall-dev/rollcall/decision/orphans"
-	"github.com/rollcall-dev/rollcall/decision/outage"
 	"github.com/rollcall-dev/rollcall/decision/presence"
 	"github.com/rollcall-dev/rollcall/decision/serving"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
@@ -93,9 +90,9 @@ type Core struct {
 	servingReconciler serving.Reconciler
 	evictions         serving.Evictions
 	nodes             nodes.Reconciler
-	outages           outage.Reconciler
-	checkpoints       checkpoint.Reconciler
-	orphans           orphans.Reconciler
+	outages           nodes.OutageReconciler
+	checkpoints       checkpointReconciler
+	orphans           orphansReconciler
 	presence          presence.Reconciler
 
 	leaderTerm        int64     // the leadership term; zero while this controller isn't the leader
@@ -193,7 +190,7 @@ func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, leaving
 		Result: r, LeaderTerm: c.leaderTerm, Objects: c.objects, Nodes: &c.nodes, Evictions: &c.evictions, EvictionPermissionDenied: c.permissions.isDenied(evictPodsPermission),
 		LabelSettings: c.labelSettings, PreStopDelay: c.cfg.PreStopDelay,
 	}
-	failedNodes := outage.Input{
+	failedNodes := nodes.OutageInput{
 		Result: r, Judge: c.judge, LeaderTerm: c.leaderTerm, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
 		InstallationNamespace: c.cfg.Installation.Namespace, HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission,
 	}
@@ -215,7 +212,7 @@ func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, leaving
 			c.failovers.NoteCause(m.Server, group.Hangs[m.Server].Cause)
 		}
 	}
-	var outages outage.Decision
+	var outages nodes.OutageDecision
 	if r.Controller.WarmedUp {
 		outages = c.outages.Decide(failedNodes)
 		add(outages.Effects, outages.RequeueAt)
@@ -282,7 +279,7 @@ func (c *Core) arePodsPutBack(r *assess.Result) bool {
 
 // effectsAfterWarmup returns the effects that are only safe once the leader has received all reports about
 // servers and nodes, such as tainting nodes and taking pods out of service.
-func (c *Core) effectsAfterWarmup(r *assess.Result, outages outage.Decision) (wanted []effect.Effect, next time.Time) {
+func (c *Core) effectsAfterWarmup(r *assess.Result, outages nodes.OutageDecision) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
 	if wantsEvictions(r) && c.permissions.checkAllowed(now, evictPodsPermission, &wanted) {
 		wanted = append(wanted, c.evictions.DueTests(r)...)
@@ -308,7 +305,7 @@ func (c *Core) effectsAfterWarmup(r *assess.Result, outages outage.Decision) (wa
 		s.CanSetCondition = c.permissions.checkAllowed(now, nodeStatusPermission, &wanted)
 	}
 	effects, next := c.nodes.Decide(s)
-	orphanEffects, requeueAt := c.orphans.Decide(orphans.Input{
+	orphanEffects, requeueAt := c.orphans.Decide(orphansInput{
 		Result: r, LeaderTerm: c.leaderTerm, StoreDataLostAt: c.storeDataLostAt, LookupPod: c.lookupPod, LastTakeoverAt: c.evidence.LastTakeoverAt,
 	})
 	return slices.Concat(wanted, effects, orphanEffects), timing.Earliest(next, requeueAt)

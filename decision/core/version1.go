@@ -11,7 +11,6 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/effect"
 	"github.com/rollcall-dev/rollcall/decision/evidence"
-	"github.com/rollcall-dev/rollcall/decision/snapshot"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/affinity"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -100,7 +99,7 @@ type version1Records struct {
 func readVersion1(header recordingLine) (Snapshot, error) {
 	dump := version1Dump{Started: header.At, Book: &version1Records{}, Objects: &version1Objects{}}
 	if header.Dump != nil {
-		if err := snapshot.Read(header.Dump, &dump); err != nil {
+		if err := readDump(header.Dump, &dump); err != nil {
 			return Snapshot{}, err
 		}
 	}

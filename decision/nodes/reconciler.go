@@ -96,7 +96,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 			Tainted: n.HasDeadNodeTaint, TaintedByUs: n.IsTaintedBy(rec.InstallationNamespace), AnnotatedByUs: n.TaintedBy == rec.InstallationNamespace,
 		}
 		if p := wanted[name]; p != nil {
-			input.TaintEnabled, input.TaintAfter, input.ExemptFromTainting = true, p.Spec.Nodes.OnDead.TaintAfter(), n.HasPausedAnnotation || isPaused(p)
+			input.TaintEnabled, input.TaintAfter, input.ExemptFromTainting = true, p.Spec.Nodes.OnDead.TaintAfter(), n.HasPausedAnnotation || hasPausedAnnotation(p)
 		}
 		nodes = append(nodes, input)
 	}
@@ -136,11 +136,6 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 	return append(effects, events...), next
 }
 
-func isPaused(p *v1alpha1.Presence) bool {
-	_, paused := p.Annotations[v1alpha1.PausedAnnotation]
-	return paused
-}
-
 // NeedsConditionUpdates reports whether the condition v1alpha1.NodeDead of any node has to change.
 func (rec *Reconciler) NeedsConditionUpdates(r *assess.Result) bool {
 	return len(rec.syncDeadConditions(r)) > 0
@@ -162,7 +157,7 @@ func (rec *Reconciler) syncDeadConditions(r *assess.Result) (effects []effect.Ef
 		p := watched[name]
 		nodes = append(nodes, TaintInput{
 			Name: name, Verdict: r.NodeJudgement.Verdicts[name], TaintEnabled: p != nil,
-			ExemptFromTainting: n.HasPausedAnnotation || p != nil && isPaused(p),
+			ExemptFromTainting: n.HasPausedAnnotation || p != nil && hasPausedAnnotation(p),
 			Tainted:            n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == rec.InstallationNamespace,
 		})
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/derivation"
 	"github.com/rollcall-dev/rollcall/decision/effect"
-	"github.com/rollcall-dev/rollcall/decision/hangs"
 	"github.com/rollcall-dev/rollcall/decision/nodes"
 	"github.com/rollcall-dev/rollcall/decision/serving"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -62,7 +61,7 @@ type statusWriter struct {
 	inflightStatus       *v1alpha1.PresenceStatus
 	inflightLeaderTerm   int64
 	overwrittenByManager string
-	hangLog              hangs.Log
+	hangLog              hangLog
 	protection           pendingProtection
 
 	// idleWith are the inputs with which decideWrite last found nothing to write. With the same inputs, there is
@@ -175,7 +174,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 		last = object.Status
 	}
 	status := sw.desiredStatus(in, key, last, group)
-	status.Hangs = sw.hangLog.Update(hangs.Input{Result: in.Result, Group: group, Presence: object, LeaderTerm: in.LeaderTerm, Conditions: status.Conditions})
+	status.Hangs = sw.hangLog.Update(hangInput{Result: in.Result, Group: group, Presence: object, LeaderTerm: in.LeaderTerm, Conditions: status.Conditions})
 	after, unchanged := writeDelay(last, status)
 	sw.recordOutdated(now, group, !unchanged)
 	if sw.inflightStatus != nil {

@@ -11,7 +11,6 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/decision/hangs"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
@@ -54,7 +53,7 @@ func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 		!equality.Semantic.DeepEqual(old.Restarts, updated.Restarts) || !slices.Equal(old.OtherPorts, updated.OtherPorts) ||
 		!slices.Equal(old.SessionAffinities, updated.SessionAffinities) || !slices.Equal(old.RoutedServices, updated.RoutedServices) ||
 		!ptr.Equal(old.Protection, updated.Protection) ||
-		problem.DueRestart(&old) != problem.DueRestart(&updated) || hangs.NeedsWrite(old.Hangs, updated.Hangs) {
+		problem.DueRestart(&old) != problem.DueRestart(&updated) || hangsNeedWrite(old.Hangs, updated.Hangs) {
 		return true
 	}
 	for i, m := range updated.NotAlive {

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/decision/hangs"
+	"github.com/rollcall-dev/rollcall/decision/presence"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 )
@@ -52,34 +52,34 @@ type hangRow struct {
 	Action string `json:"action"`
 }
 
-func (h hangRow) hasKnownCause() bool { return hangs.HasKnownCause(h.Hang) }
+func (h hangRow) hasKnownCause() bool { return presence.HasKnownCause(h.Hang) }
 
 // actionByOutcome has the words for the outcomes that aren't obstacles.
 var actionByOutcome = map[string]string{
-	"":                       "-",
-	v1alpha1.ReasonMoved:     "moved clients",
-	v1alpha1.ReasonUndone:    "undid its move",
-	v1alpha1.ReasonAdvised:   "would move clients",
-	v1alpha1.ReasonPending:   "about to act",
-	v1alpha1.ReasonRecovered: "none: ended first",
-	hangs.OutcomeRestarted:   "restarted the pod",
+	"":                        "-",
+	v1alpha1.ReasonMoved:      "moved clients",
+	v1alpha1.ReasonUndone:     "undid its move",
+	v1alpha1.ReasonAdvised:    "would move clients",
+	v1alpha1.ReasonPending:    "about to act",
+	v1alpha1.ReasonRecovered:  "none: ended first",
+	presence.OutcomeRestarted: "restarted the pod",
 }
 
 // causeByOutcome explains why clients stayed on a pod, and why the mode Automatic doesn't change that.
 var causeByOutcome = map[string]string{
-	v1alpha1.ReasonOnlyServer:    "No other pod could take the clients.",
-	v1alpha1.ReasonTooManyLost:   "Too many pods failed at once.",
-	v1alpha1.ReasonTooFewHealthy: "Too few other pods were healthy.",
-	v1alpha1.ReasonNoHeadroom:    "The other pods couldn't take more clients.",
-	v1alpha1.ReasonUndone:        "Moving the clients didn't help them, so the pod got clients again.",
-	v1alpha1.ReasonSharedPeer:    "The pod waited for a dependency that the other pods use too.",
-	v1alpha1.ReasonPaused:        "Rollcall was paused for the pod, for the Presence or for the cluster.",
-	v1alpha1.ReasonModeOff:       "The mode was Off.",
-	v1alpha1.ReasonStoreAway:     "Rollcall's etcd had only just recovered.",
-	v1alpha1.ReasonCannotClose:   "The severer on the pod's node can't close connections.",
-	hangs.OutcomeDrained:         "A user had taken the pod out of service already.",
-	hangs.OutcomeMayStillAnswer:  "One process hung, but it had read its requests and might still answer.",
-	hangs.OutcomeSeverOff:        "One process hung, and servers.failover.sever.mode is Off.",
+	v1alpha1.ReasonOnlyServer:      "No other pod could take the clients.",
+	v1alpha1.ReasonTooManyLost:     "Too many pods failed at once.",
+	v1alpha1.ReasonTooFewHealthy:   "Too few other pods were healthy.",
+	v1alpha1.ReasonNoHeadroom:      "The other pods couldn't take more clients.",
+	v1alpha1.ReasonUndone:          "Moving the clients didn't help them, so the pod got clients again.",
+	v1alpha1.ReasonSharedPeer:      "The pod waited for a dependency that the other pods use too.",
+	v1alpha1.ReasonPaused:          "Rollcall was paused for the pod, for the Presence or for the cluster.",
+	v1alpha1.ReasonModeOff:         "The mode was Off.",
+	v1alpha1.ReasonStoreAway:       "Rollcall's etcd had only just recovered.",
+	v1alpha1.ReasonCannotClose:     "The severer on the pod's node can't close connections.",
+	presence.OutcomeDrained:        "A user had taken the pod out of service already.",
+	presence.OutcomeMayStillAnswer: "One process hung, but it had read its requests and might still answer.",
+	presence.OutcomeSeverOff:       "One process hung, and servers.failover.sever.mode is Off.",
 }
 
 // ForHangs returns the hangs that lasted until since or longer.

@@ -15,7 +15,6 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/probe"
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/decision/fake"
-	"github.com/rollcall-dev/rollcall/decision/orphans"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
@@ -90,7 +89,7 @@ func newRecordedSimCluster(cfg ClusterConfig, seed uint64, recording io.Writer) 
 	cl.clientConfig.setLeaseDuration(cfg.ClientOfflineGrace)
 	cl.agentConfig = cl.clientConfig
 	cl.agentConfig.heartbeatInterval, cl.agentConfig.ackTimeout, cl.agentConfig.maxMissedAcks = 500*time.Millisecond, 500*time.Millisecond, 2
-	cl.agentConfig.setLeaseDuration(orphans.AgentReconnectGrace)
+	cl.agentConfig.setLeaseDuration(core.AgentReconnectGrace)
 	cl.clientConfig.keepsLateConn = cfg.KeepLateConnections
 
 	for i := range cfg.Servers {

@@ -8,7 +8,6 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/assess"
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/decision/effect"
-	"github.com/rollcall-dev/rollcall/decision/orphans"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
@@ -331,7 +330,7 @@ func (c *simController) expireOrphans(e effect.ExpireOrphans) (r effect.Result) 
 		if x.isAgent {
 			key = agentSessionKey(int(x.node), int(x.sessionIndex))
 		}
-		offline, _, again := orphans.DecideSessionExpiry(now, e, installation.Namespace, key, x.cfg.heartbeatInterval)
+		offline, _, again := core.DecideSessionExpiry(now, e, installation.Namespace, key, x.cfg.heartbeatInterval)
 		switch {
 		case offline:
 			x.declareOffline()
