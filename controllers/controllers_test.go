@@ -181,7 +181,7 @@ func TestAReplicaThatDoesNotLeadWritesNothing(t *testing.T) {
 	env.waitUntilReady(c)
 	env.reportFromZones(env.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
 	env.eventually("the standby detects the failed server", func() bool {
-		return c.loop.loadLatestJudgement().ServerState(env.serversByPod["server-2"].name()).IsFailed()
+		return c.loop.loadLatestJudgement().PodState(env.serversByPod["server-2"].name()).IsFailed()
 	})
 	env.consistently("the standby writes nothing", 500*time.Millisecond, func() bool {
 		return len(env.listFailovers()) == 0 && env.currentDirective("server-2") == nil && env.acceptingLabel("server-2") == "true" &&

@@ -126,7 +126,7 @@ func canSparePod(r *assess.Result, now time.Time) bool {
 // mayBeFailing reports whether Rollcall has evidence that a replica or its node is failing. Kubernetes may still show
 // such a pod as ready. If another replica were evicted then, two would be missing, and etcd would lose its quorum.
 func mayBeFailing(r *assess.Result, p *corev1.Pod) bool {
-	server := r.ServerState(pods.NamespacedName(p))
+	server := r.PodState(pods.NamespacedName(p))
 	return r.NodeJudgement.Verdicts[p.Spec.NodeName].State != verdict.Alive || server != verdict.Alive && server != verdict.Unknown
 }
 

@@ -140,7 +140,7 @@ func (o fakeController) Explain(podName string) (explain.Explanation, bool) {
 	return explain.Explanation{
 		Presence: o.env.namespace + "/servers", Mode: "Automatic",
 		World: verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true},
-		Evidence: verdict.ServerEvidence{
+		Evidence: verdict.PodEvidence{
 			Name: podName, Incarnation: "u.1", Node: "node-2", NodeState: verdict.Alive, Lease: verdict.LeaseLive, SessionsWhenLastHealthy: 100,
 			AssignedObservers: []verdict.Observer{a, b}, Observations: []verdict.Observation{hungObservation(a), hungObservation(b)},
 		},

@@ -133,7 +133,7 @@ func TestClientsNeverWaitForBookkeeping(t *testing.T) {
 		b.wantBegun(maxBulkWrites)
 		b.refuse(http.MethodPost, "/failovers", "30")
 		hung := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Server: "web-0", Reason: v1alpha1.FailoverOverloaded}}
-		b.submit(effect.CreateFailover{Failover: hung}, effect.PutDirective{Server: "web-0"}, sliceWrite("web"), effect.WriteFailoverStatus{Failover: hung})
+		b.submit(effect.CreateFailover{Failover: hung}, effect.PutDirective{Pod: "web-0"}, sliceWrite("web"), effect.WriteFailoverStatus{Failover: hung})
 		b.wantBegun(4)
 	})
 }

@@ -13,7 +13,7 @@ import (
 func TestAnEvictionThatNeverBeganDoesNotCountWhenThePodIsGone(t *testing.T) {
 	var results []effect.Result
 	q := New(NewThrottle(slog.New(slog.DiscardHandler)), func(in core.Input) { results = append(results, in.(core.EffectDone).Result) })
-	eviction := effect.EvictPod{Server: "shop/web-0", UID: "web-0", IsCounted: true}
+	eviction := effect.EvictPod{Pod: "shop/web-0", UID: "web-0", IsCounted: true}
 	q.Submit(t.Context(), nil, core.Decision{EffectsToStart: []effect.Effect{eviction}})
 	q.Submit(t.Context(), nil, core.Decision{EffectKeysToStop: []string{eviction.Key()}})
 	if len(results) != 1 {

@@ -161,7 +161,7 @@ func isOnOneOfSeveralFailedNodes(r *assess.Result, fo *v1alpha1.Failover) bool {
 	return r.OutagesByNode[pod.Node].Cause != "" && pod.Node != r.LoneFailedNode
 }
 
-// leavesWithItsNode reports whether package outage takes a pod out of service, without the pod's own Failover.
+// leavesWithItsNode reports whether package nodes takes a pod out of service, without the pod's own Failover.
 func leavesWithItsNode(d core.Decision, fo *v1alpha1.Failover) bool {
 	r := d.JudgeResult
 	if pod, _ := r.Pod(fo.Namespace + "/" + fo.Spec.Server); !d.PodsLeavingWithNode[pod.UID] {

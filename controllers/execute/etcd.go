@@ -27,27 +27,27 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 		if e.IsUpdate {
 			write = t.UpdateDirective
 		}
-		if err = write(ctx, e.Server, e.Directive); err == nil {
+		if err = write(ctx, e.Pod, e.Directive); err == nil {
 			x.metrics.observeDirectiveLatency(e.FailureDetectedAt)
 			d := e.Directive
-			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.ClientsToMove,
+			log.Info("Directive written", "server", e.Pod, "failover", d.Failover, "drain", d.Drain, "count", d.ClientsToMove,
 				"rate", d.ClientsPerSecond, "firstWave", d.FirstWaveSize, "targets", len(d.Targets), "refuse", d.RefuseNewClients)
 		}
 	case effect.DeleteDirective:
 		return r, x.deleteDirective(ctx, t, e)
 	case effect.PutCheckpoint:
 		if e.FallbackAssignment != nil {
-			return r, t.PutFallbackAssignment(ctx, e.Server, *e.FallbackAssignment)
+			return r, t.PutFallbackAssignment(ctx, e.Pod, *e.FallbackAssignment)
 		}
-		return r, t.PutFlapPenalty(ctx, e.Server, *e.FlapPenalty)
+		return r, t.PutFlapPenalty(ctx, e.Pod, *e.FlapPenalty)
 	case effect.DeleteCheckpoint:
 		switch e.Kind {
 		case effect.CheckpointFallbackAssignment:
-			err = t.DeleteFallbackAssignment(ctx, e.Server)
+			err = t.DeleteFallbackAssignment(ctx, e.Pod)
 		case effect.CheckpointFlapPenalty:
-			err = t.DeleteFlapPenalty(ctx, e.Server)
+			err = t.DeleteFlapPenalty(ctx, e.Pod)
 		case effect.CheckpointPendingFailback:
-			err = t.DeletePendingFailback(ctx, e.Server)
+			err = t.DeletePendingFailback(ctx, e.Pod)
 		}
 	case effect.CountSessions:
 		r.SessionCount, err = x.countSessions(ctx, e)
@@ -74,17 +74,17 @@ func (x *Executor) deleteDirective(ctx context.Context, t *lead.Term, e effect.D
 		}
 	}
 	if e.ReturnPodToService {
-		err := x.podReadiness.Restore(ctx, e.Server)
+		err := x.podReadiness.Restore(ctx, e.Pod)
 		if apierrors.IsForbidden(err) { // don't retry, because the permission would still be missing
-			x.cfg.Logger.Warn("A pod that no Presence selects stays out of service, because the controller isn't allowed to change it", "server", e.Server, "error", err)
+			x.cfg.Logger.Warn("A pod that no Presence selects stays out of service, because the controller isn't allowed to change it", "server", e.Pod, "error", err)
 		} else if err != nil {
-			return fmt.Errorf("putting %s back in service: %w", e.Server, err)
+			return fmt.Errorf("putting %s back in service: %w", e.Pod, err)
 		}
 	}
-	if err := t.DeleteDirective(ctx, e.Server, e.FailoverName); err != nil {
+	if err := t.DeleteDirective(ctx, e.Pod, e.FailoverName); err != nil {
 		return err
 	}
-	x.cfg.Logger.Info("Directive withdrawn", "server", e.Server, "failover", e.FailoverName, "because", e.Reason)
+	x.cfg.Logger.Info("Directive withdrawn", "server", e.Pod, "failover", e.FailoverName, "because", e.Reason)
 	return nil
 }
 

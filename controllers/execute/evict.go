@@ -16,9 +16,9 @@ import (
 
 // evictPod evicts a pod. A refusal is a result and not an error, so that the status shows it at once.
 func (x *Executor) evictPod(ctx context.Context, e effect.EvictPod) (r effect.Result, err error) {
-	r.Confirmed, err = x.podReadiness.Evict(ctx, e.Server, e.UID)
+	r.Confirmed, err = x.podReadiness.Evict(ctx, e.Pod, e.UID)
 	if r.Confirmed {
-		x.cfg.Logger.Warn("Server evicted, because it hangs", "server", e.Server)
+		x.cfg.Logger.Warn("Server evicted, because it hangs", "server", e.Pod)
 	}
 	r.Refusal = evictionRefusal(err)
 	if r.Refusal == "" {
@@ -26,14 +26,14 @@ func (x *Executor) evictPod(ctx context.Context, e effect.EvictPod) (r effect.Re
 	}
 	x.cfg.Retrier.Count(retryMetricLabel(e))
 	if x.markWarningIfNew("evict " + string(e.UID)) {
-		x.cfg.Logger.Warn("The API server refuses to evict a server that hangs. The controller keeps trying", "server", e.Server, "error", err)
+		x.cfg.Logger.Warn("The API server refuses to evict a server that hangs. The controller keeps trying", "server", e.Pod, "error", err)
 	}
 	return r, nil
 }
 
 // testEviction asks with a dry run whether the API server would evict a pod.
 func (x *Executor) testEviction(ctx context.Context, e effect.TestEviction) (r effect.Result, err error) {
-	key := parseObjectKey(e.Server)
+	key := parseObjectKey(e.Pod)
 	pod := metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}
 	// Set DryRun both in the DeleteOptions and on the request. The API server accepts either, but admission webhooks
 	// see only the option of the request.

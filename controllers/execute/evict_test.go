@@ -29,7 +29,7 @@ func TestDryRunOfAnEvictionLeavesThePodUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	x := &Executor{cfg: Config{Client: api}}
-	if r, err := x.testEviction(t.Context(), effect.TestEviction{Server: pod.Namespace + "/web", UID: pod.UID}); err != nil || r.Refusal != "" {
+	if r, err := x.testEviction(t.Context(), effect.TestEviction{Pod: pod.Namespace + "/web", UID: pod.UID}); err != nil || r.Refusal != "" {
 		t.Fatalf("got the refusal %q and the error %v, want neither", r.Refusal, err)
 	}
 	var after corev1.Pod

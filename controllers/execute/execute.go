@@ -154,12 +154,12 @@ func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect)
 	case effect.ReadWorkloadSelector:
 		return x.readWorkloadSelector(ctx, e)
 	case effect.SetAcceptingLabel:
-		if err = x.podReadiness.SetLabel(ctx, e.Server, e.UID, e.Value); err == nil {
-			log.Info("Label changed", "server", e.Server, "accepting", e.Value)
+		if err = x.podReadiness.SetLabel(ctx, e.Pod, e.UID, e.Value); err == nil {
+			log.Info("Label changed", "server", e.Pod, "accepting", e.Value)
 		}
 	case effect.SetReadinessGate:
-		if err = x.podReadiness.SetGate(ctx, e.Server, e.UID, e.Status); err == nil {
-			log.Info("Readiness gate changed", "server", e.Server, "accepting", string(e.Status))
+		if err = x.podReadiness.SetGate(ctx, e.Pod, e.UID, e.Status); err == nil {
+			log.Info("Readiness gate changed", "server", e.Pod, "accepting", string(e.Status))
 		}
 	case effect.SetOutOfService:
 		if err = x.endpointSlices.SetOutOfService(ctx, e.Slice, e.Pods, e.ForceSliceResync); err == nil {

@@ -113,7 +113,7 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 func (x *Executor) tryEmitLogOrEvent(e effect.Effect) bool {
 	switch e := e.(type) {
 	case effect.StateChanged:
-		x.cfg.Logger.Info("State changed", "presence", e.Presence, "server", e.Server, "from", e.OldState, "to", e.NewState, "reason", e.Reason, "evidence", e.Evidence)
+		x.cfg.Logger.Info("State changed", "presence", e.Presence, "server", e.Pod, "from", e.OldState, "to", e.NewState, "reason", e.Reason, "evidence", e.Evidence)
 		if e.Event != nil {
 			x.recordEvent(*e.Event)
 		}

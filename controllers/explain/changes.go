@@ -14,7 +14,7 @@ type evidenceChange struct {
 	// observer is the name of the observer whose report changes. It is empty for other evidence.
 	observer string
 	// apply modifies the evidence in place.
-	apply func(*verdict.ServerEvidence)
+	apply func(*verdict.PodEvidence)
 }
 
 // evidenceChangeKind classifies an evidenceChange. evidenceChangeFormatter.formatChange has a phrase for each kind.
@@ -75,19 +75,19 @@ func describeWhatWouldChangeState(x Explanation) []string {
 
 // simulateVerdict returns what decision/verdict would decide about this pod, for the given evidence,
 // time and previous verdict.
-func (x Explanation) simulateVerdict(e verdict.ServerEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
+func (x Explanation) simulateVerdict(e verdict.PodEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
 	w := x.World
 	w.Now = at
 	judge := verdict.JudgeHeartbeatServers
-	if e.IsApplicationServer {
+	if e.IsServicePod {
 		judge = verdict.JudgeServicePods
 	}
 	last := verdict.Judgement{Verdicts: map[string]verdict.Verdict{e.Name: previous}, Brake: x.Brake}
-	return judge(w, x.Policy, []verdict.ServerEvidence{e}, last).Verdicts[e.Name]
+	return judge(w, x.Policy, []verdict.PodEvidence{e}, last).Verdicts[e.Name]
 }
 
 // evidenceWithChanges returns a copy of the evidence with the changes applied.
-func (x Explanation) evidenceWithChanges(changes []evidenceChange) verdict.ServerEvidence {
+func (x Explanation) evidenceWithChanges(changes []evidenceChange) verdict.PodEvidence {
 	e := x.Evidence
 	e.Observations = slices.Clone(e.Observations)
 	for _, c := range changes {
@@ -107,31 +107,31 @@ func (x Explanation) changesTowardFailure(target verdict.State) []evidenceChange
 	for _, o := range x.Evidence.AssignedObservers {
 		changes = append(changes, x.observerReportChange(o, kind, result))
 	}
-	if x.Evidence.IsApplicationServer {
+	if x.Evidence.IsServicePod {
 		return changes // Only a heartbeat server has the remaining evidence.
 	}
 	if target == verdict.Overloaded {
 		changes = append(changes,
-			evidenceChange{kind: queueDelayTooLong, apply: func(e *verdict.ServerEvidence) { e.QueueDelay = x.Policy.MaxAnswerTime + time.Millisecond }},
-			evidenceChange{kind: clientsLeaveServer, apply: func(e *verdict.ServerEvidence) { e.TimedOutClients = leavingClientsThreshold(e) }},
+			evidenceChange{kind: queueDelayTooLong, apply: func(e *verdict.PodEvidence) { e.QueueDelay = x.Policy.MaxAnswerTime + time.Millisecond }},
+			evidenceChange{kind: clientsLeaveServer, apply: func(e *verdict.PodEvidence) { e.TimedOutClients = leavingClientsThreshold(e) }},
 		)
 	}
-	return append(changes, evidenceChange{kind: serverRecordExpires, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }})
+	return append(changes, evidenceChange{kind: serverRecordExpires, apply: func(e *verdict.PodEvidence) { e.Lease = verdict.LeaseGone }})
 }
 
 // changesTowardAlive returns all changes of the evidence that could make the pod Alive.
 func (x Explanation) changesTowardAlive() []evidenceChange {
 	changes := []evidenceChange{
-		{kind: serverRecordRenewed, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseLive }},
-		{kind: queueDelayOK, apply: func(e *verdict.ServerEvidence) {
+		{kind: serverRecordRenewed, apply: func(e *verdict.PodEvidence) { e.Lease = verdict.LeaseLive }},
+		{kind: queueDelayOK, apply: func(e *verdict.PodEvidence) {
 			e.QueueDelay = 0
 			for i := range e.Observations {
 				e.Observations[i].QueueDelay = 0
 			}
 		}},
-		{kind: clientsStopLeaving, apply: func(e *verdict.ServerEvidence) { e.TimedOutClients = 0 }},
-		{kind: podBecomesReady, apply: func(e *verdict.ServerEvidence) { e.Starting = false }},
-		{kind: podExemptionRemoved, apply: func(e *verdict.ServerEvidence) { e.ExemptFromFailover = false }},
+		{kind: clientsStopLeaving, apply: func(e *verdict.PodEvidence) { e.TimedOutClients = 0 }},
+		{kind: podBecomesReady, apply: func(e *verdict.PodEvidence) { e.Starting = false }},
+		{kind: podExemptionRemoved, apply: func(e *verdict.PodEvidence) { e.ExemptFromFailover = false }},
 	}
 	for _, o := range x.Evidence.AssignedObservers {
 		changes = append(changes, x.observerReportChange(o, observerReportsOK, wire.ProbeOK))
@@ -141,10 +141,10 @@ func (x Explanation) changesTowardAlive() []evidenceChange {
 
 // observerReportChange returns a change in which a healthy observer reports the given probe result.
 func (x Explanation) observerReportChange(observer verdict.Observer, kind evidenceChangeKind, result wire.ProbeResult) evidenceChange {
-	return evidenceChange{kind: kind, observer: observer.Name, apply: func(e *verdict.ServerEvidence) {
+	return evidenceChange{kind: kind, observer: observer.Name, apply: func(e *verdict.PodEvidence) {
 		observation := verdict.Observation{
 			Observer: observer, Result: string(result), FirstSeenAt: x.World.Now, Incarnation: e.Incarnation, ObserverHealthy: true, ObserverOnline: true,
-			ServerHasAnswered: result == wire.ProbeOK,
+			PodHasAnswered: result == wire.ProbeOK,
 		}
 		for i := range e.Observations {
 			if e.Observations[i].Observer.Name != observer.Name {
@@ -153,7 +153,7 @@ func (x Explanation) observerReportChange(observer verdict.Observer, kind eviden
 			if o := &e.Observations[i]; observationIgnoreReason(o, e, x.Verdict.State) == "" && o.Result == string(result) {
 				return // The observer already reports this result. Keep the old report, because the verdict depends on its age.
 			}
-			observation.ServerHasAnswered = observation.ServerHasAnswered || e.Observations[i].ServerHasAnswered
+			observation.PodHasAnswered = observation.PodHasAnswered || e.Observations[i].PodHasAnswered
 			e.Observations[i] = observation
 			return
 		}

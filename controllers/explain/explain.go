@@ -41,8 +41,8 @@ type Explanation struct {
 
 	// World is the health of the controller itself and of etcd when the decision was made.
 	World    verdict.ControllerState
-	Policy   verdict.ServerPolicy
-	Evidence verdict.ServerEvidence
+	Policy   verdict.PodPolicy
+	Evidence verdict.PodEvidence
 	Verdict  verdict.Verdict
 	// Brake reports whether failover is stopped for this Presence.
 	Brake verdict.Brake

@@ -24,8 +24,8 @@ var testObservers = []verdict.Observer{{Name: "node-4", Zone: "a"}, {Name: "node
 
 // explainAfterReports returns the status of one pod after two decisions. At the first, all observers get
 // answers. At the second, they report the given probe results, and change has modified the evidence.
-func explainAfterReports(change func(*verdict.ServerEvidence), results ...string) Explanation {
-	e := verdict.ServerEvidence{
+func explainAfterReports(change func(*verdict.PodEvidence), results ...string) Explanation {
+	e := verdict.PodEvidence{
 		Name: "im/server-2", Incarnation: "u.1", Node: "node-2", Zone: "a", AssignedObservers: testObservers,
 		Lease: verdict.LeaseLive, NodeState: verdict.Alive, SessionsWhenLastHealthy: 1000,
 	}
@@ -46,16 +46,16 @@ func explainAfterReports(change func(*verdict.ServerEvidence), results ...string
 	x := Explanation{
 		Presence: "im/servers", Mode: "Automatic", Evidence: e,
 		World:  verdict.ControllerState{Now: testNow, StartedAt: testNow.Add(-time.Hour), WarmedUp: true},
-		Policy: verdict.ServerPolicy{MaxAnswerTime: 500 * time.Millisecond, RecoveryPeriod: 5 * time.Second, ObserversPerServer: 3},
+		Policy: verdict.PodPolicy{MaxAnswerTime: 500 * time.Millisecond, RecoveryPeriod: 5 * time.Second, ObserversPerPod: 3},
 	}
 	before := x.World
 	before.Now, before.WarmedUp = testNow.Add(-10*time.Second), false // so the first decision accepts the evidence at once
 	judge := verdict.JudgeHeartbeatServers
-	if e.IsApplicationServer {
+	if e.IsServicePod {
 		judge = verdict.JudgeServicePods
 	}
-	j := judge(before, x.Policy, []verdict.ServerEvidence{healthy}, verdict.Judgement{})
-	j = judge(x.World, x.Policy, []verdict.ServerEvidence{e}, j)
+	j := judge(before, x.Policy, []verdict.PodEvidence{healthy}, verdict.Judgement{})
+	j = judge(x.World, x.Policy, []verdict.PodEvidence{e}, j)
 	x.Verdict, x.Brake = j.Verdicts[e.Name], j.Brake
 	return x
 }
@@ -102,12 +102,12 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 			},
 		},
 		{
-			name: "no agents at all", x: explainAfterReports(func(e *verdict.ServerEvidence) { e.AssignedObservers = nil }), state: verdict.Unknown,
+			name: "no agents at all", x: explainAfterReports(func(e *verdict.PodEvidence) { e.AssignedObservers = nil }), state: verdict.Unknown,
 			wantChanges: []string{"No agent can observe it. Run an agent on at least one other node."},
 		},
 		{
 			name:  "a restarted process that has never answered",
-			x:     explainAfterReports(func(e *verdict.ServerEvidence) { e.Incarnation = "u.2" }, "hung", "hung", "hung"),
+			x:     explainAfterReports(func(e *verdict.PodEvidence) { e.Incarnation = "u.2" }, "hung", "hung", "hung"),
 			state: verdict.Suspect,
 			wantChanges: []string{
 				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
@@ -117,7 +117,7 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 		},
 		{
 			name:  "exempt by annotation",
-			x:     explainAfterReports(func(e *verdict.ServerEvidence) { e.ExemptFromFailover = true }, "hung", "hung", "ok"),
+			x:     explainAfterReports(func(e *verdict.PodEvidence) { e.ExemptFromFailover = true }, "hung", "hung", "ok"),
 			state: verdict.Suspect,
 			wantChanges: []string{
 				"It will be Alive once node-4 and node-5 get answers in time, for 5s without a break.",
@@ -125,7 +125,7 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 		},
 		{
 			name:  "only its record has expired",
-			x:     explainAfterReports(func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }, "ok", "ok", "ok"),
+			x:     explainAfterReports(func(e *verdict.PodEvidence) { e.Lease = verdict.LeaseGone }, "ok", "ok", "ok"),
 			state: verdict.Suspect,
 			wantChanges: []string{
 				"It would be Overloaded if, for instance, node-4 and node-5 got no answer for 1.4s.",
@@ -170,7 +170,7 @@ func TestARecoveringPodShowsWhenItWillBeAlive(t *testing.T) {
 }
 
 func TestIgnoredReportsSayWhy(t *testing.T) {
-	x := explainAfterReports(func(e *verdict.ServerEvidence) {
+	x := explainAfterReports(func(e *verdict.PodEvidence) {
 		e.Observations[0].ObserverHealthy = false
 		e.Observations[1].Incarnation = "u.0"
 	}, "hung", "hung", "lossy")
@@ -197,10 +197,10 @@ func TestOnlyObserversCanChangeTheStateOfAnApplication(t *testing.T) {
 		"hung":    "It would be Overloaded if node-5 or node-6 got no answer for 1.4s.",
 		"refused": "It would be Dead if node-5 or node-6 was refused a connection.",
 	} {
-		x := explainAfterReports(func(e *verdict.ServerEvidence) {
-			e.IsApplicationServer, e.Lease = true, verdict.LeaseUnknown
+		x := explainAfterReports(func(e *verdict.PodEvidence) {
+			e.IsServicePod, e.Lease = true, verdict.LeaseUnknown
 			for i := range e.Observations {
-				e.Observations[i].ServerHasAnswered = true
+				e.Observations[i].PodHasAnswered = true
 			}
 		}, result, "ok", "ok")
 		if got := describeWhatWouldChangeState(x); !slices.Contains(got, want) {
@@ -210,7 +210,7 @@ func TestOnlyObserversCanChangeTheStateOfAnApplication(t *testing.T) {
 }
 
 func TestReportsExplainUnknownProgress(t *testing.T) {
-	x := explainAfterReports(func(e *verdict.ServerEvidence) {
+	x := explainAfterReports(func(e *verdict.PodEvidence) {
 		e.Observations[0].Progress = wire.WorkProgress{State: wire.ProgressUnknown, Detail: "its metrics have no queue"}
 		e.Observations[1].Progress, e.Observations[1].Detail = e.Observations[0].Progress, "every answer took longer than 500ms"
 	}, "ok", "slow", "ok")
@@ -223,9 +223,9 @@ func TestReportsExplainUnknownProgress(t *testing.T) {
 // A pod with a limited number of workers may let an observer wait. That is no evidence against
 // it while all its workers are busy, or if it has never answered this observer.
 func TestReportsExplainWhyObserversWait(t *testing.T) {
-	x := explainAfterReports(func(e *verdict.ServerEvidence) {
-		e.IsApplicationServer = true
-		e.Observations[0].ServerHasAnswered = true
+	x := explainAfterReports(func(e *verdict.PodEvidence) {
+		e.IsServicePod = true
+		e.Observations[0].PodHasAnswered = true
 	}, "hung", "hung", "ok")
 	ignoreReasons := func() string {
 		o := Of(x).Evidence.Observers
@@ -336,7 +336,7 @@ func TestAJudgementSurvivesJSON(t *testing.T) {
 func TestAnObserverWithoutAnswersHasNoAnswerTime(t *testing.T) {
 	for result, want := range map[string]time.Duration{"ok": time.Millisecond, "slow": time.Millisecond, "hung": 0, "refused": 0, "unreachable": 0} {
 		observer := verdict.Observer{Name: "node-1"}
-		j := Of(Explanation{Evidence: verdict.ServerEvidence{
+		j := Of(Explanation{Evidence: verdict.PodEvidence{
 			AssignedObservers: []verdict.Observer{observer}, Observations: []verdict.Observation{{Observer: observer, Result: result, AnswerTime: time.Millisecond}},
 		}})
 		if got := j.Evidence.Observers[0].Answer.Duration; got != want {
@@ -348,7 +348,7 @@ func TestAnObserverWithoutAnswersHasNoAnswerTime(t *testing.T) {
 func TestAJudgementNamesOnlyACalleeThatExplainsIt(t *testing.T) {
 	const callee = "the Service pay in namespace bank"
 	for reason, want := range map[string]string{verdict.ReasonWaitsForCallee: callee, verdict.ReasonNotReading: ""} {
-		j := Of(Explanation{Verdict: verdict.Verdict{Reason: reason}, Evidence: verdict.ServerEvidence{Callee: verdict.Callee{Description: callee}}})
+		j := Of(Explanation{Verdict: verdict.Verdict{Reason: reason}, Evidence: verdict.PodEvidence{Callee: verdict.Callee{Description: callee}}})
 		if j.WaitsFor != want {
 			t.Errorf("with the reason %s, the server waits for %q, want %q", reason, j.WaitsFor, want)
 		}

@@ -158,7 +158,7 @@ func Of(x Explanation) Judgement {
 		Detected: v.DetectedAt, Recovering: v.RecoveringSince, Proven: v.FailureProven, Witnesses: v.EvidenceSources,
 		Exempt: exemptionReason(&e, v.State), Obstacle: x.Obstacle, ObstacleFix: x.ObstacleFix,
 		Evidence: Evidence{
-			Observers: make([]Observer, 0, len(e.AssignedObservers)), IsApplication: e.IsApplicationServer, Incarnation: e.Incarnation,
+			Observers: make([]Observer, 0, len(e.AssignedObservers)), IsApplication: e.IsServicePod, Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
 			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
 			LeftLate:   e.TimedOutClients, LeftLateLimit: leavingClientsThreshold(&e), Sessions: e.SessionsWhenLastHealthy,
@@ -205,7 +205,7 @@ func withDefaults(x Explanation) Explanation {
 }
 
 // findObservation returns the latest report of an observer, or nil.
-func findObservation(name string, e *verdict.ServerEvidence) *verdict.Observation {
+func findObservation(name string, e *verdict.PodEvidence) *verdict.Observation {
 	for i := range e.Observations {
 		if e.Observations[i].Observer.Name == name {
 			return &e.Observations[i]
@@ -215,7 +215,7 @@ func findObservation(name string, e *verdict.ServerEvidence) *verdict.Observatio
 }
 
 // observationIgnoreReason returns why package verdict ignores an observer's report, or "" if the report is used.
-func observationIgnoreReason(o *verdict.Observation, e *verdict.ServerEvidence, state verdict.State) string {
+func observationIgnoreReason(o *verdict.Observation, e *verdict.PodEvidence, state verdict.State) string {
 	switch {
 	case o == nil:
 		return "it hasn't reported anything"
@@ -232,7 +232,7 @@ func observationIgnoreReason(o *verdict.Observation, e *verdict.ServerEvidence, 
 	switch {
 	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && isExcused:
 		return "the server's workers are all busy, so it has to wait"
-	case isWaiting && e.IsApplicationServer && !o.ServerHasAnswered:
+	case isWaiting && e.IsServicePod && !o.PodHasAnswered:
 		return "the server has never answered this observer in time"
 	}
 	switch result {
@@ -246,7 +246,7 @@ func observationIgnoreReason(o *verdict.Observation, e *verdict.ServerEvidence, 
 	return "this controller doesn't know the result " + o.Result
 }
 
-func exemptionReason(e *verdict.ServerEvidence, state verdict.State) string {
+func exemptionReason(e *verdict.PodEvidence, state verdict.State) string {
 	switch {
 	case e.Starting:
 		return verdict.ReasonStarting
@@ -266,7 +266,7 @@ func describeLease(l verdict.LeaseState) string {
 }
 
 // maxQueueDelay returns the longest delay that the server reported, in etcd or to an observer.
-func maxQueueDelay(e *verdict.ServerEvidence) time.Duration {
+func maxQueueDelay(e *verdict.PodEvidence) time.Duration {
 	d := e.QueueDelay
 	for i := range e.Observations {
 		if o := &e.Observations[i]; observationIgnoreReason(o, e, verdict.Unknown) == "" {
@@ -278,6 +278,6 @@ func maxQueueDelay(e *verdict.ServerEvidence) time.Duration {
 
 // leavingClientsThreshold returns how many clients must leave a server because of slow responses before their
 // leaving counts as evidence against the server.
-func leavingClientsThreshold(e *verdict.ServerEvidence) int {
+func leavingClientsThreshold(e *verdict.PodEvidence) int {
 	return max(verdict.MinLeavingClients, (e.SessionsWhenLastHealthy*verdict.MinLeavingPercent+99)/100)
 }

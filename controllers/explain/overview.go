@@ -92,7 +92,7 @@ func OverviewOf(r *assess.Result) Overview {
 		for i := range group.Pods {
 			ipByPod[group.Pods[i].Name] = group.Pods[i].IP
 		}
-		for _, s := range group.PlanServerStates {
+		for _, s := range group.PlanPodStates {
 			pod := summarizePod(key.String(), s, group.Evidence[s.Name])
 			pod.IP, pod.Out = ipByPod[s.Name], group.IsOutOfService(&s)
 			o.Pods = append(o.Pods, pod)
@@ -138,7 +138,7 @@ func summarizeMember(name string, v verdict.Verdict) Member {
 	return m
 }
 
-func summarizePod(presence string, s plan.ServerState, e verdict.ServerEvidence) Pod {
+func summarizePod(presence string, s plan.PodState, e verdict.PodEvidence) Pod {
 	if s.Verdict.State != verdict.Alive && slices.ContainsFunc(e.Observations, getsNoAnswer) {
 		s.AnswerTime = 0 // the time is that of the last answer before the failure
 	}

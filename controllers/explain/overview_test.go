@@ -27,8 +27,8 @@ func TestOverviewShowsAnswerTimeOnlyWhilePodAnswers(t *testing.T) {
 		{"a hung server", verdict.Overloaded, wire.ProbeHung, 0},
 		{"a dead server", verdict.Dead, wire.ProbeRefused, 0},
 	} {
-		pod := plan.ServerState{Verdict: verdict.Verdict{State: c.state}, AnswerTime: last}
-		evidence := verdict.ServerEvidence{Observations: []verdict.Observation{{Result: string(c.result)}}}
+		pod := plan.PodState{Verdict: verdict.Verdict{State: c.state}, AnswerTime: last}
+		evidence := verdict.PodEvidence{Observations: []verdict.Observation{{Result: string(c.result)}}}
 		if got := summarizePod("shop/web", pod, evidence).Answer.Duration; got != c.want {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
@@ -37,15 +37,15 @@ func TestOverviewShowsAnswerTimeOnlyWhilePodAnswers(t *testing.T) {
 
 func TestOverviewMarksSlowPods(t *testing.T) {
 	for reason, want := range map[string]bool{"": false, verdict.ReasonSlowAnswers: true} {
-		pod := plan.ServerState{Verdict: verdict.Verdict{State: verdict.Alive, Reason: reason}}
-		if got := summarizePod("shop/web", pod, verdict.ServerEvidence{}); got.Slow != want {
+		pod := plan.PodState{Verdict: verdict.Verdict{State: verdict.Alive, Reason: reason}}
+		if got := summarizePod("shop/web", pod, verdict.PodEvidence{}); got.Slow != want {
 			t.Errorf("with the reason %q: got %+v", reason, got)
 		}
 	}
 }
 
 func TestOverviewHasTheAddressOfEachPod(t *testing.T) {
-	group := &assess.MemberGroup{PlanServerStates: []plan.ServerState{{Name: "shop/web-0"}, {Name: "shop/web-1"}}}
+	group := &assess.MemberGroup{PlanPodStates: []plan.PodState{{Name: "shop/web-0"}, {Name: "shop/web-1"}}}
 	group.Pods = []cluster.Pod{{Name: "shop/web-1", IP: "10.0.0.7"}}
 	o := OverviewOf(&assess.Result{Inventory: &cluster.Inventory{}, Groups: map[types.NamespacedName]*assess.MemberGroup{{Namespace: "shop", Name: "web"}: group}})
 	if o.Pods[0].IP != "" || o.Pods[1].IP != "10.0.0.7" {

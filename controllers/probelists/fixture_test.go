@@ -64,7 +64,7 @@ type testPod struct {
 
 // group returns the judgement on the Presence "web" of a namespace, and puts its pods into the cache.
 func (f *fixture) group(namespace string, pods ...testPod) *assess.MemberGroup {
-	g := &assess.MemberGroup{Evidence: map[string]verdict.ServerEvidence{}}
+	g := &assess.MemberGroup{Evidence: map[string]verdict.PodEvidence{}}
 	g.MemberKind, g.Presence = v1alpha1.SubjectServers, &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "web"},
 		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
@@ -76,7 +76,7 @@ func (f *fixture) group(namespace string, pods ...testPod) *assess.MemberGroup {
 		}
 		judged := cluster.PodOf(pod)
 		f.pods.Store(judged.Name, pod)
-		var e verdict.ServerEvidence
+		var e verdict.PodEvidence
 		for _, node := range p.observers {
 			e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: node})
 		}

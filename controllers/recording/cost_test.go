@@ -23,7 +23,7 @@ import (
 const (
 	benchNodes            = 5000
 	benchPresences        = 200
-	benchServers          = 1000
+	benchPods             = 1000
 	benchPods             = 30000 // including the pods of the agents and the servers
 	installationNamespace = "rollcall-system"
 )
@@ -32,7 +32,7 @@ func randomUID() types.UID { return types.UID(rand.Text() + rand.Text()[:10]) }
 
 func nodeName(n int) string { return fmt.Sprintf("node-%d", n%benchNodes) }
 func zoneName(n int) string { return fmt.Sprintf("zone-%d", n%benchNodes%3) }
-func serverName(n int) string {
+func benchPodName(n int) string {
 	return fmt.Sprintf("shops/shop-%d-%d", n%benchPresences, n/benchPresences)
 }
 
@@ -45,7 +45,7 @@ func nodeUpdateInput(n, version int) core.Input {
 	}}}
 }
 
-// newLargeClusterLoop drives the core of a leader in a large cluster. All servers answer three agents in time.
+// newLargeClusterLoop drives the core of a leader in a large cluster. All pods answer three agents in time.
 func newLargeClusterLoop(cfg Config) *fakeLoop {
 	l := newFakeLoop(cfg, testStartTime)
 	take := func(in core.Input) {
@@ -90,13 +90,13 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 			},
 		}})
 	}
-	for n := range benchServers {
-		pod("shops", serverName(n)[len("shops/"):], n, map[string]string{"app": fmt.Sprintf("shop-%d", n%benchPresences), v1alpha1.AcceptingLabel: "true"})
-		for key, o := range serverObservations(n, wire.ProbeOK) {
+	for n := range benchPods {
+		pod("shops", benchPodName(n)[len("shops/"):], n, map[string]string{"app": fmt.Sprintf("shop-%d", n%benchPresences), v1alpha1.AcceptingLabel: "true"})
+		for key, o := range podObservations(n, wire.ProbeOK) {
 			observations[key] = o
 		}
 	}
-	for n := range benchPods - benchNodes - benchServers {
+	for n := range benchPods - benchNodes - benchPods {
 		pod(fmt.Sprintf("team-%d", n%100), fmt.Sprintf("worker-%d-%d", n/10, n%10), n, map[string]string{"app": "worker", "pod-template-hash": "6d4cf56db6"})
 	}
 	for _, in := range []core.Input{
@@ -117,13 +117,13 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 	return l
 }
 
-// serverObservations returns the reports of a server's three observers.
-func serverObservations(server int, result wire.ProbeResult) map[record.ObservationKey]record.Observation {
+// podObservations returns the reports of a pod's three observers.
+func podObservations(pod int, result wire.ProbeResult) map[record.ObservationKey]record.Observation {
 	all := map[record.ObservationKey]record.Observation{}
 	for o := range 3 {
-		observer := nodeName(server + 1 + o)
-		all[record.ObservationKey{Pod: serverName(server), Observer: observer}] = record.Observation{
-			Observation: wire.Observation{Result: result, PodHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: zoneName(server + 1 + o), ObserverBootTime: 1, Seq: 1,
+		observer := nodeName(pod + 1 + o)
+		all[record.ObservationKey{Pod: benchPodName(pod), Observer: observer}] = record.Observation{
+			Observation: wire.Observation{Result: result, PodHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: zoneName(pod + 1 + o), ObserverBootTime: 1, Seq: 1,
 		}
 	}
 	return all
@@ -155,13 +155,14 @@ func (l *fakeLoop) flushEntries() {
 	}
 }
 
-// simulateZoneFailure simulates one second in which a third of the servers and nodes stop answering. The core makes 50 decisions.
+// simulateZoneFailure simulates one second in which a third of the pods and nodes stop answering. The core makes 50
+// decisions.
 func (l *fakeLoop) simulateZoneFailure() {
 	const steps = 50
 	for step := range steps {
 		observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
-		for n := step * 3; n < benchServers; n += steps * 3 {
-			for key, o := range serverObservations(n, wire.ProbeHung) {
+		for n := step * 3; n < benchPods; n += steps * 3 {
+			for key, o := range podObservations(n, wire.ProbeHung) {
 				observations[key] = o
 			}
 		}
@@ -194,7 +195,7 @@ func processCPUTime(b *testing.B) time.Duration {
 	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
 
-// BenchmarkRecording shows what a recording costs the leader of a cluster with 1,000 servers and 5,000 nodes.
+// BenchmarkRecording shows what a recording costs the leader of a cluster with 1,000 pods and 5,000 nodes.
 // Each operation simulates one second in the cluster. It includes the work that the controller does in
 // another goroutine.
 func BenchmarkRecording(b *testing.B) {
@@ -231,7 +232,7 @@ func BenchmarkRecording(b *testing.B) {
 }
 
 // BenchmarkSnapshot shows how long a snapshot blocks the controller's loop, and how long it takes to write it
-// in another goroutine, in a cluster with 1,000 servers and 5,000 nodes.
+// in another goroutine, in a cluster with 1,000 pods and 5,000 nodes.
 func BenchmarkSnapshot(b *testing.B) {
 	l := newLargeClusterLoop(Config{})
 	l.simulateIdleSecond()

@@ -37,16 +37,16 @@ type Config struct {
 
 // Recording holds the recent inputs and decisions of one controller. The control loop calls Begin, Input and
 // Decision, which don't block. If too many entries are waiting to be written, the recording restarts at the
-// next snapshot. If memory is short, it pauses for the time of a segment. A nil Recording records nothing.
+// next snapshot. If memory is short, it stops for the time of a segment. A nil Recording records nothing.
 type Recording struct {
-	cfg                        Config
-	isMemoryShort              func() bool
-	nextSegmentAt, pausedUntil time.Time
-	startedSegmentCount        int64
-	hasDroppedEntries          bool          // true if entries were dropped and no new segment has begun since
-	lastOversizedSegmentNumber atomic.Int64  // a new segment is needed if this is the current segment's number
-	hasFailed                  atomic.Bool   // recording has stopped after an error
-	wake                       chan struct{} // signals that entries are pending
+	cfg                         Config
+	isMemoryShort               func() bool
+	nextSegmentAt, stoppedUntil time.Time
+	startedSegmentCount         int64
+	hasDroppedEntries           bool          // true if entries were dropped and no new segment has begun since
+	lastOversizedSegmentNumber  atomic.Int64  // a new segment is needed if this is the current segment's number
+	hasFailed                   atomic.Bool   // recording has stopped after an error
+	wake                        chan struct{} // signals that entries are pending
 
 	mu             sync.Mutex
 	pendingEntries []pendingEntry
@@ -79,7 +79,7 @@ func New(cfg Config) *Recording {
 
 // NeedsNewSegment reports whether Begin should be called now. Only the controller's loop may call it.
 func (r *Recording) NeedsNewSegment(now time.Time) bool {
-	if r == nil || r.hasFailed.Load() || now.Before(r.pausedUntil) {
+	if r == nil || r.hasFailed.Load() || now.Before(r.stoppedUntil) {
 		return false
 	}
 	return r.hasDroppedEntries || !now.Before(r.nextSegmentAt) || r.lastOversizedSegmentNumber.Load() == r.startedSegmentCount
@@ -106,9 +106,9 @@ func (r *Recording) Input(now time.Time, in core.Input) {
 func (r *Recording) Decision(now time.Time, storeUnavailableFor time.Duration, d core.Decision) {
 	d.JudgeResult = nil // a replay recomputes the result from the inputs
 	r.enqueueEntry(pendingEntry{at: now, decision: d, storeUnavailableFor: storeUnavailableFor})
-	if r != nil && !now.Before(r.pausedUntil) && r.isMemoryShort() {
-		r.hasDroppedEntries, r.pausedUntil = true, now.Add(r.cfg.Time/targetSegmentCount)
-		r.cfg.Logger.Warn("The recording for kubectl presence record pauses, because the controller is near its memory limit. Raise that limit", "until", r.pausedUntil)
+	if r != nil && !now.Before(r.stoppedUntil) && r.isMemoryShort() {
+		r.hasDroppedEntries, r.stoppedUntil = true, now.Add(r.cfg.Time/targetSegmentCount)
+		r.cfg.Logger.Warn("The recording for kubectl presence record pauses, because the controller is near its memory limit. Raise that limit", "until", r.stoppedUntil)
 	}
 }
 

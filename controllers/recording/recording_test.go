@@ -208,18 +208,18 @@ func TestRecordingHTTPEndpoints(t *testing.T) {
 	}
 }
 
-func TestRecordingPausesWhileMemoryIsShort(t *testing.T) {
+func TestRecordingStopsWhileMemoryIsShort(t *testing.T) {
 	l := newFakeLoop(Config{Time: time.Hour, Memory: 64 << 20}, time.Now())
 	l.advanceTime(time.Minute)
 	l.isMemoryShort = func() bool { return true }
 	l.decide()
 	waiting := len(l.pendingEntries)
 	if l.advanceTime(time.Hour); len(l.pendingEntries) != waiting {
-		t.Errorf("%d entries were added during the pause", len(l.pendingEntries)-waiting)
+		t.Errorf("%d entries were added while the recording was stopped", len(l.pendingEntries)-waiting)
 	}
 	l.isMemoryShort = func() bool { return false }
 	if l.advanceTime(time.Minute); l.startedSegmentCount != 2 || l.hasDroppedEntries {
-		t.Errorf("%d segments have begun, want one more after the pause", l.startedSegmentCount)
+		t.Errorf("%d segments have begun, want one more after the stop", l.startedSegmentCount)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/replay"
 )
 
-// BenchmarkReplay shows what it costs to replay an hour of a cluster with 1,000 servers and 5,000 nodes.
+// BenchmarkReplay shows what it costs to replay an hour of a cluster with 1,000 pods and 5,000 nodes.
 func BenchmarkReplay(b *testing.B) {
 	l := newLargeClusterLoop(Config{Time: 2 * time.Hour, Memory: 256 << 20})
 	for range 3600 {

@@ -103,6 +103,6 @@ func (g *MemberGroup) rebalanceProgress(r *Result, pendingMoves []plan.ActiveFai
 		}
 	}
 	return failover.RebalanceProgressOf(r.Controller.Now, failovers, slices.ContainsFunc(pendingMoves, func(a plan.ActiveFailover) bool {
-		return (a.Reason == plan.ReasonRebalance || a.Reason == plan.ReasonSurplus) && slices.Contains(g.Members, a.Server)
+		return (a.Reason == plan.ReasonRebalance || a.Reason == plan.ReasonSurplus) && slices.Contains(g.Members, a.Pod)
 	}), connections)
 }

@@ -25,7 +25,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 		{name: "the Service has affinity", change: func(p *MemberGroup) { p.Diversion.SessionAffinityServices = []string{"web"} }, wantBlockReason: v1alpha1.ReasonSessionAffinity},
 		{name: "no severer reports", change: func(p *MemberGroup) { delete(p.Evidence, "shop/web-1") }, wantBlockReason: v1alpha1.ReasonConnectionsUnknown},
 		{name: "a kernel can't close connections", change: func(p *MemberGroup) {
-			p.Evidence["shop/web-1"] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{ObserverOnline: true, Result: string(wire.ProbeOK), CannotCloseConnections: true}}
+			p.Evidence["shop/web-1"] = verdict.PodEvidence{Kernel: verdict.KernelObservation{ObserverOnline: true, Result: string(wire.ProbeOK), CannotCloseConnections: true}}
 		}, wantBlockReason: v1alpha1.ReasonConnectionsUnknown},
 		{name: "a pod isn't ready, and not counted yet", change: func(p *MemberGroup) {
 			p.Pods[1].Ready = false
@@ -43,13 +43,13 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &MemberGroup{Evidence: map[string]verdict.ServerEvidence{}}
+			p := &MemberGroup{Evidence: map[string]verdict.PodEvidence{}}
 			p.Presence = &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Rebalance: &v1alpha1.RebalancePolicy{Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 50},
 			}}}
 			for _, name := range []string{"shop/web-0", "shop/web-1"} {
 				p.Pods = append(p.Pods, cluster.Pod{Name: name, Ready: true, TemplateRevision: "a", Owner: cluster.OwnerRef{Kind: "ReplicaSet", Name: "web-a", UID: "1"}})
-				p.Evidence[name] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{ObserverOnline: true, Result: string(wire.ProbeOK)}}
+				p.Evidence[name] = verdict.PodEvidence{Kernel: verdict.KernelObservation{ObserverOnline: true, Result: string(wire.ProbeOK)}}
 			}
 			c.change(p)
 			got := p.rebalancePolicy()

@@ -12,8 +12,8 @@ import (
 // This file finds the culprit in a chain of calls. A pod whose clients suffer may only be waiting for a pod that it
 // calls, its callee. Taking it out of service would then remove a healthy pod, and hide the faulty one.
 //
-// TraceCalls begins at the pods that stand out, and follows the callers that their severers report. So it costs nothing while
-// all is well, and otherwise grows with the troubled pods and their callers. The package has no clock and no I/O.
+// traceCalls begins at the pods that stand out, and follows the callers that their severers report. So it costs nothing
+// while all is well, and otherwise grows with the troubled pods and their callers.
 
 const (
 	// blameAftermath is how long a caller stays excused after its callee's trouble, because its counts still have that time.
@@ -22,8 +22,8 @@ const (
 	blamePatience = time.Minute
 )
 
-// TracedPod is what TraceCalls needs to know about a watched pod.
-type TracedPod struct {
+// tracedPod is what traceCalls needs to know about a watched pod.
+type tracedPod struct {
 	// Name and Presence include the namespace.
 	Name, Presence string
 	// Peers is the number of other pods in its Presence.
@@ -36,8 +36,8 @@ type TracedPod struct {
 	Callers  wire.Callers
 }
 
-// Blame is the result for a pod that stands out, or suffers from a callee.
-type Blame struct {
+// blame is the result for a pod that stands out, or suffers from a callee.
+type blame struct {
 	// Symptom is empty during the aftermath. Since is when the pod began to stand out, or else to suffer.
 	Symptom   verdict.Symptom
 	Since     time.Time
@@ -50,14 +50,14 @@ type Blame struct {
 	ExcusedUntil time.Time
 }
 
-// Blames has the findings by pod. It is never changed in place.
-type Blames map[string]Blame
+// blames has the findings by pod. It is never changed in place.
+type blames map[string]blame
 
-// tracer has the state of one call of TraceCalls.
+// tracer has the state of one call of traceCalls.
 type tracer struct {
 	now         time.Time
-	last, found Blames
-	podAt       func(ip string) *TracedPod
+	last, found blames
+	podAt       func(ip string) *tracedPod
 	// callersOfSuspects has the pods that call any suspect, by their Presence and the suspect's.
 	callersOfSuspects map[callLink]map[string]bool
 }
@@ -65,12 +65,13 @@ type tracer struct {
 // callLink leads from one Presence to another.
 type callLink struct{ from, to string }
 
-// TraceCalls returns the new findings. suspects are all pods that stand out. podAt returns the pod with an address, or nil.
-func TraceCalls(now time.Time, last Blames, suspects []TracedPod, podAt func(ip string) *TracedPod) Blames {
+// traceCalls returns the new findings. suspects are all pods that stand out. podAt returns the pod with an address, or
+// nil.
+func traceCalls(now time.Time, last blames, suspects []tracedPod, podAt func(ip string) *tracedPod) blames {
 	if len(last)+len(suspects) == 0 {
 		return nil
 	}
-	t := tracer{now: now, last: last, found: Blames{}, podAt: podAt, callersOfSuspects: map[callLink]map[string]bool{}}
+	t := tracer{now: now, last: last, found: blames{}, podAt: podAt, callersOfSuspects: map[callLink]map[string]bool{}}
 	for _, culprit := range t.likelyCulpritsFirst(suspects) {
 		if _, isExplained := t.found[culprit.Name]; !isExplained {
 			t.blame(culprit)
@@ -78,7 +79,7 @@ func TraceCalls(now time.Time, last Blames, suspects []TracedPod, podAt func(ip 
 	}
 	for name, f := range last {
 		if _, isFound := t.found[name]; !isFound && now.Before(f.ExcusedUntil) {
-			t.found[name] = Blame{Callee: f.Callee, ExcusedUntil: f.ExcusedUntil}
+			t.found[name] = blame{Callee: f.Callee, ExcusedUntil: f.ExcusedUntil}
 		}
 	}
 	return t.found
@@ -86,7 +87,7 @@ func TraceCalls(now time.Time, last Blames, suspects []TracedPod, podAt func(ip 
 
 // likelyCulpritsFirst puts the suspects first that no other suspect explains. The others then become culprits only if they
 // call each other in a circle.
-func (t *tracer) likelyCulpritsFirst(suspects []TracedPod) []TracedPod {
+func (t *tracer) likelyCulpritsFirst(suspects []tracedPod) []tracedPod {
 	for i := range suspects {
 		for _, caller := range t.callersOf(&suspects[i]) {
 			l := callLink{caller.Presence, suspects[i].Presence}
@@ -102,7 +103,7 @@ func (t *tracer) likelyCulpritsFirst(suspects []TracedPod) []TracedPod {
 			hasCallee[caller.Name] = hasCallee[caller.Name] || t.explains(&suspects[i], caller)
 		}
 	}
-	return slices.SortedFunc(slices.Values(suspects), func(a, b TracedPod) int {
+	return slices.SortedFunc(slices.Values(suspects), func(a, b tracedPod) int {
 		return cmp.Or(trueFirst(!hasCallee[a.Name], !hasCallee[b.Name]), trueFirst(a.GetsHelp, b.GetsHelp),
 			trueFirst(a.IsConfirmed, b.IsConfirmed), t.since(&a).Compare(t.since(&b)), cmp.Compare(a.Name, b.Name))
 	})
@@ -119,9 +120,9 @@ func trueFirst(a, b bool) int {
 }
 
 // blame adds the findings on a culprit, and on all pods that suffer from it, tier by tier.
-func (t *tracer) blame(culprit TracedPod) {
+func (t *tracer) blame(culprit tracedPod) {
 	t.add(&culprit, nil)
-	chain := []TracedPod{culprit}
+	chain := []tracedPod{culprit}
 	for i := 0; i < len(chain); i++ {
 		callee := chain[i]
 		for _, caller := range t.callersOf(&callee) {
@@ -131,7 +132,7 @@ func (t *tracer) blame(culprit TracedPod) {
 			}
 		}
 	}
-	isCertain := slices.ContainsFunc(chain, func(p TracedPod) bool { return p.IsConfirmed })
+	isCertain := slices.ContainsFunc(chain, func(p tracedPod) bool { return p.IsConfirmed })
 	for _, p := range chain {
 		f := t.found[p.Name]
 		f.IsCertain = isCertain
@@ -140,8 +141,8 @@ func (t *tracer) blame(culprit TracedPod) {
 }
 
 // add records the finding on a pod. callee is nil for a culprit. The pod's own callers wait with it, so add can set GetsHelp.
-func (t *tracer) add(p, callee *TracedPod) {
-	f := Blame{Symptom: p.Symptom, Since: t.since(p), StandsOut: p.StandsOut}
+func (t *tracer) add(p, callee *tracedPod) {
+	f := blame{Symptom: p.Symptom, Since: t.since(p), StandsOut: p.StandsOut}
 	if last := t.last[p.Name]; t.now.Before(last.ExcusedUntil) && !p.HasOwnCause {
 		f.Callee, f.ExcusedUntil = last.Callee, last.ExcusedUntil
 	}
@@ -162,7 +163,7 @@ func (t *tracer) add(p, callee *TracedPod) {
 }
 
 // explains reports whether a callee can be the cause of its caller's symptom.
-func (t *tracer) explains(callee, caller *TracedPod) bool {
+func (t *tracer) explains(callee, caller *tracedPod) bool {
 	switch {
 	case caller.Symptom == "" || caller.HasOwnCause:
 		return false
@@ -177,12 +178,12 @@ func (t *tracer) explains(callee, caller *TracedPod) bool {
 }
 
 // doPeersCallSuspects reports whether most peers of a caller use its callee too, or a peer of that which is no better.
-func (t *tracer) doPeersCallSuspects(caller, callee *TracedPod) bool {
+func (t *tracer) doPeersCallSuspects(caller, callee *tracedPod) bool {
 	return 2*(len(t.callersOfSuspects[callLink{caller.Presence, callee.Presence}])-1) > caller.Peers
 }
 
 // callersOf leaves out a pod's own peers, whose connections replicate or gossip.
-func (t *tracer) callersOf(p *TracedPod) (callers []*TracedPod) {
+func (t *tracer) callersOf(p *tracedPod) (callers []*tracedPod) {
 	for ip := range p.Callers.All() {
 		if caller := t.podAt(ip); caller != nil && caller.Presence != p.Presence {
 			callers = append(callers, caller)
@@ -191,7 +192,7 @@ func (t *tracer) callersOf(p *TracedPod) (callers []*TracedPod) {
 	return callers
 }
 
-func (t *tracer) since(p *TracedPod) time.Time {
+func (t *tracer) since(p *tracedPod) time.Time {
 	if last := t.last[p.Name]; last.Symptom != "" && last.StandsOut == p.StandsOut {
 		return last.Since
 	}

@@ -21,28 +21,28 @@ var (
 // shop has pods such as web-0 in Presences of three. A pod's name is also its address.
 type shop struct {
 	now      time.Time
-	pods     map[string]TracedPod
-	findings Blames
+	pods     map[string]tracedPod
+	findings blames
 	lookups  int
 }
 
-func newShop(pods ...TracedPod) *shop {
-	s := &shop{now: time.Unix(1000, 0), pods: map[string]TracedPod{}}
+func newShop(pods ...tracedPod) *shop {
+	s := &shop{now: time.Unix(1000, 0), pods: map[string]tracedPod{}}
 	s.put(pods...)
 	return s
 }
 
-func pod(name string, t verdict.Trouble, callers ...string) TracedPod {
+func pod(name string, t verdict.Trouble, callers ...string) tracedPod {
 	presence, _, _ := strings.Cut(name, "-")
-	return TracedPod{Name: name, Presence: presence, Peers: 2, Trouble: t, GetsHelp: t.StandsOut, CanLeave: true, Callers: wire.Callers(strings.Join(callers, " "))}
+	return tracedPod{Name: name, Presence: presence, Peers: 2, Trouble: t, GetsHelp: t.StandsOut, CanLeave: true, Callers: wire.Callers(strings.Join(callers, " "))}
 }
 
-func withoutHelp(p TracedPod) TracedPod {
+func withoutHelp(p tracedPod) tracedPod {
 	p.GetsHelp = false
 	return p
 }
 
-func (s *shop) put(pods ...TracedPod) {
+func (s *shop) put(pods ...tracedPod) {
 	for _, p := range pods {
 		s.pods[p.Name] = p
 	}
@@ -51,13 +51,13 @@ func (s *shop) put(pods ...TracedPod) {
 // traceFor traces now, and then each second.
 func (s *shop) traceFor(d time.Duration) {
 	for end := s.now.Add(d); ; s.now = s.now.Add(time.Second) {
-		var suspects []TracedPod
+		var suspects []tracedPod
 		for _, p := range s.pods {
 			if p.StandsOut {
 				suspects = append(suspects, p)
 			}
 		}
-		s.findings = TraceCalls(s.now, s.findings, suspects, func(ip string) *TracedPod {
+		s.findings = traceCalls(s.now, s.findings, suspects, func(ip string) *tracedPod {
 			if p, isWatched := s.pods[ip]; isWatched {
 				s.lookups++
 				return &p
@@ -95,34 +95,34 @@ func TestWhoIsBlamed(t *testing.T) {
 	database.Peers = 0
 	for _, c := range []struct {
 		name string
-		pods []TracedPod
+		pods []tracedPod
 		want string // of web-0
 	}{
-		{"a slow pod without callees", []TracedPod{pod("web-0", isSlow)}, "is a culprit"},
-		{"its callee is slow", []TracedPod{pod("web-0", isSlow), pod("api-0", isSlow, "web-0")}, "stays, and waits for api-0"},
-		{"its callee has just begun to stand out", []TracedPod{pod("web-0", hangs), pod("api-0", standsOut, "web-0")}, "stays, and waits for api-0"},
-		{"the slow pod has other callers", []TracedPod{pod("web-0", isSlow), pod("api-0", isSlow, "web-1", "unwatched")}, "is a culprit"},
-		{"its clients are fine", []TracedPod{pod("web-0", verdict.Trouble{}), pod("api-0", isSlow, "web-0")}, "no finding"},
-		{"it burns CPU", []TracedPod{pod("web-0", burnsCPU), pod("api-0", isSlow, "web-0")}, "is a culprit"},
-		{"it replicates from a slow peer", []TracedPod{pod("web-0", isSlow), pod("web-1", isSlow, "web-0")}, "is a culprit"},
-		{"three tiers", []TracedPod{pod("web-0", isSlow), pod("api-0", isSlow, "web-0"), pod("db-0", isSlow, "api-0")}, "stays, and waits for api-0"},
-		{"a pool spreads the waits over all callers", []TracedPod{pod("web-0", suffers), pod("api-0", isSlow, "web-0")}, "stays, and waits for api-0"},
-		{"its connection can't move, and its peers call better pods", []TracedPod{pod("web-0", isSlow), withoutHelp(pod("api-0", isSlow, "web-0"))}, "may leave, and waits for api-0"},
+		{"a slow pod without callees", []tracedPod{pod("web-0", isSlow)}, "is a culprit"},
+		{"its callee is slow", []tracedPod{pod("web-0", isSlow), pod("api-0", isSlow, "web-0")}, "stays, and waits for api-0"},
+		{"its callee has just begun to stand out", []tracedPod{pod("web-0", hangs), pod("api-0", standsOut, "web-0")}, "stays, and waits for api-0"},
+		{"the slow pod has other callers", []tracedPod{pod("web-0", isSlow), pod("api-0", isSlow, "web-1", "unwatched")}, "is a culprit"},
+		{"its clients are fine", []tracedPod{pod("web-0", verdict.Trouble{}), pod("api-0", isSlow, "web-0")}, "no finding"},
+		{"it burns CPU", []tracedPod{pod("web-0", burnsCPU), pod("api-0", isSlow, "web-0")}, "is a culprit"},
+		{"it replicates from a slow peer", []tracedPod{pod("web-0", isSlow), pod("web-1", isSlow, "web-0")}, "is a culprit"},
+		{"three tiers", []tracedPod{pod("web-0", isSlow), pod("api-0", isSlow, "web-0"), pod("db-0", isSlow, "api-0")}, "stays, and waits for api-0"},
+		{"a pool spreads the waits over all callers", []tracedPod{pod("web-0", suffers), pod("api-0", isSlow, "web-0")}, "stays, and waits for api-0"},
+		{"its connection can't move, and its peers call better pods", []tracedPod{pod("web-0", isSlow), withoutHelp(pod("api-0", isSlow, "web-0"))}, "may leave, and waits for api-0"},
 		{
 			"its connection can't move, and its peers call the same pod",
-			[]TracedPod{pod("web-0", isSlow), pod("web-1", suffers), pod("web-2", suffers), withoutHelp(pod("api-0", isSlow, "web-0", "web-1", "web-2"))},
+			[]tracedPod{pod("web-0", isSlow), pod("web-1", suffers), pod("web-2", suffers), withoutHelp(pod("api-0", isSlow, "web-0", "web-1", "web-2"))},
 			"stays, and waits for api-0",
 		},
 		{
 			"its peers share only another troubled Service",
-			[]TracedPod{
+			[]tracedPod{
 				pod("web-0", isSlow), pod("web-1", verdict.Trouble{}), pod("web-2", verdict.Trouble{}),
 				withoutHelp(pod("api-0", isSlow, "web-0")), withoutHelp(pod("mail-0", isSlow, "web-0", "web-1", "web-2")),
 			},
 			"may leave, and waits for api-0",
 		},
-		{"its callee has no peer", []TracedPod{pod("web-0", isSlow), database}, "stays, and waits for db-0"},
-		{"it hangs, so any peer that works is better", []TracedPod{pod("web-0", hangs), database}, "may leave, and waits for db-0"},
+		{"its callee has no peer", []tracedPod{pod("web-0", isSlow), database}, "stays, and waits for db-0"},
+		{"it hangs, so any peer that works is better", []tracedPod{pod("web-0", hangs), database}, "may leave, and waits for db-0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newShop(c.pods...)

@@ -17,7 +17,7 @@ const leavingTime = 2 * time.Second
 
 // describeBlockingRequest also describes such a pod while it reads again, so that it needn't leave just before its
 // recovery is proven.
-func (a *podAssessor) describeBlockingRequest(p *cluster.Pod, e *verdict.ServerEvidence, isOutOfService func(cluster.Pod) bool) plan.BlockingRequest {
+func (a *podAssessor) describeBlockingRequest(p *cluster.Pod, e *verdict.PodEvidence, isOutOfService func(cluster.Pod) bool) plan.BlockingRequest {
 	before, k := a.lastResult.Groups[a.group.Key()], &e.Kernel
 	b := plan.BlockingRequest{HoldsSuspect: k.ObserverOnline && k.Waits.HoldsSuspect}
 	hasWoken := before != nil && before.PlanDecision.Rulings[p.Name].HasNotLeft && k.ObserverOnline && !readsNothing(*k)
@@ -37,8 +37,8 @@ func (a *podAssessor) describeBlockingRequest(p *cluster.Pod, e *verdict.ServerE
 	return b
 }
 
-// IsOutOfService reports whether a Failover keeps a server out of its Services.
-func (g *MemberGroup) IsOutOfService(s *plan.ServerState) bool {
+// IsOutOfService reports whether a Failover keeps a pod out of its Services.
+func (g *MemberGroup) IsOutOfService(s *plan.PodState) bool {
 	return s.OutOfService && !g.PlanDecision.Rulings[s.Name].HasNotLeft
 }
 

@@ -19,7 +19,7 @@ const moveTime = 15 * time.Second
 
 // traceBlame sets the findings of a result. A group that wasn't judged is quiet, and has no pod that stands out.
 func (j *Judge) traceBlame(r *Result, in Input, judged []*MemberGroup) {
-	var suspects []TracedPod
+	var suspects []tracedPod
 	for _, g := range judged {
 		for i := 0; g.hasServicePods() && !g.isQuiet && i < len(g.Pods); i++ {
 			if p := r.describeForBlame(g, i); p.StandsOut && (p.Symptom != verdict.SymptomDead || g.hasJustDied(r.Controller.Now, i)) {
@@ -27,13 +27,13 @@ func (j *Judge) traceBlame(r *Result, in Input, judged []*MemberGroup) {
 			}
 		}
 	}
-	r.findings = TraceCalls(r.Controller.Now, j.lastResult.findings, suspects, func(ip string) *TracedPod {
+	r.findings = traceCalls(r.Controller.Now, j.lastResult.findings, suspects, func(ip string) *tracedPod {
 		for _, pod := range in.PodsWithIP(ip) {
 			name := pods.NamespacedName(pod)
 			if !r.IsServicePod(name) || pod.Spec.HostNetwork || pods.IsFinished(pod) {
 				continue
 			}
-			g := r.GroupOfServer(name)
+			g := r.GroupOfPod(name)
 			if i, found := slices.BinarySearch(g.Members, name); found {
 				return new(r.describeForBlame(g, i))
 			}
@@ -44,22 +44,22 @@ func (j *Judge) traceBlame(r *Result, in Input, judged []*MemberGroup) {
 
 // hasJustDied reports whether the last callers of a Dead pod may still wait for it. Their list is never renewed.
 func (g *MemberGroup) hasJustDied(now time.Time, i int) bool {
-	s := &g.PlanServerStates[i]
+	s := &g.PlanPodStates[i]
 	return g.Evidence[s.Name].Kernel.Callers != "" && now.Sub(s.Verdict.Since) < moveTime
 }
 
 // describeForBlame describes the pod with an index in Pods.
-func (r *Result) describeForBlame(g *MemberGroup, i int) TracedPod {
-	now, s := r.Controller.Now, &g.PlanServerStates[i]
+func (r *Result) describeForBlame(g *MemberGroup, i int) tracedPod {
+	now, s := r.Controller.Now, &g.PlanPodStates[i]
 	e := g.Evidence[s.Name]
-	p := TracedPod{Name: s.Name, Presence: r.Inventory.PresenceByPod[s.Name], Peers: len(g.Pods) - 1, Trouble: g.troubleOf(now, s, &e), Callers: e.Kernel.Callers}
+	p := tracedPod{Name: s.Name, Presence: r.Inventory.PresenceByPod[s.Name], Peers: len(g.Pods) - 1, Trouble: g.troubleOf(now, s, &e), Callers: e.Kernel.Callers}
 	p.CanLeave = g.mayMoveClients() && !s.ServiceLacksAcceptingLabel
 	if !p.StandsOut || !p.CanLeave {
 		return p
 	}
-	isMoving := slices.ContainsFunc(g.PlanDecision.Moves, func(m plan.ClientMove) bool { return m.Server == s.Name }) ||
+	isMoving := slices.ContainsFunc(g.PlanDecision.Moves, func(m plan.ClientMove) bool { return m.Pod == s.Name }) ||
 		slices.ContainsFunc(g.ActiveFailovers, func(a plan.ActiveFailover) bool {
-			return a.Server == s.Name && (p.Symptom == verdict.SymptomHangs || now.Sub(a.StartedAt) < moveTime) // a hang has its own deadline
+			return a.Pod == s.Name && (p.Symptom == verdict.SymptomHangs || now.Sub(a.StartedAt) < moveTime) // a hang has its own deadline
 		})
 	p.GetsHelp = isMoving || !p.IsConfirmed || s.Move.Reason != "" && now.Sub(s.Move.BeganAt) < moveTime
 	return p
@@ -75,13 +75,13 @@ func (g *MemberGroup) mayDrainClients() bool {
 
 // troubleOf adds to the verdict what the group knows. A pod on trial has no clients to show that it is slow. A pod is no
 // longer suspected once its slowness has followed a client. If all pods have become slow, none differs from its peers.
-func (g *MemberGroup) troubleOf(now time.Time, s *plan.ServerState, e *verdict.ServerEvidence) verdict.Trouble {
+func (g *MemberGroup) troubleOf(now time.Time, s *plan.PodState, e *verdict.PodEvidence) verdict.Trouble {
 	t := verdict.TroubleOf(now, &s.Verdict, e)
 	switch {
 	case t.IsConfirmed:
 	case s.Move.Reason == plan.ReasonSlow:
 		t.Symptom, t.StandsOut, t.IsConfirmed = verdict.SymptomSlow, true, true
-	case t.Symptom == verdict.SymptomSlow && s.Verdict.Slowness.NeedsTest && g.Policy.HasTestFailed:
+	case t.Symptom == verdict.SymptomSlow && s.Verdict.Slowness.NeedsExperiment && g.Policy.HasExperimentFailed:
 		t.StandsOut = false
 	case t.Symptom == verdict.SymptomSlow && !t.StandsOut && g.hasSlowedDown(now, e):
 		t.StandsOut, t.IsConfirmed = true, true
@@ -90,18 +90,18 @@ func (g *MemberGroup) troubleOf(now time.Time, s *plan.ServerState, e *verdict.S
 }
 
 // hasSlowedDown reports whether a pod is part of a slowdown of all pods.
-func (g *MemberGroup) hasSlowedDown(now time.Time, e *verdict.ServerEvidence) bool {
+func (g *MemberGroup) hasSlowedDown(now time.Time, e *verdict.PodEvidence) bool {
 	return g.Judgement.WaitHistory.HasSlowedDown(now, e.Kernel.Requests.Times)
 }
 
 // calleeOf returns the callee that explains a pod's trouble, or nil. It names no pod of another namespace, because the
 // owner of this one may not be allowed to view that.
-func (r *Result) calleeOf(server string) *v1alpha1.Callee {
-	name := r.findings[server].Callee
+func (r *Result) calleeOf(pod string) *v1alpha1.Callee {
+	name := r.findings[pod].Callee
 	if name == "" {
 		return nil
 	}
-	g := r.GroupOfServer(name)
+	g := r.GroupOfPod(name)
 	if g == nil {
 		return nil
 	}
@@ -109,7 +109,7 @@ func (r *Result) calleeOf(server string) *v1alpha1.Callee {
 	if services := slices.Concat(g.Diversion.DivertableServices, g.Diversion.UndivertableServices); c.Service == "" && len(services) > 0 {
 		c.Service = services[0]
 	}
-	if strings.HasPrefix(server, c.Namespace+"/") {
+	if strings.HasPrefix(pod, c.Namespace+"/") {
 		c.Pod = strings.TrimPrefix(name, c.Namespace+"/")
 	}
 	return c
@@ -127,23 +127,23 @@ func describeCallee(c *v1alpha1.Callee) string {
 	return "the pod " + c.Pod + " of " + owner
 }
 
-// calleeEvidence returns verdict.ServerEvidence.Callee.
-func (r *Result) calleeEvidence(server string) verdict.Callee {
-	f := r.findings[server]
+// calleeEvidence returns verdict.PodEvidence.Callee.
+func (r *Result) calleeEvidence(pod string) verdict.Callee {
+	f := r.findings[pod]
 	if f.Callee == "" {
 		return verdict.Callee{}
 	}
 	// The callee's pod can be deleted, which doesn't end the aftermath.
 	c := verdict.Callee{Description: "a pod that has gone", ExcusesUntil: f.ExcusedUntil}
-	if callee := r.calleeOf(server); callee != nil {
+	if callee := r.calleeOf(pod); callee != nil {
 		c.Description = describeCallee(callee)
 	}
 	return c
 }
 
 // calleeAsCause returns the cause of a pod that waits for a callee, or nil.
-func (r *Result) calleeAsCause(server string) *v1alpha1.HangCause {
-	c := r.calleeOf(server)
+func (r *Result) calleeAsCause(pod string) *v1alpha1.HangCause {
+	c := r.calleeOf(pod)
 	if c == nil {
 		return nil
 	}

@@ -21,7 +21,7 @@ const (
 	maxCauseReasonLength = 64
 )
 
-// Hang is what the controller knows about the cause of a server's present hang.
+// Hang is what the controller knows about the cause of a pod's present hang.
 type Hang struct {
 	// Cause is nil while the severer is still looking.
 	Cause *v1alpha1.HangCause
@@ -36,19 +36,19 @@ type Hang struct {
 	IsUndecided bool
 }
 
-// HangCause returns why a server ("namespace/pod"), or one of its processes, hangs now. It returns nil while the
+// HangCause returns why a pod ("namespace/pod"), or one of its processes, hangs now. It returns nil while the
 // cause isn't known. It returns nil again once the severer no longer sees the signs of the cause, so a caller must
 // keep the last result that wasn't nil.
-func (r *Result) HangCause(server string) *v1alpha1.HangCause {
-	if g := r.GroupOfServer(server); g != nil {
-		return g.Hangs[server].Cause
+func (r *Result) HangCause(pod string) *v1alpha1.HangCause {
+	if g := r.GroupOfPod(pod); g != nil {
+		return g.Hangs[pod].Cause
 	}
 	return nil
 }
 
-// findHangs adds an entry to g.Hangs for each server that is Overloaded or has a hung process. Call it after the
+// findHangs adds an entry to g.Hangs for each pod that is Overloaded or has a hung process. Call it after the
 // verdicts are reached, and before the moves are planned.
-func (g *MemberGroup) findHangs(explain func(server string) Hang) {
+func (g *MemberGroup) findHangs(explain func(pod string) Hang) {
 	for name, v := range g.Judgement.Verdicts {
 		isOverloaded := v.State == verdict.Overloaded || v.StateWithoutExemption == verdict.Overloaded
 		if !isOverloaded && g.Evidence[name].Kernel.Stuck.Process == "" {
@@ -93,9 +93,9 @@ func unknownCause(why string) *v1alpha1.HangCause {
 
 // hangFromFindings converts a severer's report to a Hang. The cause always fits the API's limits: a message that is
 // too long is cut, and a cause whose reason is too long is dropped.
-func (a *podAssessor) hangFromFindings(server string, f wire.HangFindings) (h Hang) {
+func (a *podAssessor) hangFromFindings(pod string, f wire.HangFindings) (h Hang) {
 	if address, err := netip.ParseAddrPort(f.AwaitedPeer); err == nil {
-		h.DependencyAddress, h.Dependency = f.AwaitedPeer, a.findDependency(server, address)
+		h.DependencyAddress, h.Dependency = f.AwaitedPeer, a.findDependency(pod, address)
 	}
 	switch message := []rune(f.Message); {
 	case f.Reason == "" || len(f.Reason) > maxCauseReasonLength:
@@ -107,11 +107,11 @@ func (a *podAssessor) hangFromFindings(server string, f wire.HangFindings) (h Ha
 	return h
 }
 
-// findDependency returns the Service or the pod that a server waits for. The lookup searches all Services and pods,
+// findDependency returns the Service or the pod that a hung pod waits for. The lookup searches all Services and pods,
 // so findDependency reuses the result of the previous call of Evaluate if the address is the same.
-func (a *podAssessor) findDependency(server string, address netip.AddrPort) cluster.Dependency {
-	if g := a.lastResult.GroupOfServer(server); g != nil && g.Hangs[server].DependencyAddress == address.String() {
-		return g.Hangs[server].Dependency
+func (a *podAssessor) findDependency(pod string, address netip.AddrPort) cluster.Dependency {
+	if g := a.lastResult.GroupOfPod(pod); g != nil && g.Hangs[pod].DependencyAddress == address.String() {
+		return g.Hangs[pod].Dependency
 	}
 	return a.input.FindDependency(address, a.group.Presence.Namespace)
 }
@@ -127,12 +127,12 @@ func (j *Judge) NewCause(r *Result, fo *v1alpha1.Failover) (cause *v1alpha1.Hang
 		failover.IsFinished(fo) && now.Sub(fo.CreationTimestamp.Time) > failover.LateCauseWindow {
 		return nil, time.Time{}
 	}
-	server := fo.Namespace + "/" + fo.Spec.Server
+	pod := fo.Namespace + "/" + fo.Spec.Server
 	// Use the cause of the present hang only if this Failover was created for that hang. Since then, the pod may
 	// have recovered and begun to hang again, or a new pod may have taken its name.
-	hasRecovered := !fo.ClosesStuckConnections() && j.lastAliveAt[server].After(j.cfg.Failovers.FirstSeenAt(fo))
-	if !hasRecovered && r.Instance(server).Incarnation == fo.Spec.Incarnation {
-		cause = r.HangCause(server)
+	hasRecovered := !fo.ClosesStuckConnections() && j.lastAliveAt[pod].After(j.cfg.Failovers.FirstSeenAt(fo))
+	if !hasRecovered && r.Instance(pod).Incarnation == fo.Spec.Incarnation {
+		cause = r.HangCause(pod)
 	}
 	giveUpAt := j.cfg.Failovers.FirstSeenAt(fo).Add(unknownCauseDelay)
 	switch {

@@ -49,10 +49,10 @@ func (h sessionHolder) isSameInstance(other sessionHolder) bool {
 }
 
 // accusation means that an agent reports the failure of a heartbeat server. Its session on that server then still
-// counts: see Judge.isServerFailing.
+// counts: see Judge.isPodFailing.
 type accusation struct{ agent, server string }
 
-// groupConditions are the inputs that all groups of servers have in common. If one of them changes, the Judge
+// groupConditions are the inputs that all groups of pods have in common. If one of them changes, the Judge
 // reuses no group.
 type groupConditions struct {
 	controller                        verdict.ControllerState // without the time
@@ -65,8 +65,8 @@ type groupConditions struct {
 
 // changes says which quiet members Evaluate must judge again.
 type changes struct {
-	all            bool
-	nodes, servers map[string]bool
+	all         bool
+	nodes, pods map[string]bool
 	// hosts are the nodes with a change that may affect the verdicts on their pods. The Judge reuses no group that
 	// has a pod on such a node.
 	hosts    map[string]bool
@@ -76,7 +76,7 @@ type changes struct {
 // collectChanges switches to the new inventory, and returns what has changed since the last call of Evaluate.
 func (j *Judge) collectChanges(r *Result) *changes {
 	taken, before := j.cfg.Evidence.TakeChanges(), j.inventory
-	ch := &changes{all: taken.All || j.shortcuts == nil || !r.Controller.WarmedUp, nodes: taken.Nodes, servers: taken.Servers, hosts: map[string]bool{}}
+	ch := &changes{all: taken.All || j.shortcuts == nil || !r.Controller.WarmedUp, nodes: taken.Nodes, pods: taken.Pods, hosts: map[string]bool{}}
 	ch.services = j.cfg.Endpoints.TakeChangedServices()
 	j.inventory = r.Inventory
 	reassigned := j.observers.refreshPool(r.Inventory, j.cfg.Evidence)
@@ -102,15 +102,15 @@ func (j *Judge) collectChanges(r *Result) *changes {
 		taken.Observers[agent] = true
 	}
 	for _, name := range slices.Concat(reassigned, j.observers.subjectsOf(taken.Processes)) {
-		if isServerName(name) {
-			ch.servers[name] = true
+		if isPodKey(name) {
+			ch.pods[name] = true
 		} else {
 			ch.nodes[name] = true
 		}
 	}
 	for _, name := range j.observers.subjectsOf(taken.Observers) {
-		if isServerName(name) {
-			ch.servers[name] = true
+		if isPodKey(name) {
+			ch.pods[name] = true
 		} else { // a quiet node doesn't depend on the sessions of its reporters
 			delete(j.shortcuts.deadNodes, name)
 		}
@@ -127,13 +127,13 @@ func (j *Judge) collectChanges(r *Result) *changes {
 	return ch
 }
 
-// isServerName tells a server from a node. A server is named "namespace/pod", and the name of a node has no slash.
-func isServerName(name string) bool { return strings.Contains(name, "/") }
+// isPodKey tells a pod from a node. A pod is named "namespace/pod", and the name of a node has no slash.
+func isPodKey(name string) bool { return strings.Contains(name, "/") }
 
 func (j *Judge) sessionHolders(now time.Time, servers map[string]evidence.ServerInfo) map[string]sessionHolder {
 	all := make(map[string]sessionHolder, len(servers))
 	for name, s := range servers {
-		all[name] = sessionHolder{s.Record.Incarnation, s.Record.Node, s.RegisteredAt, s.HasLostAgents(now), j.lastServerState(name)}
+		all[name] = sessionHolder{s.Record.Incarnation, s.Record.Node, s.RegisteredAt, s.HasLostAgents(now), j.lastPodState(name)}
 	}
 	return all
 }
@@ -142,7 +142,7 @@ func (j *Judge) sessionHolders(now time.Time, servers map[string]evidence.Server
 func (j *Judge) updateAccusations(changed map[string]bool) {
 	before, current := j.shortcuts.accusations, map[accusation]bool{}
 	for server := range j.shortcuts.sessionHolders {
-		for _, source := range j.lastResult.ServerVerdict(server).EvidenceSources {
+		for _, source := range j.lastResult.PodVerdict(server).EvidenceSources {
 			a := accusation{source, server}
 			current[a] = true
 			if !before[a] {
@@ -175,7 +175,7 @@ func (ch *changes) addChangedNodes(before, after *cluster.Inventory) {
 	}
 }
 
-// subjectsOf returns the servers and nodes that any of the agents observes.
+// subjectsOf returns the pods and nodes that any of the agents observes.
 func (o *observerAssigner) subjectsOf(agents map[string]bool) (names []string) {
 	if len(agents) == 0 {
 		return nil

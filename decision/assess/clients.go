@@ -38,7 +38,7 @@ func countClients(r *Result, presence string) ClientCounts {
 	var c ClientCounts
 	for name, s := range r.Servers {
 		c.RecentlyMoved += s.RecentlyMovedClients
-		n, state := s.Record.Sessions[presence], r.ServerState(name)
+		n, state := s.Record.Sessions[presence], r.PodState(name)
 		lost := !s.HasLiveRecord || state.IsFailed()
 		if n > 0 && (lost || state == verdict.Suspect) {
 			total := s.Record.TotalSessions()

@@ -10,8 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// One server runs on each node.
-func TestCoverageListsServersWithTooFewObservers(t *testing.T) {
+// One pod runs on each node.
+func TestCoverageListsPodsWithTooFewObservers(t *testing.T) {
 	for _, c := range []struct {
 		name                  string
 		nodes, agents, wanted int
@@ -41,17 +41,17 @@ func TestCoverageListsServersWithTooFewObservers(t *testing.T) {
 					Presence:   &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: int32(c.wanted)}}}},
 					MemberKind: v1alpha1.SubjectServers,
 				},
-				Evidence: map[string]verdict.ServerEvidence{},
+				Evidence: map[string]verdict.PodEvidence{},
 			}
 			for i := range c.nodes {
 				name, node := fmt.Sprintf("im/server-%d", i), fmt.Sprintf("node-%d", i)
 				assigned := verdict.AssignObservers(name, node, candidates, c.wanted)
-				p.Evidence[name] = verdict.ServerEvidence{Name: name, AssignedObservers: assigned}
+				p.Evidence[name] = verdict.PodEvidence{Name: name, AssignedObservers: assigned}
 				if len(assigned) < c.wanted {
-					p.Judgement.ServersLackingObservers = append(p.Judgement.ServersLackingObservers, name)
+					p.Judgement.PodsLackingObservers = append(p.Judgement.PodsLackingObservers, name)
 				}
 			}
-			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || !slices.Equal(w.ServersWithTooFewAgents, c.wantUnderobserved) {
+			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || !slices.Equal(w.PodsWithTooFewAgents, c.wantUnderobserved) {
 				t.Errorf("got %+v, want small %t and short %v", w, c.wantLimited, c.wantUnderobserved)
 			}
 		})
@@ -60,7 +60,7 @@ func TestCoverageListsServersWithTooFewObservers(t *testing.T) {
 
 // In a small cluster, few agents can observe a pod. The pod of this test runs on node-0.
 func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
-	const server = "shop/web-0"
+	const pod = "shop/web-0"
 	severer := verdict.KernelObservation{ObserverOnline: true, Result: "ok", Connections: 3}
 	for _, c := range []struct {
 		name            string
@@ -83,7 +83,7 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 			for i := range c.nodes {
 				r.Inventory.Nodes[fmt.Sprintf("node-%d", i)] = cluster.Node{}
 			}
-			e := verdict.ServerEvidence{Name: server, Kernel: c.kernel, IsApplicationServer: true}
+			e := verdict.PodEvidence{Name: pod, Kernel: c.kernel, IsServicePod: true}
 			for _, a := range c.agents {
 				e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: a})
 			}
@@ -91,10 +91,10 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 				PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 					Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Overload: v1alpha1.OverloadSpec{Observers: 3},
 				}}}},
-				Evidence: map[string]verdict.ServerEvidence{server: e},
+				Evidence: map[string]verdict.PodEvidence{pod: e},
 			}
-			p.Judgement.ServersLackingObservers = []string{server}
-			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || len(w.ServersLackingEvidence) == 1 != c.wantUndecidable || len(w.ServersWithTooFewAgents) == 1 == (c.wantLimited || c.wantUndecidable) {
+			p.Judgement.PodsLackingObservers = []string{pod}
+			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || len(w.PodsLackingEvidence) == 1 != c.wantUndecidable || len(w.PodsWithTooFewAgents) == 1 == (c.wantLimited || c.wantUndecidable) {
 				t.Errorf("got %+v, want small %t and blocked %t", w, c.wantLimited, c.wantUndecidable)
 			}
 		})

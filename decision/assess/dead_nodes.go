@@ -49,12 +49,12 @@ func (j *Judge) isStillDead(now time.Time, name string) bool {
 // isLostWithNode reports whether a pod has died with its node, and the last two judgements of it agree. i is its index in
 // Pods.
 func (g *MemberGroup) isLostWithNode(r *Result, before *MemberGroup, i int) bool {
-	p, v := &g.Pods[i], g.PlanServerStates[i].Verdict
+	p, v := &g.Pods[i], g.PlanPodStates[i].Verdict
 	if r.NodeJudgement.Verdicts[p.Node].State != verdict.Dead || p.Terminating ||
 		!v.FailureProven || v.Reason != verdict.ReasonUnreachable || g.Evidence[p.Name].Kernel.ObserverOnline {
 		return false
 	}
-	if r.Controller.Now.Before(g.PlanServerStates[i].KeepsSessionsUntil) { // that time depends on the node's outage
+	if r.Controller.Now.Before(g.PlanPodStates[i].KeepsSessionsUntil) { // that time depends on the node's outage
 		return false
 	}
 	if last := before.Judgement.Verdicts[p.Name]; v.State != last.State || v.Reason != last.Reason {

@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// SeverAfter returns how long a server may answer no client before its connections are closed.
+// SeverAfter returns how long a pod may answer no client before its connections are closed.
 func (g *MemberGroup) SeverAfter() time.Duration {
 	switch spec := g.Presence.Spec.Servers; {
 	case spec.Failover.Sever.After != nil:
@@ -23,7 +23,7 @@ func (g *MemberGroup) SeverAfter() time.Duration {
 // keepsSessionsUntil returns until when a failed pod stays in its Services, because of session affinity or pinned callers.
 // Once the pod leaves, these clients are bound to other pods, which lack their sessions. It returns zero if there is
 // nothing to wait for. outage is that of the pod's node, or the zero value.
-func (g *MemberGroup) keepsSessionsUntil(s *plan.ServerState, outage verdict.Outage) time.Time {
+func (g *MemberGroup) keepsSessionsUntil(s *plan.PodState, outage verdict.Outage) time.Time {
 	v := &s.Verdict
 	if !s.HasAffinity && !s.PinnedCallers.Exist || !v.State.IsFailed() || hasProcessEnded(v) {
 		return time.Time{}

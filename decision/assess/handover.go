@@ -57,9 +57,9 @@ func (g *MemberGroup) storedHandovers(r *Result, failovers []*v1alpha1.Failover)
 		if stored.Receiver == "" {
 			continue
 		}
-		server := fo.Namespace + "/" + fo.Spec.Server
+		pod := fo.Namespace + "/" + fo.Spec.Server
 		isRecent := fo.Status.CompletedAt == nil || r.Controller.Now.Sub(fo.Status.CompletedAt.Time) < policy.ReceiverWatch
-		isStillFailed := r.Directives[server].Failover == fo.Namespace+"/"+fo.Name && g.Judgement.Verdicts[server].State.IsFailed()
+		isStillFailed := r.Directives[pod].Failover == fo.Namespace+"/"+fo.Name && g.Judgement.Verdicts[pod].State.IsFailed()
 		receiver := policy.PodRun{PodName: stored.Receiver, UID: string(stored.ReceiverUID), Restarts: stored.ReceiverRestarts}
 		if stored.ReceiverFailed && (isRecent || isStillFailed) {
 			return policy.Handovers{Receiver: receiver, Obstacle: policy.ReceiverFailed}

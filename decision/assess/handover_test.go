@@ -89,7 +89,7 @@ func TestTheReceiverSuitsTheServiceAndAnswersItsOwnClients(t *testing.T) {
 	} {
 		g, fo := groupWithHandover("a"), failoverOfShop("a", v1alpha1.FailoverOverloaded)
 		g.Pods[0].Node, g.Pods[1].Node, g.Diversion.LocalPolicyService = "node1", "node1", c.localService
-		g.Evidence = map[string]verdict.ServerEvidence{"shop/" + c.failing: {Kernel: verdict.KernelObservation{Requests: wire.RequestCounts{Ended: 10, Errors: 9}}}}
+		g.Evidence = map[string]verdict.PodEvidence{"shop/" + c.failing: {Kernel: verdict.KernelObservation{Requests: wire.RequestCounts{Ended: 10, Errors: 9}}}}
 		planAsNewLeader(g, fo)
 		if h := fo.Status.Handover; h.Receiver != c.want || strings.Contains(h.Message, "Service web ") != (c.want == "") {
 			t.Errorf("%s: got %+v, want the receiver %q", name, h, c.want)
@@ -99,9 +99,9 @@ func TestTheReceiverSuitsTheServiceAndAnswersItsOwnClients(t *testing.T) {
 
 func TestAPodThatLimitsOneTenantCanBeTheReceiver(t *testing.T) {
 	g, fo := groupWithHandover("a"), failoverOfShop("a", v1alpha1.FailoverOverloaded)
-	g.Evidence = map[string]verdict.ServerEvidence{}
+	g.Evidence = map[string]verdict.PodEvidence{}
 	for _, p := range g.Pods {
-		g.Evidence[p.Name] = verdict.ServerEvidence{Kernel: verdict.KernelObservation{Requests: wire.RequestCounts{Ended: 100, Shed: 70, ShedOfOneClient: 70}}}
+		g.Evidence[p.Name] = verdict.PodEvidence{Kernel: verdict.KernelObservation{Requests: wire.RequestCounts{Ended: 100, Shed: 70, ShedOfOneClient: 70}}}
 	}
 	if planAsNewLeader(g, fo); fo.Status.Handover.Receiver == "" {
 		t.Errorf("got %+v, want a receiver", fo.Status.Handover)

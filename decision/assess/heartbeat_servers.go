@@ -28,14 +28,14 @@ func (a *heartbeatAssessor) assess(failovers []*v1alpha1.Failover) {
 		return Hang{Cause: unknownCause("the severer doesn't look into heartbeat servers")}
 	})
 
-	a.group.PlanServerStates = a.describeAllForPlan(all, failovers)
+	a.group.PlanPodStates = a.describeAllForPlan(all, failovers)
 	a.planMoves(plan.DecideForHeartbeatServers, failovers)
 }
 
-func (a *heartbeatAssessor) gatherAllEvidence() []verdict.ServerEvidence {
+func (a *heartbeatAssessor) gatherAllEvidence() []verdict.PodEvidence {
 	pods := a.group.Pods
 	lacksProbe := !a.hasHeartbeatServer(a.result.Controller.Now, pods)
-	all := make([]verdict.ServerEvidence, len(pods))
+	all := make([]verdict.PodEvidence, len(pods))
 	for i := range pods {
 		e := a.gatherEvidence(&pods[i], a.assignObservers(&pods[i], false))
 		e.LacksProbe = lacksProbe && !e.Starting
@@ -59,13 +59,13 @@ func (j *Judge) isHeartbeatServer(now time.Time, server string) bool {
 	return strings.HasPrefix(server, j.cfg.Installation.Namespace+"/") || j.cfg.Evidence.Server(now, server).RecordEverSeen
 }
 
-func (a *heartbeatAssessor) describeAllForPlan(all []verdict.ServerEvidence, failovers []*v1alpha1.Failover) (servers []plan.ServerState) {
+func (a *heartbeatAssessor) describeAllForPlan(all []verdict.PodEvidence, failovers []*v1alpha1.Failover) (servers []plan.PodState) {
 	for i := range all {
 		server := a.describeServer(&a.group.Pods[i], &all[i])
 		if failback, isPending := a.cfg.Evidence.PendingFailbacks()[server.Name]; isPending {
 			server.FailbackPending = a.needsFailback(failovers, server.Name, failback.RecoveredAt, a.result.Controller.Now)
 			if !server.FailbackPending {
-				a.group.ServersDoneWithFailback = append(a.group.ServersDoneWithFailback, server.Name)
+				a.group.PodsDoneWithFailback = append(a.group.PodsDoneWithFailback, server.Name)
 			}
 		}
 		servers = append(servers, server)
@@ -74,7 +74,7 @@ func (a *heartbeatAssessor) describeAllForPlan(all []verdict.ServerEvidence, fai
 }
 
 // describeServer adds to the result of describeForPlan what the server's record in etcd says.
-func (a *heartbeatAssessor) describeServer(p *cluster.Pod, e *verdict.ServerEvidence) plan.ServerState {
+func (a *heartbeatAssessor) describeServer(p *cluster.Pod, e *verdict.PodEvidence) plan.PodState {
 	info := a.result.Servers[p.Name]
 	server := a.describeForPlan(p, failover.InstanceOf(&info), e)
 	server.Capacity, server.QueueDelay = info.Record.Capacity, queueDelay(info)

@@ -19,7 +19,7 @@ const minContradictionTime = 5 * time.Second
 // markHiddenSockets corrects the kernel's report on a pod with sockets that the node's kernel doesn't see. A
 // sandbox such as Kata or gVisor has a kernel of its own. The severer then finds no connections, which must not
 // count as a sign that the clients have left.
-func (j *Judge) markHiddenSockets(now time.Time, spec *v1alpha1.ServersSpec, p cluster.Pod, e *verdict.ServerEvidence) {
+func (j *Judge) markHiddenSockets(now time.Time, spec *v1alpha1.ServersSpec, p cluster.Pod, e *verdict.PodEvidence) {
 	k := &e.Kernel
 	if k.Result == string(wire.ProbeSocketsUnreadable) && p.RuntimeClass != "" {
 		k.Detail += fmt.Sprintf(". If its RuntimeClass %q is a sandbox, such as gVisor or Kata, the severer can't reach its connections. "+

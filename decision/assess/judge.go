@@ -1,12 +1,13 @@
-// Package assess turns evidence into the states of nodes and servers, and plans which clients to move. The rules
-// are in packages verdict and plan. This package gathers their input, and remembers their last results.
+// Package assess turns evidence into the states of nodes and pods, and plans which clients to move. The rules
+// are in packages verdict and plan. This package gathers their input, and remembers their last results. Across
+// Presences, it finds the culprit in a chain of calls: see blame.go.
 //
-// A group is a Presence together with its members. Most nodes and groups of servers are quiet: they are healthy,
+// A group is a Presence together with its members. Most nodes and groups of pods are quiet: they are healthy,
 // nothing is planned for them, and they have no new input. The Judge reuses the last results of quiet nodes and
 // groups, and judges all others in full. It also reuses the verdicts on dead nodes, and on their pods: see
 // dead_nodes.go. This has two consequences for new code:
 //
-//   - A rule about such a server that depends on the time must set Judgement.RecheckAt. Otherwise the Judge
+//   - A rule about such a pod that depends on the time must set Judgement.RecheckAt. Otherwise the Judge
 //     doesn't run the rule again when the time has come.
 //   - A new kind of input must appear in collectChanges. Otherwise the Judge doesn't notice that it has changed.
 package assess
@@ -32,7 +33,7 @@ import (
 )
 
 // WarmupPeriod is how long the controller waits after its etcd watches have synced before it acts. Without
-// the wait, it couldn't distinguish an unresponsive server from a server whose reports haven't arrived yet.
+// the wait, it couldn't distinguish an unresponsive pod from a pod whose reports haven't arrived yet.
 const WarmupPeriod = 2 * time.Second
 
 // Config configures a Judge. Evidence, Endpoints, Failovers and Installation are required.
@@ -44,12 +45,12 @@ type Config struct {
 	// GossipOnHostNetwork is true if agents gossip over the nodes' network and send heartbeats over the pod
 	// network.
 	GossipOnHostNetwork bool
-	// FallbackObserver identifies this controller when it probes servers in place of a missing agent. It is
-	// nil if the controller can't probe servers.
+	// FallbackObserver identifies this controller when it probes pods in place of a missing agent. It is
+	// nil if the controller can't probe pods.
 	FallbackObserver *record.FallbackObserver
 }
 
-// Judge computes the states of nodes and servers, and remembers the last result.
+// Judge computes the states of nodes and pods, and remembers the last result.
 type Judge struct {
 	cfg       Config
 	startedAt time.Time
@@ -57,14 +58,14 @@ type Judge struct {
 	inventory           *cluster.Inventory
 	observers           observerAssigner
 	nodeJudgement       verdict.Judgement
-	serverJudgements    map[types.NamespacedName]verdict.Judgement // serverJudgements, answerTimeBaselines and planHistories are keyed by Presence
+	podJudgements       map[types.NamespacedName]verdict.Judgement // podJudgements, answerTimeBaselines and planHistories are keyed by Presence
 	answerTimeBaselines map[types.NamespacedName]verdict.AnswerTimeBaseline
 	planHistories       map[types.NamespacedName]plan.DecisionHistory
 	lastResult          *Result // empty before the first call of Evaluate
 
 	startedPods               map[types.UID]bool   // pods that were ready or had a record in etcd at least once
-	lastAliveAt               map[string]time.Time // when each server was last Alive
-	restartCountWhenLastAlive map[string]int32     // the container restart count of each server's pod when the server was last Alive
+	lastAliveAt               map[string]time.Time // when each pod was last Alive
+	restartCountWhenLastAlive map[string]int32     // the container restart count of each pod when it was last Alive
 	// podsWithHiddenSockets are the pods that answer on a port on which the node's kernel sees no socket.
 	podsWithHiddenSockets map[types.UID]bool
 
@@ -77,8 +78,8 @@ type Judge struct {
 func New(cfg Config, now time.Time) *Judge {
 	return &Judge{
 		cfg: cfg, startedAt: now, lastResult: &Result{},
-		observers:                 observerAssigner{answeredObserversByServer: map[string]*answeredObservers{}},
-		serverJudgements:          map[types.NamespacedName]verdict.Judgement{},
+		observers:                 observerAssigner{answeredObserversByPod: map[string]*answeredObservers{}},
+		podJudgements:             map[types.NamespacedName]verdict.Judgement{},
 		planHistories:             map[types.NamespacedName]plan.DecisionHistory{},
 		answerTimeBaselines:       map[types.NamespacedName]verdict.AnswerTimeBaseline{},
 		startedPods:               map[types.UID]bool{},
@@ -88,11 +89,11 @@ func New(cfg Config, now time.Time) *Judge {
 	}
 }
 
-// LastVerdicts returns the verdicts of the last call of Evaluate: those on servers by Presence, and those on nodes under
+// LastVerdicts returns the verdicts of the last call of Evaluate: those on pods by Presence, and those on nodes under
 // the empty key. The inner maps never change.
 func (j *Judge) LastVerdicts() map[types.NamespacedName]map[string]verdict.Verdict {
 	all := map[types.NamespacedName]map[string]verdict.Verdict{{}: j.nodeJudgement.Verdicts}
-	for presence, judgement := range j.serverJudgements {
+	for presence, judgement := range j.podJudgements {
 		all[presence] = judgement.Verdicts
 	}
 	return all
@@ -103,7 +104,7 @@ func (j *Judge) SetLastVerdicts(presence types.NamespacedName, verdicts map[stri
 	if presence == (types.NamespacedName{}) {
 		j.nodeJudgement.Verdicts = verdicts
 	} else {
-		j.serverJudgements[presence] = verdict.Judgement{Verdicts: verdicts}
+		j.podJudgements[presence] = verdict.Judgement{Verdicts: verdicts}
 	}
 }
 
@@ -134,10 +135,10 @@ type Input struct {
 	RecentRestarts map[types.UID][]v1alpha1.Restart
 }
 
-// Evaluate computes the current state of all nodes and servers, and plans which clients to move.
+// Evaluate computes the current state of all nodes and pods, and plans which clients to move.
 func (j *Judge) Evaluate(in Input) *Result {
 	if in.ObjectsChanged {
-		j.cfg.Evidence.Prune(in.Now, func(server string) bool { return in.Inventory.SelectedPods[server] })
+		j.cfg.Evidence.Prune(in.Now, func(pod string) bool { return in.Inventory.SelectedPods[pod] })
 	}
 	r := &Result{
 		Controller:          j.controllerState(in),
@@ -182,7 +183,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 			group.Diversion.AdmissionProblem = in.AdmissionProblem
 			r.appendTimeUntilTaint(group)
 		case v1alpha1.SubjectServers:
-			j.assessServers(r, in, group, owned.ByPresence[key])
+			j.assessPods(r, in, group, owned.ByPresence[key])
 		}
 	}
 	j.judgeOutages(r, judgedNodes, in.IsLeader)
@@ -224,7 +225,7 @@ func (j *Judge) pruneDeleted(r *Result) {
 			}
 		}
 		if r.Groups[key] == nil {
-			delete(j.serverJudgements, key)
+			delete(j.podJudgements, key)
 			delete(j.answerTimeBaselines, key)
 			delete(j.planHistories, key)
 			delete(j.shortcuts.nodeSelections, key)
@@ -248,13 +249,13 @@ func (j *Judge) controllerState(in Input) verdict.ControllerState {
 	}
 }
 
-// lastServerState returns the state of a server from the previous call of Evaluate. For a failed server that
-// is exempt from failover, it returns the failed state that the server would otherwise have.
-func (j *Judge) lastServerState(server string) verdict.State {
-	v := j.lastResult.ServerVerdict(server)
+// lastPodState returns the state of a pod from the previous call of Evaluate. For a failed pod that
+// is exempt from failover, it returns the failed state that the pod would otherwise have.
+func (j *Judge) lastPodState(pod string) verdict.State {
+	v := j.lastResult.PodVerdict(pod)
 	if isFirst := j.lastResult.Inventory == nil; isFirst { // SetLastVerdicts may have supplied one
-		for _, judgement := range j.serverJudgements {
-			if last, known := judgement.Verdicts[server]; known {
+		for _, judgement := range j.podJudgements {
+			if last, known := judgement.Verdicts[pod]; known {
 				v = last
 			}
 		}
@@ -265,22 +266,22 @@ func (j *Judge) lastServerState(server string) verdict.State {
 	return v.State
 }
 
-// holderState is a faster lastServerState for the heartbeat servers that hold sessions of agents.
-func (j *Judge) holderState(server string) verdict.State {
+// holderState is a faster lastPodState for the heartbeat servers that hold sessions of agents.
+func (j *Judge) holderState(pod string) verdict.State {
 	if j.shortcuts != nil {
-		if holder, known := j.shortcuts.sessionHolders[server]; known {
+		if holder, known := j.shortcuts.sessionHolders[pod]; known {
 			return holder.state
 		}
 	}
-	return j.lastServerState(server)
+	return j.lastPodState(pod)
 }
 
-// isServerFailing reports whether the previous call of Evaluate found a server suspect or failed. It returns
+// isPodFailing reports whether the previous call of Evaluate found a pod suspect or failed. It returns
 // false if the given agent was one of the observers that reported the failure. It implements
 // evidence.ServerFailingFunc.
-func (j *Judge) isServerFailing(server, agent string) bool {
-	state := j.holderState(server)
-	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.lastResult.ServerVerdict(server).EvidenceSources, agent)
+func (j *Judge) isPodFailing(pod, agent string) bool {
+	state := j.holderState(pod)
+	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.lastResult.PodVerdict(pod).EvidenceSources, agent)
 }
 
 // hasPodStarted reports whether a pod has ever been ready, or has ever registered in etcd.
@@ -296,7 +297,7 @@ func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 
 // isRestarting reports whether a container of a pod is still starting after a restart. A container with a
 // startupProbe is starting until it passes that probe. Any restarted container is also starting until it is ready,
-// or until the server has been Alive again.
+// or until the pod has been Alive again.
 func (j *Judge) isRestarting(p cluster.Pod) bool {
 	restarts, wasAlive := j.restartCountWhenLastAlive[p.Name]
 	return p.AwaitsStartupProbe || p.IsUnreadyAfterRestart && wasAlive && p.Restarts != restarts

@@ -37,7 +37,7 @@ func (j *Judge) judgeNodes(controller verdict.ControllerState, ch *changes, isRe
 			delete(j.shortcuts.deadNodes, name)
 			e.IsRetiring, e.Reporters = isRetiring(name), j.observers.forNode(name)
 			e.AgentSessions = cache.AgentSessions(controller.Now, name, j.holderState)
-			e.Reports = cache.NodeReports(controller.Now, name, e.Reporters, j.isServerFailing)
+			e.Reports = cache.NodeReports(controller.Now, name, e.Reporters, j.isPodFailing)
 			e.Reports = j.appendIndirectReports(e.Reports, controller.Now, name, servers[name])
 		}
 		all = append(all, e)
@@ -102,8 +102,8 @@ func (j *Judge) observationsByNode(now time.Time) map[string][]verdict.Observati
 			if pod.Node == "" || !j.isHeartbeatServer(now, pod.Name) {
 				continue
 			}
-			observers := j.observers.forServer(pod.Name, pod.Node, int(p.Presence.Spec.Servers.Overload.Observers), false)
-			for _, o := range j.cfg.Evidence.Observations(now, pod.Name, observers, j.isServerFailing) {
+			observers := j.observers.forPod(pod.Name, pod.Node, int(p.Presence.Spec.Servers.Overload.Observers), false)
+			for _, o := range j.cfg.Evidence.Observations(now, pod.Name, observers, j.isPodFailing) {
 				if o.ObserverOnline && o.ObserverHealthy {
 					byNode[pod.Node] = append(byNode[pod.Node], o)
 				}

@@ -17,8 +17,8 @@ import (
 // needed size by more than this number of entries.
 const minEntriesToPrune = 16
 
-// observerAssigner chooses which agents probe each server and each node. It caches its choices, because
-// computing one takes 40 µs in a large cluster, and every call of Evaluate needs them for all servers and
+// observerAssigner chooses which agents probe each pod and each node. It caches its choices, because
+// computing one takes 40 µs in a large cluster, and every call of Evaluate needs them for all pods and
 // nodes.
 type observerAssigner struct {
 	pool *verdict.ObserverPool
@@ -26,9 +26,9 @@ type observerAssigner struct {
 	inventory          *cluster.Inventory
 	agentSetGeneration int
 	assignments        map[assignmentKey][]verdict.Observer
-	// answeredObserversByServer records, for each pod behind a Service, the observers whose probes the pod
+	// answeredObserversByPod records, for each pod behind a Service, the observers whose probes the pod
 	// has ever answered.
-	answeredObserversByServer map[string]*answeredObservers
+	answeredObserversByPod map[string]*answeredObservers
 }
 
 type assignmentKey struct {
@@ -38,14 +38,14 @@ type assignmentKey struct {
 	isServiceBackend bool
 }
 
-// answeredObservers are the observers whose probes one server instance has answered.
+// answeredObservers are the observers whose probes one incarnation has answered.
 type answeredObservers struct {
 	incarnation string
 	observers   map[string]bool
 }
 
 // refreshPool rebuilds the pool of available agents if the nodes or the set of agents have changed. It drops the
-// cached assignments that may differ in the new pool, and returns their servers and nodes.
+// cached assignments that may differ in the new pool, and returns their pods and nodes.
 func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evidence.Cache) (reassigned []string) {
 	last := o.inventory
 	o.inventory = inventory
@@ -77,15 +77,15 @@ func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evid
 	return reassigned
 }
 
-// pruneUnselected removes the cache entries of servers and nodes that are gone. Pruning scans a whole cache, so it
+// pruneUnselected removes the cache entries of pods and nodes that are gone. Pruning scans a whole cache, so it
 // waits until more than half of the entries are stale. The cost for each removed entry is then constant.
 func (o *observerAssigner) pruneUnselected() {
 	inv := o.inventory
-	if len(o.answeredObserversByServer) > 2*len(inv.SelectedPods)+minEntriesToPrune {
-		maps.DeleteFunc(o.answeredObserversByServer, func(server string, _ *answeredObservers) bool { return !inv.SelectedPods[server] })
+	if len(o.answeredObserversByPod) > 2*len(inv.SelectedPods)+minEntriesToPrune {
+		maps.DeleteFunc(o.answeredObserversByPod, func(pod string, _ *answeredObservers) bool { return !inv.SelectedPods[pod] })
 	}
 	if len(o.assignments) > 2*(len(inv.SelectedPods)+len(inv.Nodes))+minEntriesToPrune {
-		current := make(map[string]string, len(inv.SelectedPods)+len(inv.Nodes)) // the node of each server and node
+		current := make(map[string]string, len(inv.SelectedPods)+len(inv.Nodes)) // the node of each pod and node
 		for name := range inv.Nodes {
 			current[name] = name
 		}
@@ -102,11 +102,11 @@ func (o *observerAssigner) pruneUnselected() {
 }
 
 func (o *observerAssigner) forNode(name string) []verdict.Observer {
-	return o.forServer(name, name, reportersPerNode, false)
+	return o.forPod(name, name, reportersPerNode, false)
 }
 
-// forServer returns the agents that observe a server. Callers must not change the result.
-func (o *observerAssigner) forServer(name, node string, count int, mayUseLocalAgent bool) []verdict.Observer {
+// forPod returns the agents that observe a pod. Callers must not change the result.
+func (o *observerAssigner) forPod(name, node string, count int, mayUseLocalAgent bool) []verdict.Observer {
 	s := assignmentKey{name, node, count, mayUseLocalAgent}
 	assigned, known := o.assignments[s]
 	if !known {
@@ -120,27 +120,27 @@ func (o *observerAssigner) forServer(name, node string, count int, mayUseLocalAg
 	return assigned
 }
 
-// markAnswered sets ServerHasAnswered on the report of each observer whose probes the server has answered at least
+// markAnswered sets PodHasAnswered on the report of each observer whose probes the pod has answered at least
 // once. An observer's failed probes only count if that flag is set. The controller tracks the flag because an
 // agent loses it when it restarts.
-func (o *observerAssigner) markAnswered(server, incarnation string, all []verdict.Observation) []verdict.Observation {
-	a := o.answeredObserversByServer[server]
+func (o *observerAssigner) markAnswered(pod, incarnation string, all []verdict.Observation) []verdict.Observation {
+	a := o.answeredObserversByPod[pod]
 	if a == nil || a.incarnation != incarnation {
 		a = &answeredObservers{incarnation: incarnation, observers: map[string]bool{}}
-		o.answeredObserversByServer[server] = a
+		o.answeredObserversByPod[pod] = a
 	}
 	for i := range all {
 		report := &all[i]
-		if report.ServerHasAnswered || report.Result == string(wire.ProbeOK) && report.Progress.State != wire.ProgressBusy {
+		if report.PodHasAnswered || report.Result == string(wire.ProbeOK) && report.Progress.State != wire.ProgressBusy {
 			a.observers[report.Observer.Name] = true
 		}
-		report.ServerHasAnswered = a.observers[report.Observer.Name]
+		report.PodHasAnswered = a.observers[report.Observer.Name]
 	}
 	return all
 }
 
 // chooseFallbackObservers chooses other heartbeat servers and this controller to probe a heartbeat server in
-// place of missing agents. These observers can only send MQTT probes, so other kinds of servers get none.
+// place of missing agents. These observers can only send MQTT probes, so only heartbeat servers get them.
 func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.FallbackProbeAssignment {
 	if !spec.Probe.Heartbeats() {
 		return record.FallbackProbeAssignment{}
@@ -154,7 +154,7 @@ func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Servers)) {
 		s := r.Servers[name]
-		if s.HasLiveRecord && s.Record.ObserverBootTime != 0 && name != p.Name && !s.Record.ShuttingDown && !j.lastServerState(name).IsFailed() {
+		if s.HasLiveRecord && s.Record.ObserverBootTime != 0 && name != p.Name && !s.Record.ShuttingDown && !j.lastPodState(name).IsFailed() {
 			add(record.ServerObserverName(name), s.Record.Node, s.Record.Zone, s.Record.ObserverBootTime)
 		}
 	}
@@ -171,11 +171,11 @@ func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1
 	return a
 }
 
-// withFallbackObservers fills up the list of agents that probe a server to count entries, using the fallback
+// withFallbackObservers fills up the list of agents that probe a pod to count entries, using the fallback
 // observers stored in etcd. Because the list comes from etcd, all controllers use the same observers.
-func (j *Judge) withFallbackObservers(server string, agents []verdict.Observer, count int) []verdict.Observer {
+func (j *Judge) withFallbackObservers(pod string, agents []verdict.Observer, count int) []verdict.Observer {
 	all := slices.Clone(agents)
-	for _, s := range j.cfg.Evidence.FallbackAssignments()[server].Observers {
+	for _, s := range j.cfg.Evidence.FallbackAssignments()[pod].Observers {
 		if len(all) < count {
 			all = append(all, verdict.Observer{Name: s.Name, Zone: s.Zone, Node: s.Node})
 		}
@@ -193,7 +193,7 @@ func (j *Judge) markUnreliableFallbacks(all []verdict.Observation, leading bool)
 			continue
 		}
 		if server, ok := record.ParseServerObserverName(o.Observer.Name); ok {
-			o.ObserverHealthy = o.ObserverHealthy && !j.lastServerState(server).IsFailed()
+			o.ObserverHealthy = o.ObserverHealthy && !j.lastPodState(server).IsFailed()
 			continue
 		}
 		isSelf := j.cfg.FallbackObserver != nil && j.cfg.FallbackObserver.Name == o.Observer.Name

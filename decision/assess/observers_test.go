@@ -12,7 +12,7 @@ func TestRestartedObserverKeepsAnsweredState(t *testing.T) {
 	e := &New(Config{}, time.Time{}).observers
 	isAnswered := func(incarnation string, result wire.ProbeResult) bool {
 		o := verdict.Observation{Observer: verdict.Observer{Name: "node-1"}, Result: string(result)}
-		return e.markAnswered("shop/web-0", incarnation, []verdict.Observation{o})[0].ServerHasAnswered
+		return e.markAnswered("shop/web-0", incarnation, []verdict.Observation{o})[0].PodHasAnswered
 	}
 	for _, c := range []struct {
 		name, incarnation string

@@ -14,7 +14,7 @@ import (
 const severerStartupGrace = 10 * time.Second
 
 // judgeOutages finds the nodes that have failed in a way that leaves the clients of their pods waiting. It
-// must run after the states of nodes and servers have been computed. judged are the nodes that aren't quiet.
+// must run after the states of nodes and pods have been computed. judged are the nodes that aren't quiet.
 func (j *Judge) judgeOutages(r *Result, judged []verdict.NodeEvidence, isLeader bool) {
 	now, before := r.Controller.Now, j.previousOutages(r)
 	r.OutagesByNode = make(map[string]verdict.Outage, len(before))

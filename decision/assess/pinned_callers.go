@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// IsInterchangeable reports whether any server can serve any caller. The clients of heartbeat servers go where
+// IsInterchangeable reports whether any pod can serve any caller. The clients of heartbeat servers go where
 // Rollcall sends them.
 func (g *MemberGroup) IsInterchangeable() bool {
 	spec := g.Presence.Spec.Servers
@@ -25,7 +25,7 @@ func (g *MemberGroup) RoutedServices() []string {
 
 // findPinnedPods sets PinnedPods. A pod stays in that set until it has recovered, because a restarted severer forgets
 // the callers, and a hung pod may show it no new ones. It also stays while its severer is silent, as on a failed node.
-func (a *podAssessor) findPinnedPods(all []verdict.ServerEvidence) {
+func (a *podAssessor) findPinnedPods(all []verdict.PodEvidence) {
 	group := a.group
 	if group.IsInterchangeable() {
 		return

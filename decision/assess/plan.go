@@ -13,14 +13,14 @@ import (
 )
 
 // planFunc is plan.DecideForHeartbeatServers or plan.DecideForPods.
-type planFunc func(time.Time, plan.Policy, verdict.Brake, []plan.ServerState, []plan.ActiveFailover) plan.Decision
+type planFunc func(time.Time, plan.Policy, verdict.Brake, []plan.PodState, []plan.ActiveFailover) plan.Decision
 
-// planMoves applies the limits to the group's PlanServerStates, and decides which clients to move.
+// planMoves applies the limits to the group's PlanPodStates, and decides which clients to move.
 func (s *groupSteps) planMoves(decide planFunc, failovers []*v1alpha1.Failover) {
 	r, group := s.result, s.group
 	newest := newestRevision(group.Pods)
 	for i := range group.Pods {
-		group.PlanServerStates[i].IsNewestRevision = group.Pods[i].TemplateRevision == newest
+		group.PlanPodStates[i].IsNewestRevision = group.Pods[i].TemplateRevision == newest
 	}
 	for _, name := range group.Members {
 		if a, isPending := s.cfg.Failovers.PendingCreation(name); isPending {
@@ -42,7 +42,7 @@ func (s *groupSteps) planMoves(decide planFunc, failovers []*v1alpha1.Failover) 
 			group.planPolicy.History.LastRebalanceAt = seen
 		}
 	}
-	group.PlanDecision = decide(r.Controller.Now, group.planPolicy, group.FailoverBrake(r), group.PlanServerStates, group.ActiveFailovers)
+	group.PlanDecision = decide(r.Controller.Now, group.planPolicy, group.FailoverBrake(r), group.PlanPodStates, group.ActiveFailovers)
 	s.planHistories[group.Key()] = group.PlanDecision.History
 }
 
@@ -72,12 +72,12 @@ func newestRevision(pods []cluster.Pod) string {
 	return slices.MaxFunc(pods, func(a, b cluster.Pod) int { return cmp.Compare(a.CreatedUnix, b.CreatedUnix) }).TemplateRevision
 }
 
-// describeForPlan returns what package plan needs to know about a server of either kind.
-func (s *groupSteps) describeForPlan(p *cluster.Pod, instance failover.Instance, e *verdict.ServerEvidence) plan.ServerState {
+// describeForPlan returns what package plan needs to know about a pod of either kind.
+func (s *groupSteps) describeForPlan(p *cluster.Pod, instance failover.Instance, e *verdict.PodEvidence) plan.PodState {
 	r, group := s.result, s.group
 	v, directive := group.Judgement.Verdicts[p.Name], s.cfg.Evidence.Directives()[p.Name]
 	restartsWhenAlive, wasAlive := s.restartCountWhenLastAlive[p.Name]
-	server := plan.ServerState{
+	pod := plan.PodState{
 		Name:        p.Name,
 		Incarnation: instance.Incarnation,
 		Verdict:     v,
@@ -101,24 +101,24 @@ func (s *groupSteps) describeForPlan(p *cluster.Pod, instance failover.Instance,
 		HasAdvisoryFailover: s.lastFailoverOnlyAdvised(p.Name, instance.Incarnation),
 	}
 	if group.Diversion.PrefersSameNode {
-		server.RoutingNode = p.Node
+		pod.RoutingNode = p.Node
 	}
 	if group.Diversion.TopologyAwareService != "" {
-		server.RoutingZone = r.Inventory.Nodes[p.Node].Zone
+		pod.RoutingZone = r.Inventory.Nodes[p.Node].Zone
 	}
 	if e.NodeFailed {
-		server.FailedNode = e.Node
+		pod.FailedNode = e.Node
 	}
-	return server
+	return pod
 }
 
-// wereClientsMoved reports whether a Failover has taken a server out of service, and has moved all clients that it may
+// wereClientsMoved reports whether a Failover has taken a pod out of service, and has moved all clients that it may
 // move. In Advise mode, a Failover that only reported what it would do also counts.
 func (s *groupSteps) wereClientsMoved(p *cluster.Pod, incarnation string) bool {
 	if !s.cfg.Evidence.Directives()[p.Name].Drain {
 		return s.lastFailoverOnlyAdvised(p.Name, incarnation)
 	}
-	return !slices.ContainsFunc(s.failoversByServer[p.Name], func(fo *v1alpha1.Failover) bool {
+	return !slices.ContainsFunc(s.failoversByPod[p.Name], func(fo *v1alpha1.Failover) bool {
 		// A Failover that spares connections lasts as long as the hang.
 		isDone := failover.IsFinished(fo) || failover.SparesAllRemaining(failover.SeveringReason(fo)) && s.group.Diversion.IsOutOfService(*p, s.cfg.Endpoints)
 		return !isDone
@@ -144,30 +144,30 @@ func (g *MemberGroup) owns(fo *v1alpha1.Failover) bool {
 	return fo != nil && fo.Namespace == g.Presence.Namespace && fo.Spec.Presence == g.Presence.Name
 }
 
-// lastFailoverOnlyAdvised reports whether the last Failover of a server moved no clients because the mode was
-// Advise, and the server hasn't recovered since.
-func (s *groupSteps) lastFailoverOnlyAdvised(server, incarnation string) bool {
+// lastFailoverOnlyAdvised reports whether the last Failover of a pod moved no clients because the mode was
+// Advise, and the pod hasn't recovered since.
+func (s *groupSteps) lastFailoverOnlyAdvised(pod, incarnation string) bool {
 	var newest *v1alpha1.Failover
-	for _, fo := range s.failoversByServer[server] {
+	for _, fo := range s.failoversByPod[pod] {
 		if fo.Spec.Incarnation == incarnation && (newest == nil || s.isNewer(fo, newest)) {
 			newest = fo
 		}
 	}
-	return newest != nil && failover.ProcessingReason(newest) == v1alpha1.ReasonAdvised && s.cfg.Failovers.FirstSeenAt(newest).After(s.lastAliveAt[server])
+	return newest != nil && failover.ProcessingReason(newest) == v1alpha1.ReasonAdvised && s.cfg.Failovers.FirstSeenAt(newest).After(s.lastAliveAt[pod])
 }
 
-// groupByServer leaves out the Failovers with the reason Stuck.
-func groupByServer(failovers []*v1alpha1.Failover) map[string][]*v1alpha1.Failover {
+// groupByPod leaves out the Failovers with the reason Stuck.
+func groupByPod(failovers []*v1alpha1.Failover) map[string][]*v1alpha1.Failover {
 	if len(failovers) == 0 {
 		return nil
 	}
-	byServer := make(map[string][]*v1alpha1.Failover, len(failovers))
+	byPod := make(map[string][]*v1alpha1.Failover, len(failovers))
 	for _, fo := range failovers {
-		if server := fo.Namespace + "/" + fo.Spec.Server; !fo.ClosesStuckConnections() {
-			byServer[server] = append(byServer[server], fo)
+		if pod := fo.Namespace + "/" + fo.Spec.Server; !fo.ClosesStuckConnections() {
+			byPod[pod] = append(byPod[pod], fo)
 		}
 	}
-	return byServer
+	return byPod
 }
 
 // isNewer reports whether Failover a was created after b. CreationTimestamp has only whole seconds.
@@ -177,7 +177,7 @@ func (j *Judge) isNewer(a, b *v1alpha1.Failover) bool {
 
 func toActiveFailover(fo *v1alpha1.Failover, firstSeenAt time.Time) plan.ActiveFailover {
 	a := plan.ActiveFailover{
-		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server,
+		Name: fo.Name, Pod: fo.Namespace + "/" + fo.Spec.Server,
 		Reason: string(fo.Spec.Reason), StartedAt: firstSeenAt,
 		PendingClients: int(fo.Status.Pending), HasOnlyBegunRequests: failover.SparesAllRemaining(failover.SeveringReason(fo)),
 	}
@@ -188,7 +188,7 @@ func toActiveFailover(fo *v1alpha1.Failover, firstSeenAt time.Time) plan.ActiveF
 		a.WaitingToStart = true
 	}
 	for _, t := range fo.Spec.Targets {
-		a.Targets = append(a.Targets, plan.MoveTarget{Server: fo.Namespace + "/" + t.Server, Weight: int(t.Weight)})
+		a.Targets = append(a.Targets, plan.MoveTarget{Pod: fo.Namespace + "/" + t.Server, Weight: int(t.Weight)})
 	}
 	return a
 }

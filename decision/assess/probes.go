@@ -11,7 +11,7 @@ import (
 
 // recordProbeSettings records in each pod's evidence which kind of probe the Presence uses. Package verdict needs this
 // to know what the probe can and can't show.
-func (a *podAssessor) recordProbeSettings(all []verdict.ServerEvidence) {
+func (a *podAssessor) recordProbeSettings(all []verdict.PodEvidence) {
 	spec := a.spec
 	// Gauges that the user has named in probe.progress.waiting may count the jobs of a queue. The pod may then have
 	// work to do without any client connection. MayWorkWithoutClients assumes so only if the Presence has no health
@@ -44,15 +44,15 @@ func (g *MemberGroup) LacksProbe() bool {
 	return slices.ContainsFunc(g.Members, func(name string) bool { return g.Evidence[name].LacksProbe })
 }
 
-// BlockedServers returns the running servers that the agents can't probe because the network blocks them, sorted by
+// BlockedPods returns the running pods that the agents can't probe because the network blocks them, sorted by
 // name.
-func (g *MemberGroup) BlockedServers() []string {
+func (g *MemberGroup) BlockedPods() []string {
 	return slices.DeleteFunc(slices.Clone(g.Members), func(name string) bool {
 		return !g.Judgement.Verdicts[name].IsProbeBlocked(g.ControllerState.Now)
 	})
 }
 
-// AreMetricsRefused reports whether a server refuses an agent's connection to the port of its metrics.
+// AreMetricsRefused reports whether a pod refuses an agent's connection to the port of its metrics.
 func (g *MemberGroup) AreMetricsRefused() bool {
 	return slices.ContainsFunc(g.Members, func(name string) bool {
 		e := g.Evidence[name]

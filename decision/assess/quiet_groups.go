@@ -27,7 +27,7 @@ type quietGroup struct {
 	validUntil time.Time
 }
 
-// IsQuiet reports whether nothing new is planned for the servers of the group. Each is healthy and in service, or has died
+// IsQuiet reports whether nothing new is planned for the pods of the group. Each is healthy and in service, or has died
 // with its node.
 // Later results have the same pointer to a quiet group until one of its inputs changes.
 func (g *MemberGroup) IsQuiet() bool { return g.isQuiet }
@@ -40,7 +40,7 @@ func (g *MemberGroup) HasReadinessGates() bool {
 	return slices.ContainsFunc(g.Pods, func(p cluster.Pod) bool { return p.HasReadinessGate })
 }
 
-// MayHavePenalties reports whether a server of the group may have a penalty for its failures.
+// MayHavePenalties reports whether a pod of the group may have a penalty for its failures.
 func (g *MemberGroup) MayHavePenalties() bool { return !g.isQuiet || g.hasPenalties }
 
 // reuseQuietGroups adds the groups to r that were quiet, and have had no input since.
@@ -54,8 +54,8 @@ func (j *Judge) reuseQuietGroups(r *Result, in Input, ch *changes, failovers map
 	}
 	if len(s.quietGroups) > 0 {
 		j.addIndirectChanges(r, ch)
-		for server := range ch.servers {
-			delete(s.quietGroups, r.presenceOf(server))
+		for pod := range ch.pods {
+			delete(s.quietGroups, r.presenceOf(pod))
 		}
 	}
 	for i := range in.Inventory.Presences {
@@ -80,7 +80,7 @@ func (j *Judge) reuseQuietGroups(r *Result, in Input, ch *changes, failovers map
 	}
 }
 
-// addIndirectChanges marks as changed the nodes with an outage, the servers whose Failover is being created, and
+// addIndirectChanges marks as changed the nodes with an outage, the pods whose Failover is being created, and
 // those that wait for a callee. Their groups must be judged again, even if their evidence is the same. The outage of a
 // Dead node adds nothing to its state, so such a node is left out.
 func (j *Judge) addIndirectChanges(r *Result, ch *changes) {
@@ -90,10 +90,10 @@ func (j *Judge) addIndirectChanges(r *Result, ch *changes) {
 		}
 	}
 	for _, move := range j.cfg.Failovers.PendingCreations() {
-		ch.servers[move.Server] = true
+		ch.pods[move.Pod] = true
 	}
-	for server := range j.lastResult.findings {
-		ch.servers[server] = true
+	for pod := range j.lastResult.findings {
+		ch.pods[pod] = true
 	}
 }
 
@@ -133,13 +133,13 @@ func (j *Judge) isGroupQuiet(r *Result, group *MemberGroup, failovers []*v1alpha
 		return false
 	}
 	before := j.lastResult.Groups[group.Key()]
-	if before == nil || before.Judgement.Brake != group.Judgement.Brake || len(group.Judgement.ServersLackingObservers)+len(group.ServersDoneWithFailback) > 0 {
+	if before == nil || before.Judgement.Brake != group.Judgement.Brake || len(group.Judgement.PodsLackingObservers)+len(group.PodsDoneWithFailback) > 0 {
 		return false
 	}
 	lost := map[string]bool{}
 	var scratch verdict.Verdict
 	for i, name := range group.Members {
-		scratch = group.PlanServerStates[i].Verdict
+		scratch = group.PlanPodStates[i].Verdict
 		switch {
 		case scratch.State != verdict.Alive && group.isLostWithNode(r, before, i):
 			lost[name] = true
@@ -182,13 +182,13 @@ func isPlanIdle(d plan.Decision, haveNodesFailed bool) bool {
 func isPlain(v *verdict.Verdict) bool {
 	v.State, v.Since, v.Reason, v.Message, v.Incarnation, v.HasAnsweredProbe = "", time.Time{}, "", "", "", false
 	v.FlapPenalty, v.PenaltyUpdatedAt = 0, time.Time{}
-	v.PauseEndedAt = time.Time{} // it matters only once a pod is late or busy, and that takes a new report
+	v.ShortStallEndedAt = time.Time{} // it matters only once a pod is late or busy, and that takes a new report
 	v.Slowness.Past.Usual = wire.AnswerTimes{}
 	return reflect.ValueOf(v).Elem().IsZero()
 }
 
 // hasOnlyGoodProbes reports whether a pod answers all its observers, and runs on a working node.
-func hasOnlyGoodProbes(e verdict.ServerEvidence) bool {
+func hasOnlyGoodProbes(e verdict.PodEvidence) bool {
 	return !e.NodeFailed && !slices.ContainsFunc(e.Observations, func(o verdict.Observation) bool { return o.Result != string(wire.ProbeOK) })
 }
 
@@ -198,7 +198,7 @@ func isInService(r *Result, p *cluster.Pod) bool {
 }
 
 // isEvidenceQuiet reports whether the kernel shows no problem of a pod, and its observers are steady.
-func (j *Judge) isEvidenceQuiet(r *Result, e *verdict.ServerEvidence) bool {
+func (j *Judge) isEvidenceQuiet(r *Result, e *verdict.PodEvidence) bool {
 	cache, now := j.cfg.Evidence, r.Controller.Now
 	_, needsFallback := r.FallbackAssignments[e.Name]
 	if needsFallback || e.Lease != verdict.LeaseUnknown || e.Kernel.Stuck != (wire.StuckConnections{}) {

@@ -21,7 +21,7 @@ func (g *MemberGroup) reliefPolicy(isLeader bool) plan.ReliefPolicy {
 }
 
 // moveOf describes the Failover with which Rollcall moves the clients of a pod, unless it only evens their number.
-func (a *podAssessor) moveOf(e *verdict.ServerEvidence) plan.Move {
+func (a *podAssessor) moveOf(e *verdict.PodEvidence) plan.Move {
 	d := a.cfg.Evidence.Directives()[e.Name]
 	fo := a.result.Failover(d.Failover)
 	if fo == nil || !failover.IsChecked(fo) || d.Incarnation != e.Incarnation {
@@ -34,8 +34,8 @@ func (a *podAssessor) moveOf(e *verdict.ServerEvidence) plan.Move {
 
 // SlowPodProblem describes the first pod that is slow or on trial, and what Rollcall does about it.
 func (g *MemberGroup) SlowPodProblem() problem.Problem {
-	for i := range g.PlanServerStates {
-		s := &g.PlanServerStates[i]
+	for i := range g.PlanPodStates {
+		s := &g.PlanPodStates[i]
 		switch {
 		case s.Move.Reason == plan.ReasonSlow:
 			return problem.Newf(v1alpha1.ReasonSlowAnswers, "The pod %s is out of service on trial, because it was slow. Its Failover has the evidence.", s.Name)

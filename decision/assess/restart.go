@@ -9,13 +9,13 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/plan"
 )
 
-// Outlook returns what would happen in the mode Automatic if a server hung. It is empty unless the members
-// are an application's servers, and the mode isn't Off.
+// Outlook returns what would happen in the mode Automatic if a pod hung. It is empty unless the members
+// are a Service's pods, and the mode isn't Off.
 func (g *MemberGroup) Outlook(now time.Time) plan.Outlook {
 	if !g.hasServicePods() || g.planPolicy.Mode == plan.ModeOff {
 		return plan.Outlook{}
 	}
-	return plan.Forecast(now, g.planPolicy, g.PlanServerStates)
+	return plan.Forecast(now, g.planPolicy, g.PlanPodStates)
 }
 
 func restartTimes(all []v1alpha1.Restart) (times []time.Time) {

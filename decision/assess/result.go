@@ -20,7 +20,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Result holds the states of all nodes and servers that one call of Evaluate has computed. It is immutable,
+// Result holds the states of all nodes and pods that one call of Evaluate has computed. It is immutable,
 // so any goroutine may read it.
 type Result struct {
 	Controller verdict.ControllerState
@@ -28,7 +28,7 @@ type Result struct {
 	// NodeJudgement holds the states of all nodes, whether or not a Presence selects them.
 	NodeJudgement verdict.Judgement
 	Groups        map[types.NamespacedName]*MemberGroup // by Presence
-	// Servers has the heartbeat servers, which have a record in etcd. Use the method Instance to find any server.
+	// Servers has the heartbeat servers, which have a record in etcd. Use the method Instance to find any pod.
 	Servers map[string]evidence.ServerInfo
 	// OutagesByNode describes the failure of each node that is dead, frozen or cut off. NodeFailoverBrake
 	// determines whether failover is currently stopped for the clients of these nodes.
@@ -46,18 +46,18 @@ type Result struct {
 	// RecentFailovers has at least those Failovers of pods that are unfinished, or can still get a cause or an
 	// impact.
 	RecentFailovers []*v1alpha1.Failover
-	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
+	// FallbackAssignments are the fallback observers that should replace missing agents, by pod.
 	FallbackAssignments map[string]record.FallbackProbeAssignment
 	// FailoverPause is set while a user has stopped all actions with `rollcall pause`.
 	FailoverPause *record.FailoverPause
 	// PutBackAt is the last time at which pods were back in service for lack of etcd and a leader, or zero.
 	PutBackAt time.Time
-	// Directives are the directives in etcd, by server.
+	// Directives are the directives in etcd, by pod.
 	Directives map[string]record.Directive
 	// DuplicateClients are the client IDs that several devices use.
 	DuplicateClients []record.DuplicateClientID
 	// findings says which pods wait for which: see callees.go.
-	findings Blames
+	findings blames
 	// These counters let a caller skip work if two results of one Judge are alike. AssignmentGeneration stays the
 	// same while the nodes, the Presences, the pods and their observers stay the same. NodeGeneration stays the
 	// same while the nodes and the verdicts on them stay the same.
@@ -65,45 +65,45 @@ type Result struct {
 	NodeGeneration       int
 }
 
-// MemberGroup holds a Presence, the servers, nodes or clients that it covers, and their current states.
+// MemberGroup holds a Presence, the pods, nodes or clients that it covers, and their current states.
 type MemberGroup struct {
 	cluster.PresenceSelection
-	// Members are the names of nodes, or of servers ("namespace/pod") in the order of Pods. They are sorted.
+	// Members are the names of nodes, or of pods ("namespace/pod") in the order of Pods. They are sorted.
 	Members   []string
 	Judgement verdict.Judgement
 
-	// Evidence, ControllerState and Policy are the inputs from which the servers' states were computed.
+	// Evidence, ControllerState and Policy are the inputs from which the pods' states were computed.
 	// In a group that was reused, ControllerState has the time of an earlier result.
-	// AnswerTimeBaseline is how long the servers usually take to answer a probe. PlanDecision holds the moves
+	// AnswerTimeBaseline is how long the pods usually take to answer a probe. PlanDecision holds the moves
 	// and other actions that package plan has chosen.
-	Evidence           map[string]verdict.ServerEvidence
+	Evidence           map[string]verdict.PodEvidence
 	ControllerState    verdict.ControllerState
-	Policy             verdict.ServerPolicy
+	Policy             verdict.PodPolicy
 	AnswerTimeBaseline verdict.AnswerTimeBaseline
 	PlanDecision       plan.Decision
-	// ServersDoneWithFailback are the recovered servers that no longer wait for clients to be moved back,
+	// PodsDoneWithFailback are the recovered pods that no longer wait for clients to be moved back,
 	// because the move has happened or the time for it has passed.
-	ServersDoneWithFailback []string
-	// planPolicy, PlanServerStates and ActiveFailovers are the arguments with which the planner was called.
-	planPolicy       plan.Policy
-	PlanServerStates []plan.ServerState
-	ActiveFailovers  []plan.ActiveFailover
+	PodsDoneWithFailback []string
+	// planPolicy, PlanPodStates and ActiveFailovers are the arguments with which the planner was called.
+	planPolicy      plan.Policy
+	PlanPodStates   []plan.PodState
+	ActiveFailovers []plan.ActiveFailover
 	// RecentRestarts are the evictions that count toward failover.restart.maxPerHour, the oldest first.
 	RecentRestarts []v1alpha1.Restart
 
-	// StuckServers are the working servers in which one process hangs, those with the most waiting connections
+	// StuckPods are the working pods in which one process hangs, those with the most waiting connections
 	// first. StuckBlockedReason says why these connections must not be closed now, and is otherwise empty.
-	StuckServers       []StuckServer
+	StuckPods          []StuckPod
 	StuckBlockedReason string
 
-	// PinnedPods are the pods that callers pick by their addresses. It is empty if the servers are interchangeable.
+	// PinnedPods are the pods that callers pick by their addresses. It is empty if the pods are interchangeable.
 	PinnedPods map[types.UID]bool
 
-	// Hangs has the servers that are Overloaded or have a hung process.
+	// Hangs has the pods that are Overloaded or have a hung process.
 	Hangs map[string]Hang
 	// TroubledPods is status.troubledPods.
 	TroubledPods []v1alpha1.TroubledPod
-	// Handovers says which pod receives the unread requests of the hung servers. Only the leader sets it.
+	// Handovers says which pod receives the unread requests of the hung pods. Only the leader sets it.
 	Handovers policy.Handovers
 	// Turnover follows the pods that Kubernetes adds to the Services, or takes out of them.
 	Turnover Turnover
@@ -154,24 +154,24 @@ func (r *Result) Group(namespace, name string) *MemberGroup {
 	return r.Groups[types.NamespacedName{Namespace: namespace, Name: name}]
 }
 
-// GroupOfServer returns the member group of a server. It returns nil if no Presence of this installation
-// selects the server.
-func (r *Result) GroupOfServer(server string) *MemberGroup {
+// GroupOfPod returns the member group of a pod. It returns nil if no Presence of this installation
+// selects the pod.
+func (r *Result) GroupOfPod(pod string) *MemberGroup {
 	if r.Inventory == nil {
 		return nil
 	}
-	return r.Groups[r.presenceOf(server)]
+	return r.Groups[r.presenceOf(pod)]
 }
 
-func (r *Result) presenceOf(server string) types.NamespacedName {
-	namespace, name, _ := strings.Cut(r.Inventory.PresenceByPod[server], "/")
+func (r *Result) presenceOf(pod string) types.NamespacedName {
+	namespace, name, _ := strings.Cut(r.Inventory.PresenceByPod[pod], "/")
 	return types.NamespacedName{Namespace: namespace, Name: name}
 }
 
-// Pod finds a server that a Presence of this installation selects.
-func (r *Result) Pod(server string) (cluster.Pod, bool) {
-	if group := r.GroupOfServer(server); group != nil {
-		if p := group.findPod(server); p != nil {
+// Pod finds a pod that a Presence of this installation selects.
+func (r *Result) Pod(pod string) (cluster.Pod, bool) {
+	if group := r.GroupOfPod(pod); group != nil {
+		if p := group.findPod(pod); p != nil {
 			return *p, true
 		}
 	}
@@ -179,26 +179,26 @@ func (r *Result) Pod(server string) (cluster.Pod, bool) {
 }
 
 // Instance returns the present run of a heartbeat server or a selected pod.
-func (r *Result) Instance(server string) failover.Instance {
-	if pod, isSelected := r.Pod(server); isSelected && r.IsServicePod(server) {
-		kernel := r.GroupOfServer(server).Evidence[server].Kernel
+func (r *Result) Instance(podKey string) failover.Instance {
+	if pod, isSelected := r.Pod(podKey); isSelected && r.IsServicePod(podKey) {
+		kernel := r.GroupOfPod(podKey).Evidence[podKey].Kernel
 		return instanceOfPod(&pod, &kernel)
 	}
-	info := r.Servers[server]
+	info := r.Servers[podKey]
 	return failover.InstanceOf(&info)
 }
 
-// IsServicePod reports whether a Presence selects the server as an application's pod, and not as a heartbeat server.
-func (r *Result) IsServicePod(server string) bool {
-	group := r.GroupOfServer(server)
+// IsServicePod reports whether a Presence selects the pod as a user's pod, and not as a heartbeat server.
+func (r *Result) IsServicePod(pod string) bool {
+	group := r.GroupOfPod(pod)
 	return group != nil && group.hasServicePods()
 }
 
-// GetsClientsDespiteDirective reports whether the planner wants a pod in service. Ask only about a server with a
+// GetsClientsDespiteDirective reports whether the planner wants a pod in service. Ask only about a pod with a
 // directive, because a working pod without one has no ruling.
-func (r *Result) GetsClientsDespiteDirective(server string) bool {
-	group := r.GroupOfServer(server)
-	return group != nil && group.PlanDecision.Rulings[server].GetsClients
+func (r *Result) GetsClientsDespiteDirective(pod string) bool {
+	group := r.GroupOfPod(pod)
+	return group != nil && group.PlanDecision.Rulings[pod].GetsClients
 }
 
 // ClientsBeforeMove returns the client counts against which the progress of a move is measured. If all clients leave a
@@ -206,20 +206,20 @@ func (r *Result) GetsClientsDespiteDirective(server string) bool {
 func (r *Result) ClientsBeforeMove(m plan.ClientMove) evidence.ClientBaseline {
 	switch {
 	case m.ClientsToMove > 0:
-		return evidence.ClientBaseline{ClientCount: r.Instance(m.Server).Clients, TakenOverClients: r.Servers[m.Server].TakenOverClients}
-	case r.IsServicePod(m.Server):
-		return evidence.ClientBaseline{ClientCount: max(0, r.GroupOfServer(m.Server).Evidence[m.Server].Kernel.AllConnections())}
+		return evidence.ClientBaseline{ClientCount: r.Instance(m.Pod).Clients, TakenOverClients: r.Servers[m.Pod].TakenOverClients}
+	case r.IsServicePod(m.Pod):
+		return evidence.ClientBaseline{ClientCount: max(0, r.GroupOfPod(m.Pod).Evidence[m.Pod].Kernel.AllConnections())}
 	}
-	return r.Servers[m.Server].ClientsWhenLastHealthy
+	return r.Servers[m.Pod].ClientsWhenLastHealthy
 }
 
-// ServerState returns the state of a server, and Unknown if no Presence selects it.
-func (r *Result) ServerState(server string) verdict.State { return r.ServerVerdict(server).State }
+// PodState returns the state of a pod, and Unknown if no Presence selects it.
+func (r *Result) PodState(pod string) verdict.State { return r.PodVerdict(pod).State }
 
-// ServerVerdict returns the verdict on a server. Its state is Unknown if no Presence selects the server.
-func (r *Result) ServerVerdict(server string) verdict.Verdict {
-	if group := r.GroupOfServer(server); group != nil {
-		return group.Judgement.Verdicts[server]
+// PodVerdict returns the verdict on a pod. Its state is Unknown if no Presence selects the pod.
+func (r *Result) PodVerdict(pod string) verdict.Verdict {
+	if group := r.GroupOfPod(pod); group != nil {
+		return group.Judgement.Verdicts[pod]
 	}
 	return verdict.Verdict{State: verdict.Unknown}
 }
@@ -251,8 +251,8 @@ func (r *Result) ClientPresences() (all []string) {
 }
 
 // findPod returns nil if the group has no pod of that name.
-func (g *MemberGroup) findPod(server string) *cluster.Pod {
-	if i, found := slices.BinarySearch(g.Members, server); found {
+func (g *MemberGroup) findPod(pod string) *cluster.Pod {
+	if i, found := slices.BinarySearch(g.Members, pod); found {
 		return &g.Pods[i]
 	}
 	return nil
@@ -264,7 +264,7 @@ func (g *MemberGroup) hasServicePods() bool {
 }
 
 // FailoverBrake returns whether failover is stopped for the members of a Presence, and why. Failover stops if
-// too many servers or too many nodes have failed.
+// too many pods or too many nodes have failed.
 func (g *MemberGroup) FailoverBrake(r *Result) verdict.Brake {
 	if g.MemberKind == v1alpha1.SubjectNodes {
 		return r.NodeFailoverBrake
@@ -275,7 +275,7 @@ func (g *MemberGroup) FailoverBrake(r *Result) verdict.Brake {
 	return g.Judgement.Brake.Combine(r.NodeJudgement.Brake)
 }
 
-// KernelReports returns, by server, the state of its TCP sockets as reported by the severer on its node. It
+// KernelReports returns, by pod, the state of its TCP sockets as reported by the severer on its node. It
 // returns nil for heartbeat servers.
 func (g *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
 	if !g.hasServicePods() {
@@ -288,10 +288,10 @@ func (g *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
 	return all
 }
 
-// ProbeRefusals returns an error message for each server whose probe is misconfigured, for example because
-// the server rejects it. The message comes from the first observer that reports the problem.
+// ProbeRefusals returns an error message for each pod whose probe is misconfigured, for example because
+// the pod rejects it. The message comes from the first observer that reports the problem.
 func (g *MemberGroup) ProbeRefusals() map[string]string {
-	return g.firstReasonByServer(func(o *verdict.Observation) string {
+	return g.firstReasonByPod(func(o *verdict.Observation) string {
 		if o.Result != string(wire.ProbeMisconfigured) {
 			return ""
 		}
@@ -299,16 +299,16 @@ func (g *MemberGroup) ProbeRefusals() map[string]string {
 	})
 }
 
-// ProgressMetricErrors returns an error message for each server whose metrics can't be used to check that it
+// ProgressMetricErrors returns an error message for each pod whose metrics can't be used to check that it
 // makes progress. The message comes from the first observer that reports the problem.
 func (g *MemberGroup) ProgressMetricErrors() map[string]string {
-	return g.firstReasonByServer(func(o *verdict.Observation) string { return o.Progress.Detail })
+	return g.firstReasonByPod(func(o *verdict.Observation) string { return o.Progress.Detail })
 }
 
-// firstReasonByServer returns, for each server, the first non-empty message that reasonOf extracts from the
+// firstReasonByPod returns, for each pod, the first non-empty message that reasonOf extracts from the
 // reports of online observers. It ignores missing metrics of a pod that has never been ready, because they
 // may appear later.
-func (g *MemberGroup) firstReasonByServer(reasonOf func(*verdict.Observation) string) map[string]string {
+func (g *MemberGroup) firstReasonByPod(reasonOf func(*verdict.Observation) string) map[string]string {
 	all := map[string]string{}
 	for name, e := range g.Evidence {
 		for i := range e.Observations {

@@ -26,7 +26,7 @@ func (a *podAssessor) assess(allFailovers []*v1alpha1.Failover) {
 	a.findPinnedPods(all)
 
 	a.inheritNodeFailoverDelay(all)
-	a.group.PlanServerStates = a.describeAllForPlan(all)
+	a.group.PlanPodStates = a.describeAllForPlan(all)
 	a.group.findHungProcesses(a.result.Controller.Now, stuck)
 	a.planMoves(plan.DecideForPods, failovers)
 	a.group.explainHungProcesses(a.result)
@@ -35,9 +35,9 @@ func (a *podAssessor) assess(allFailovers []*v1alpha1.Failover) {
 }
 
 // gatherAllEvidence returns the evidence on each pod of the group, in the order of Pods.
-func (a *podAssessor) gatherAllEvidence() []verdict.ServerEvidence {
+func (a *podAssessor) gatherAllEvidence() []verdict.PodEvidence {
 	r := a.result
-	all := make([]verdict.ServerEvidence, len(a.group.Pods))
+	all := make([]verdict.PodEvidence, len(a.group.Pods))
 	for i := range all {
 		p, e := &a.group.Pods[i], &all[i]
 		var observers []verdict.Observer
@@ -45,7 +45,7 @@ func (a *podAssessor) gatherAllEvidence() []verdict.ServerEvidence {
 			observers = a.assignObservers(p, true)
 		}
 		*e = a.gatherEvidence(p, observers)
-		e.IsApplicationServer, e.Incarnation = true, string(p.UID)
+		e.IsServicePod, e.Incarnation = true, string(p.UID)
 		e.Revision, e.CreatedUnix = policy.Revision{OwnerKind: p.Owner.Kind, OwnerName: p.Owner.Name, Hash: p.TemplateRevision}, p.CreatedUnix
 		// A node's pause doesn't cover heartbeat servers, because the agents of all other nodes need them.
 		e.ExemptFromFailover = e.ExemptFromFailover || r.Inventory.Nodes[e.Node].HasPausedAnnotation
@@ -76,7 +76,7 @@ func instanceOfPod(p *cluster.Pod, k *verdict.KernelObservation) failover.Instan
 //
 // The group's own brake isn't enough for this. A small group has few other pods, and the reports on them may arrive
 // late, so it can't see that the failures have a common cause.
-func (a *podAssessor) inheritNodeFailoverDelay(all []verdict.ServerEvidence) {
+func (a *podAssessor) inheritNodeFailoverDelay(all []verdict.PodEvidence) {
 	judgement, nodes := &a.group.Judgement, a.result.NodeJudgement.Brake
 	for i := range all {
 		if all[i].NodeFailed && judgement.Verdicts[all[i].Name].State.IsFailed() {
@@ -88,37 +88,37 @@ func (a *podAssessor) inheritNodeFailoverDelay(all []verdict.ServerEvidence) {
 
 // describeAllForPlan returns what package plan needs to know about each pod. To the result of describeForPlan, it
 // adds the state of the pod's Services and the severer's measurements.
-func (a *podAssessor) describeAllForPlan(all []verdict.ServerEvidence) (servers []plan.ServerState) {
+func (a *podAssessor) describeAllForPlan(all []verdict.PodEvidence) (pods []plan.PodState) {
 	group, diversion := a.group, &a.group.Diversion
 	isLastEndpoint, isOutOfService := a.lastEndpoints(), diversion.OutOfServiceFunc(a.cfg.Endpoints)
-	servers = slices.Grow(servers, len(all))
+	pods = slices.Grow(pods, len(all))
 	for i := range all {
 		p, e := &group.Pods[i], &all[i]
-		server := a.describeForPlan(p, instanceOfPod(p, &e.Kernel), e)
-		server.PinnedCallers, server.HasAffinity = group.describePinnedCallers(p, isOutOfService), diversion.AffinityService != ""
-		server.KeepsSessionsUntil = group.keepsSessionsUntil(&server, a.lastResult.OutagesByNode[e.Node])
+		pod := a.describeForPlan(p, instanceOfPod(p, &e.Kernel), e)
+		pod.PinnedCallers, pod.HasAffinity = group.describePinnedCallers(p, isOutOfService), diversion.AffinityService != ""
+		pod.KeepsSessionsUntil = group.keepsSessionsUntil(&pod, a.lastResult.OutagesByNode[e.Node])
 		hang := group.Hangs[p.Name]
-		server.IsDependencyShared, server.IsDependencyUndecided = hang.IsDependencyShared, hang.IsUndecided
+		pod.IsDependencyShared, pod.IsDependencyUndecided = hang.IsDependencyShared, hang.IsUndecided
 
-		server.ServiceLacksAcceptingLabel, server.CannotReceive = !diversion.CanDivertFrom(*p), !diversion.IsRoutable(*p)
-		server.Move, server.IsUnready, server.IsIndispensable = a.moveOf(e), e.IsUnready, isLastEndpoint[p.Name]
+		pod.ServiceLacksAcceptingLabel, pod.CannotReceive = !diversion.CanDivertFrom(*p), !diversion.IsRoutable(*p)
+		pod.Move, pod.IsUnready, pod.IsIndispensable = a.moveOf(e), e.IsUnready, isLastEndpoint[p.Name]
 		// The label takes even the last pod out of its Service.
-		if isLastEndpoint[p.Name] && !diversion.UsesAcceptingLabel() || server.OutOfService && e.ClientsMoved {
-			server.IsLastEndpoint = !isOutOfService(*p)
+		if isLastEndpoint[p.Name] && !diversion.UsesAcceptingLabel() || pod.OutOfService && e.ClientsMoved {
+			pod.IsLastEndpoint = !isOutOfService(*p)
 		}
 
-		server.BlockingRequest = a.describeBlockingRequest(p, e, isOutOfService)
-		server.BusyConnections = e.Kernel.BusyConnections
+		pod.BlockingRequest = a.describeBlockingRequest(p, e, isOutOfService)
+		pod.BusyConnections = e.Kernel.BusyConnections
 		if k := &e.Kernel; k.ObserverOnline {
-			server.Load, server.HasQueue = k.CPULoadPercent, k.ShowsBacklog() || policy.IsFull(k.Requests)
-			server.HasAnswers, server.QueuePercent = k.Requests.Times.Count > 0, k.Waits.QueuePercent
-			server.Clients, server.AreWaitsMeasured = policy.ExperienceOf(k.Requests, k.WaitingConnections), k.MeasuresWaits()
+			pod.Load, pod.HasQueue = k.CPULoadPercent, k.ShowsBacklog() || policy.IsFull(k.Requests)
+			pod.HasAnswers, pod.QueuePercent = k.Requests.Times.Count > 0, k.Waits.QueuePercent
+			pod.Clients, pod.AreWaitsMeasured = policy.ExperienceOf(k.Requests, k.WaitingConnections), k.MeasuresWaits()
 		}
 		// End a pending failback at once, because a Service can't send clients back to one particular pod.
 		if _, isPending := a.cfg.Evidence.PendingFailbacks()[p.Name]; isPending {
-			group.ServersDoneWithFailback = append(group.ServersDoneWithFailback, p.Name)
+			group.PodsDoneWithFailback = append(group.PodsDoneWithFailback, p.Name)
 		}
-		servers = append(servers, server)
+		pods = append(pods, pod)
 	}
-	return servers
+	return pods
 }

@@ -26,12 +26,12 @@ type StepInputs struct {
 	judge  *Judge
 	result *Result
 	// The maps are filled on first use.
-	nodeSweeps     map[types.UID]failover.NodeSweepStatus
-	drainsByServer map[string][]*v1alpha1.Failover
-	totals         map[*MemberGroup]groupTotals
+	nodeSweeps  map[types.UID]failover.NodeSweepStatus
+	drainsByPod map[string][]*v1alpha1.Failover
+	totals      map[*MemberGroup]groupTotals
 }
 
-// groupTotals sums up the servers of a group.
+// groupTotals sums up the pods of a group.
 type groupTotals struct {
 	connections int
 	clients     *policy.Experience // nil if no severer measures what clients get
@@ -49,11 +49,11 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 	if !r.Controller.WarmedUp || r.Controller.StoreUnavailableFor >= verdict.StoreOutageLimit {
 		return in, false
 	}
-	server := fo.Namespace + "/" + fo.Spec.Server
+	podKey := fo.Namespace + "/" + fo.Spec.Server
 	group := r.Group(fo.Namespace, fo.Spec.Presence)
-	in = failover.StepInput{Now: r.Controller.Now, Server: s.serverOf(group, fo), ServerState: verdict.Unknown, SevererReport: fo.Status.Severed}
+	in = failover.StepInput{Now: r.Controller.Now, Source: s.sourcePodOf(group, fo), PodState: verdict.Unknown, SevererReport: fo.Status.Severed}
 	in.Cause, _ = j.NewCause(r, fo)
-	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
+	if d, ok := j.cfg.Evidence.Directives()[podKey]; ok && !d.RefuseNewClients {
 		in.Directive = &d
 	}
 	if group == nil || group.MemberKind != v1alpha1.SubjectServers || group.RejectReason != "" {
@@ -62,9 +62,9 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 	}
 	settings := group.Presence.Spec.Servers.Failover
 	in.FailoverMode, in.IsObservedOnly, in.ClientsPerSecond = settings.Mode, cluster.IsObservedOnly(group.Presence), float64(settings.ClientsPerSecond)
-	v := group.Judgement.Verdicts[server]
-	in.ServerState, in.ServerStateProven = v.State, v.FailureProven
-	in.HasStoppedAnswering, in.Returns = v.HasStoppedAnswering(), group.PlanDecision.Rulings[server].Returns
+	v := group.Judgement.Verdicts[podKey]
+	in.PodState, in.PodStateProven = v.State, v.FailureProven
+	in.HasStoppedAnswering, in.Returns = v.HasStoppedAnswering(), group.PlanDecision.Rulings[podKey].Returns
 	in.Check, in.Clients = r.MoveCheck(fo), s.totalsOf(group).clients
 	rebalance := group.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
@@ -76,16 +76,16 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 	in.Plan = failover.PlanInput{
 		Policy:          group.planPolicy,
 		Brake:           group.FailoverBrake(r),
-		Servers:         group.PlanServerStates,
+		Pods:            group.PlanPodStates,
 		ActiveFailovers: group.ActiveFailovers,
 	}
-	pod, exists := r.Pod(server)
+	pod, exists := r.Pod(podKey)
 	canDivert, outOfService := true, pod.AcceptingLabelValue == "false"
 	if group.hasServicePods() {
 		canDivert, outOfService = group.Diversion.CanDivertFrom(pod), group.Diversion.IsOutOfService(pod, j.cfg.Endpoints)
 	}
 	divertMode, endsSoon := group.Diversion.DivertMode, pod.Terminating && !pod.HasLongGracePeriod
-	isRequestedDrain := fo.Spec.Reason == v1alpha1.FailoverDrain && failover.DrainsServer(fo) && group.mayDrain(fo)
+	isRequestedDrain := fo.Spec.Reason == v1alpha1.FailoverDrain && failover.DrainsPod(fo) && group.mayDrain(fo)
 	if endsSoon && isRequestedDrain && !outOfService {
 		// Rollcall changes neither the label nor the gate of such a pod, so only its endpoints show that it has left.
 		divertMode, outOfService = v1alpha1.DivertEndpointSlice, canDivert && !group.Diversion.RoutesTo(pod, j.cfg.Endpoints)
@@ -95,7 +95,7 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 			Policy: settings.Sever, InstallationNamespace: j.cfg.Installation.Namespace, Port: group.Presence.Spec.Servers.Port,
 			Node: pod.Node, PodUID: pod.UID, DivertMode: divertMode, PodOutOfService: outOfService,
 			SeverAfter: group.SeverAfter(), StalledSince: v.StalledSince, MetricsShowStall: v.Reason == verdict.ReasonStalled, PodRestartEnabled: settings.Restart != nil,
-			SeveringReason: failover.SeveringReason(fo), HasHungProcess: group.Evidence[server].Kernel.Stuck.CanClose, NodeFailed: r.OutagesByNode[pod.Node].Cause != "",
+			SeveringReason: failover.SeveringReason(fo), HasHungProcess: group.Evidence[podKey].Kernel.Stuck.CanClose, NodeFailed: r.OutagesByNode[pod.Node].Cause != "",
 			SevererMessage: failover.SevererMessage(fo),
 		}
 		// A rebalance leaves the other ports alone. Peers may use these ports, and a peer would reconnect to the
@@ -105,14 +105,14 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		}
 		in.Sever.Handover, in.Sever.DrainsConnections = group.handoverStatus(fo), group.mayDrain(fo)
 		in.Sever.HandsOverToLastPod = group.HandsOverToLastPod()
-		in.Sever.Rule = group.PlanDecision.Rulings[server].Rule
+		in.Sever.Rule = group.PlanDecision.Rulings[podKey].Rule
 		in.Sever.IsInterchangeable, in.Sever.RoutedServices = group.IsInterchangeable(), group.RoutedServices()
 		in.Sever.AnswersWithErrors = v.Reason == verdict.ReasonRequestsFail && v.Outlier.Proof.AreMostFailuresErrors()
 		in.Sever.FailsNearlyAll = v.FailsNearlyAll()
-		in.Sever.IsPodWithdrawing = (pod.Terminating || !pod.Ready) && !v.State.IsFailed() && !readsNothing(group.Evidence[server].Kernel)
+		in.Sever.IsPodWithdrawing = (pod.Terminating || !pod.Ready) && !v.State.IsFailed() && !readsNothing(group.Evidence[podKey].Kernel)
 	}
 	if fo.ClosesStuckConnections() {
-		in.Stuck = group.stuckConnections(r, server)
+		in.Stuck = group.stuckConnections(r, podKey)
 	}
 	_, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]
 	isMoving := failover.IsMovingClients(fo)
@@ -123,14 +123,14 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		in.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
 	case exists && pod.HasPausedAnnotation:
 		in.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
-	case exists && group.Evidence[server].ExemptFromFailover:
+	case exists && group.Evidence[podKey].ExemptFromFailover:
 		in.CancelReason = "The pod's node is paused. To end this, run: kubectl annotate node " + pod.Node + " " + v1alpha1.PausedAnnotation + "-"
 	case j.WasPutBack(r, fo):
 		in.CancelReason = PutBackMessage
 	case !exists && !isMoving:
 		in.CancelReason = "The Presence selects no pod of this name."
-	case failover.IsForHang(fo) && group.Hangs[server].IsDependencyShared:
-		in.CancelReason = group.sharedDependencyProblem(server).Message()
+	case failover.IsForHang(fo) && group.Hangs[podKey].IsDependencyShared:
+		in.CancelReason = group.sharedDependencyProblem(podKey).Message()
 	case fo.Trims() && !group.hasServicePods():
 		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.ClosesStuckConnections() && !group.hasServicePods():
@@ -142,15 +142,15 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 	case !canDivert && !isMoving && !fo.Trims() && !fo.ClosesStuckConnections():
 		_, undiverted := group.Diversion.DivertedCondition()
 		in.CancelReason = "Rollcall moves no clients. " + undiverted.Message()
-	case failover.DrainsServer(fo) && !isMoving:
+	case failover.DrainsPod(fo) && !isMoving:
 		// A user's drain replaces a Failover that leaves its pod in service.
 		hasOwnDirective := in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
-		takesOver := group.isManualDrain(fo) && (group.PlanDecision.Rulings[server].HasNotLeft || hasOwnDirective)
-		if o := earlierDrainName(s.runningDrainsOf(server), fo, takesOver); o != "" {
+		takesOver := group.isManualDrain(fo) && (group.PlanDecision.Rulings[podKey].HasNotLeft || hasOwnDirective)
+		if o := earlierDrainName(s.runningDrainsOf(podKey), fo, takesOver); o != "" {
 			in.CancelReason = "Failover " + o + " is moving the clients of this server already."
 		}
 	}
-	// Choose target servers unless this Failover is already running with its own directive. A matching
+	// Choose target pods unless this Failover is already running with its own directive. A matching
 	// directive isn't enough, because it may be left over from an earlier Failover with the same name.
 	if in.CancelReason == "" && !fo.ClosesStuckConnections() && (in.Directive == nil || in.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
 		in.Receivers = chooseReceivers(r, group, fo)
@@ -162,8 +162,8 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 func (r *Result) FailoversToStep() []*v1alpha1.Failover {
 	all := slices.Clip(r.RecentFailovers)
 	for _, group := range r.Groups {
-		for server, check := range group.PlanDecision.MoveChecks {
-			if fo := r.Failover(r.Directives[server].Failover); check.WhyUndone != "" && !slices.Contains(all, fo) {
+		for pod, check := range group.PlanDecision.MoveChecks {
+			if fo := r.Failover(r.Directives[pod].Failover); check.WhyUndone != "" && !slices.Contains(all, fo) {
 				all = append(all, fo)
 			}
 		}
@@ -173,11 +173,11 @@ func (r *Result) FailoversToStep() []*v1alpha1.Failover {
 
 // MoveCheck returns the result of the planner's check of a Failover.
 func (r *Result) MoveCheck(fo *v1alpha1.Failover) plan.MoveCheck {
-	server, group := fo.Namespace+"/"+fo.Spec.Server, r.Group(fo.Namespace, fo.Spec.Presence)
-	if group == nil || r.Directives[server].Failover != fo.Namespace+"/"+fo.Name {
+	pod, group := fo.Namespace+"/"+fo.Spec.Server, r.Group(fo.Namespace, fo.Spec.Presence)
+	if group == nil || r.Directives[pod].Failover != fo.Namespace+"/"+fo.Name {
 		return plan.MoveCheck{}
 	}
-	return group.PlanDecision.MoveChecks[server]
+	return group.PlanDecision.MoveChecks[pod]
 }
 
 func (s *StepInputs) totalsOf(g *MemberGroup) groupTotals {
@@ -185,49 +185,49 @@ func (s *StepInputs) totalsOf(g *MemberGroup) groupTotals {
 	if isKnown {
 		return t
 	}
-	for i := range g.PlanServerStates {
-		server := &g.PlanServerStates[i]
-		t.connections += max(0, g.Evidence[server.Name].Kernel.AllConnections())
-		if server.AreWaitsMeasured {
+	for i := range g.PlanPodStates {
+		pod := &g.PlanPodStates[i]
+		t.connections += max(0, g.Evidence[pod.Name].Kernel.AllConnections())
+		if pod.AreWaitsMeasured {
 			t.clients = cmp.Or(t.clients, &policy.Experience{})
-			*t.clients = t.clients.Plus(server.Clients)
+			*t.clients = t.clients.Plus(pod.Clients)
 		}
 	}
 	s.totals[g] = t
 	return t
 }
 
-// serverOf returns the server of a Failover. Its kind follows from the Presence, because the pod may be gone. group is nil
+// sourcePodOf returns the pod of a Failover. Its kind follows from the Presence, because the pod may be gone. group is nil
 // if the Presence is gone too.
-func (s *StepInputs) serverOf(group *MemberGroup, fo *v1alpha1.Failover) failover.Server {
+func (s *StepInputs) sourcePodOf(group *MemberGroup, fo *v1alpha1.Failover) failover.SourcePod {
 	j, r := s.judge, s.result
-	server := fo.Namespace + "/" + fo.Spec.Server
+	pod := fo.Namespace + "/" + fo.Spec.Server
 	if group == nil || !group.hasServicePods() {
-		return &failover.HeartbeatServer{ServerInfo: r.Servers[server], TakeoversFrom: j.cfg.Evidence.Takeovers}
+		return &failover.HeartbeatServer{ServerInfo: r.Servers[pod], TakeoversFrom: j.cfg.Evidence.Takeovers}
 	}
 	if s.nodeSweeps == nil {
 		s.nodeSweeps = j.cfg.Failovers.NodeSweeps(r.NodeFailovers)
 	}
 	return &failover.Pod{
-		Instance: r.Instance(server), Connections: group.connectionCounts(server, s.totalsOf(group).connections),
+		Instance: r.Instance(pod), Connections: group.connectionCounts(pod, s.totalsOf(group).connections),
 		NodeSweep: s.nodeSweeps[types.UID(fo.Spec.Incarnation)],
 	}
 }
 
-// runningDrainsOf returns the unfinished Failovers that take a server out of service.
-func (s *StepInputs) runningDrainsOf(server string) []*v1alpha1.Failover {
-	if s.drainsByServer == nil {
-		s.drainsByServer = map[string][]*v1alpha1.Failover{}
+// runningDrainsOf returns the unfinished Failovers that take a pod out of service.
+func (s *StepInputs) runningDrainsOf(pod string) []*v1alpha1.Failover {
+	if s.drainsByPod == nil {
+		s.drainsByPod = map[string][]*v1alpha1.Failover{}
 		for _, fo := range s.result.RecentFailovers {
-			if name := fo.Namespace + "/" + fo.Spec.Server; !failover.IsFinished(fo) && failover.DrainsServer(fo) {
-				s.drainsByServer[name] = append(s.drainsByServer[name], fo)
+			if name := fo.Namespace + "/" + fo.Spec.Server; !failover.IsFinished(fo) && failover.DrainsPod(fo) {
+				s.drainsByPod[name] = append(s.drainsByPod[name], fo)
 			}
 		}
 	}
-	return s.drainsByServer[server]
+	return s.drainsByPod[pod]
 }
 
-// earlierDrainName returns the name of one of a server's running drains that comes before a Failover, or "". With
+// earlierDrainName returns the name of one of a pod's running drains that comes before a Failover, or "". With
 // onlyOfUsers, it ignores the Failovers that the controller has created.
 func earlierDrainName(drains []*v1alpha1.Failover, fo *v1alpha1.Failover, onlyOfUsers bool) string {
 	for _, o := range drains {
@@ -242,13 +242,13 @@ func earlierDrainName(drains []*v1alpha1.Failover, fo *v1alpha1.Failover, onlyOf
 	return ""
 }
 
-// chooseReceivers returns the servers to which a Failover should move its clients. It uses the targets in the
-// Failover's spec. If none of them can accept clients, it lets package plan choose other servers.
+// chooseReceivers returns the pods to which a Failover should move its clients. It uses the targets in the
+// Failover's spec. If none of them can accept clients, it lets package plan choose other pods.
 func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failover.ReceiverChoice {
-	server := fo.Namespace + "/" + fo.Spec.Server
+	pod := fo.Namespace + "/" + fo.Spec.Server
 	clients := int(fo.Spec.Clients)
 	if clients == 0 {
-		clients = r.Instance(server).Clients
+		clients = r.Instance(pod).Clients
 	}
 	if fo.Spec.Count != nil {
 		clients = int(*fo.Spec.Count)
@@ -260,35 +260,35 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server
 		if s := r.Instance(name); s.AcceptsClients && t.Weight > 0 {
-			fromSpec.Targets = append(fromSpec.Targets, plan.MoveTarget{Server: name, Address: s.Address, Weight: int(t.Weight)})
+			fromSpec.Targets = append(fromSpec.Targets, plan.MoveTarget{Pod: name, Address: s.Address, Weight: int(t.Weight)})
 		}
 	}
 	if len(fromSpec.Targets) > 0 {
 		return fromSpec
 	}
-	servers := slices.Clone(group.PlanServerStates)
-	for i := range servers {
-		if servers[i].Name == server {
-			servers[i].Sessions = clients
+	pods := slices.Clone(group.PlanPodStates)
+	for i := range pods {
+		if pods[i].Name == pod {
+			pods[i].Sessions = clients
 		}
 	}
-	m, blocked := plan.DrainMove(group.planPolicy, server, servers, group.ActiveFailovers)
+	m, blocked := plan.DrainMove(group.planPolicy, pod, pods, group.ActiveFailovers)
 	return failover.ReceiverChoice{Targets: m.Targets, ClientsPerSecond: m.Rate, FirstWaveSize: m.FirstWaveSize, BlockedReason: blocked}
 }
 
-// connectionCounts counts the connections of a server, and those of the other servers of its Presence. total is the sum for
-// all servers.
-func (g *MemberGroup) connectionCounts(server string, total int) failover.ConnectionCounts {
-	e := g.Evidence[server]
-	s := failover.ConnectionCounts{OnSourceServer: -1, OnOtherServers: total - max(0, e.Kernel.AllConnections())}
+// connectionCounts counts the connections of a pod, and those of the other pods of its Presence. total is the sum for
+// all pods.
+func (g *MemberGroup) connectionCounts(pod string, total int) failover.ConnectionCounts {
+	e := g.Evidence[pod]
+	s := failover.ConnectionCounts{OnSourcePod: -1, OnOtherPods: total - max(0, e.Kernel.AllConnections())}
 	if !e.Kernel.ObserverOnline {
 		return s
 	}
-	s.OnSourceServer, s.HasShutDown = e.Kernel.AllConnections(), e.Terminating && e.Kernel.Result == string(wire.ProbePortClosed)
+	s.OnSourcePod, s.HasShutDown = e.Kernel.AllConnections(), e.Terminating && e.Kernel.Result == string(wire.ProbePortClosed)
 	// Prometheus keeps a connection to each pod, even to one that is out of service. That connection must
 	// not keep a drain from ending. So if the pod hasn't failed, ignore a few connections to other ports.
-	if !g.Judgement.Verdicts[server].State.IsFailed() && e.Kernel.OtherPortConnections <= policy.MaxMonitoringConnections {
-		s.OnSourceServer = e.Kernel.Connections
+	if !g.Judgement.Verdicts[pod].State.IsFailed() && e.Kernel.OtherPortConnections <= policy.MaxMonitoringConnections {
+		s.OnSourcePod = e.Kernel.Connections
 	}
 	if e.Kernel.Result == string(wire.ProbeSocketsUnreadable) {
 		s.UnreadableReason = e.Kernel.Detail

@@ -16,37 +16,37 @@ import (
 // last one only advised.
 const stuckRetryDelay, failedStuckRetryDelay, advisedStuckRetryDelay = 2 * time.Second, 5 * time.Minute, 10 * time.Minute
 
-// StuckServer is a working server in which one process hangs.
-type StuckServer struct {
+// StuckPod is a working pod in which one process hangs.
+type StuckPod struct {
 	Name string
 	wire.StuckConnections
 }
 
-// Describe explains the server's state to users.
-func (s StuckServer) Describe() string {
+// Describe explains the pod's state to users.
+func (s StuckPod) Describe() string {
 	return fmt.Sprintf("In %s, %s. Connections that wait for it: %d.", s.Name, s.Process, s.Count)
 }
 
-// findHungProcesses sets StuckServers, and the HungProcess of their PlanServerStates. failovers are the Presence's
+// findHungProcesses sets StuckPods, and the HungProcess of their PlanPodStates. failovers are the Presence's
 // Failovers with the reason Stuck.
 func (g *MemberGroup) findHungProcesses(now time.Time, failovers []*v1alpha1.Failover) {
-	for i := range g.PlanServerStates {
-		pod := &g.PlanServerStates[i]
+	for i := range g.PlanPodStates {
+		pod := &g.PlanPodStates[i]
 		e := g.Evidence[pod.Name]
-		stuck := StuckServer{pod.Name, e.Kernel.StuckConnections(now)}
+		stuck := StuckPod{pod.Name, e.Kernel.StuckConnections(now)}
 		if stuck.Process == "" || pod.Terminating || pod.Verdict.State.IsFailed() {
 			continue
 		}
 		isHandled := slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
 			return fo.Spec.Incarnation == pod.Incarnation && delaysNextStuckFailover(fo, g.Presence.Spec.Servers.Failover.Mode, now)
 		})
-		g.StuckServers = append(g.StuckServers, stuck)
+		g.StuckPods = append(g.StuckPods, stuck)
 		pod.HungProcess = plan.HungProcess{
 			Evidence: stuck.Describe(), Connections: stuck.Count, CanClose: stuck.CanClose,
 			MustWait: isHandled || e.ExemptFromFailover || e.Kernel.CannotCloseConnections,
 		}
 	}
-	slices.SortStableFunc(g.StuckServers, func(a, b StuckServer) int { return b.Count - a.Count })
+	slices.SortStableFunc(g.StuckPods, func(a, b StuckPod) int { return b.Count - a.Count })
 }
 
 func (g *MemberGroup) hungProcessPolicy() plan.HungProcessPolicy {
@@ -59,7 +59,7 @@ func (g *MemberGroup) hungProcessPolicy() plan.HungProcessPolicy {
 
 func (g *MemberGroup) explainHungProcesses(r *Result) {
 	g.StuckBlockedReason = g.PlanDecision.HungProcessObstacle
-	if brake := g.FailoverBrake(r); brake.FailoverStopped && len(g.StuckServers) > 0 {
+	if brake := g.FailoverBrake(r); brake.FailoverStopped && len(g.StuckPods) > 0 {
 		g.StuckBlockedReason = failover.StoppedProblem(brake).Cause
 	}
 }
@@ -80,10 +80,10 @@ func delaysNextStuckFailover(fo *v1alpha1.Failover, mode v1alpha1.FailoverMode, 
 	return now.Sub(fo.Status.CompletedAt.Time) < delay
 }
 
-// stuckConnections returns the input for a server's Failover with the reason Stuck.
-func (g *MemberGroup) stuckConnections(r *Result, server string) failover.StuckConnections {
+// stuckConnections returns the input for a pod's Failover with the reason Stuck.
+func (g *MemberGroup) stuckConnections(r *Result, pod string) failover.StuckConnections {
 	in := failover.StuckConnections{Count: -1, BlockedReason: g.StuckBlockedReason}
-	if k := g.Evidence[server].Kernel; hasKernelReport(k) {
+	if k := g.Evidence[pod].Kernel; hasKernelReport(k) {
 		in.Count = k.Stuck.Count
 	}
 	if brake := g.FailoverBrake(r); brake.FailoverStopped {
@@ -92,7 +92,7 @@ func (g *MemberGroup) stuckConnections(r *Result, server string) failover.StuckC
 	return in
 }
 
-// splitStuckFailovers separates the Failovers with the reason Stuck from the others. They take no server out
+// splitStuckFailovers separates the Failovers with the reason Stuck from the others. They take no pod out
 // of service, so they are no plan.ActiveFailover.
 func splitStuckFailovers(all []*v1alpha1.Failover) (stuck, others []*v1alpha1.Failover) {
 	for _, fo := range all {

@@ -14,10 +14,10 @@ import (
 )
 
 // listTroubledPods sets the group's TroubledPods. all is the evidence in the order of Pods.
-func (a *podAssessor) listTroubledPods(all []verdict.ServerEvidence) {
+func (a *podAssessor) listTroubledPods(all []verdict.PodEvidence) {
 	var culprits, callers []v1alpha1.TroubledPod
 	for i := range all {
-		switch p, isTroubled := a.describeTroubledPod(&a.group.PlanServerStates[i], &all[i]); {
+		switch p, isTroubled := a.describeTroubledPod(&a.group.PlanPodStates[i], &all[i]); {
 		case !isTroubled:
 		case p.WaitsFor == nil:
 			culprits = append(culprits, p)
@@ -29,7 +29,7 @@ func (a *podAssessor) listTroubledPods(all []verdict.ServerEvidence) {
 	a.group.TroubledPods = troubled[:min(len(troubled), v1alpha1.MaxTroubledPods)]
 }
 
-func (a *podAssessor) describeTroubledPod(s *plan.ServerState, e *verdict.ServerEvidence) (_ v1alpha1.TroubledPod, isTroubled bool) {
+func (a *podAssessor) describeTroubledPod(s *plan.PodState, e *verdict.PodEvidence) (_ v1alpha1.TroubledPod, isTroubled bool) {
 	now, v := a.input.Now, &s.Verdict
 	t, finding := a.group.troubleOf(now, s, e), a.lastResult.findings[s.Name]
 	if t.Symptom == "" || !t.IsConfirmed && !finding.IsCertain {

@@ -65,12 +65,12 @@ func (g *MemberGroup) MayFollow() bool {
 
 // IsJoiningOrLeaving reports whether a pod is new or terminates, and hasn't failed. It is normal that such a pod refuses
 // probes or lacks reports. The result is false without servers.followEndpoints.
-func (g *MemberGroup) IsJoiningOrLeaving(server string) bool {
+func (g *MemberGroup) IsJoiningOrLeaving(pod string) bool {
 	if !g.AsksToFollow() {
 		return false
 	}
-	p := g.findPod(server)
-	return p != nil && (p.Terminating || !g.Turnover.joinsUntil[p.UID].IsZero()) && !g.Judgement.Verdicts[server].State.IsFailed()
+	p := g.findPod(pod)
+	return p != nil && (p.Terminating || !g.Turnover.joinsUntil[p.UID].IsZero()) && !g.Judgement.Verdicts[pod].State.IsFailed()
 }
 
 // AwaitsFirstReports reports whether a new pod has just become ready, and its observers haven't reported yet.
@@ -99,7 +99,7 @@ func (g *MemberGroup) ReportedBrake(r *Result) verdict.Brake {
 }
 
 // trackTurnover sets the group's Turnover. all is the evidence in the order of Pods.
-func (a *podAssessor) trackTurnover(all []verdict.ServerEvidence) {
+func (a *podAssessor) trackTurnover(all []verdict.PodEvidence) {
 	g := a.group
 	last := cmp.Or(a.lastResult.Groups[g.Key()], g) // in a new group, no pod counts as new
 	for i := range all {
@@ -128,7 +128,7 @@ func (g *MemberGroup) isDueElseRecheck(at time.Time) bool {
 	return true
 }
 
-func (g *MemberGroup) trackUnreadyPod(last *MemberGroup, p *cluster.Pod, e *verdict.ServerEvidence) {
+func (g *MemberGroup) trackUnreadyPod(last *MemberGroup, p *cluster.Pod, e *verdict.PodEvidence) {
 	// If Rollcall has taken the pod out of service, its Failover reports the clients.
 	if p.Ready || e.Starting || e.Terminating || e.IsOutOfService || !e.IsBehindService || !hasClients(e.Kernel) {
 		return
@@ -143,7 +143,7 @@ func (g *MemberGroup) trackUnreadyPod(last *MemberGroup, p *cluster.Pod, e *verd
 	}
 }
 
-func (g *MemberGroup) trackNewPod(last *MemberGroup, p *cluster.Pod, e *verdict.ServerEvidence) {
+func (g *MemberGroup) trackNewPod(last *MemberGroup, p *cluster.Pod, e *verdict.PodEvidence) {
 	now, until := g.ControllerState.Now, last.Turnover.joinsUntil[p.UID]
 	if before := last.findPod(p.Name); before == nil || before.UID != p.UID {
 		until = now.Add(maxJoinTime)

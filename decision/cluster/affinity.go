@@ -111,11 +111,11 @@ func (o *ObjectCache) findAffinity(s *corev1.Service, ofIngresses affinity.Findi
 
 // detectAffinities records the Services that bind each client to one pod, and those that a gateway or a client
 // balances. It needs the result of diversionForMode.
-func (d *Diversion) detectAffinities(servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString, find func(*corev1.Service) affinity.Finding) {
+func (d *Diversion) detectAffinities(members []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString, find func(*corev1.Service) affinity.Finding) {
 	mayBind := false
 	for _, s := range services {
 		isSelected := func(pod *corev1.Pod) bool { return selectorMatches(s.Spec.Selector, pod.Labels, true) }
-		if !slices.ContainsFunc(servers, isSelected) {
+		if !slices.ContainsFunc(members, isSelected) {
 			continue
 		}
 		d.HasHeadlessService = d.HasHeadlessService || s.Spec.ClusterIP == corev1.ClusterIPNone
@@ -128,7 +128,7 @@ func (d *Diversion) detectAffinities(servers []*corev1.Pod, services []*corev1.S
 			continue
 		}
 		d.Affinities = append(d.Affinities, found.Affinity)
-		if slices.ContainsFunc(servers, func(pod *corev1.Pod) bool { return isSelected(pod) && pods.ServiceRoutesTo(s, pod, port) }) {
+		if slices.ContainsFunc(members, func(pod *corev1.Pod) bool { return isSelected(pod) && pods.ServiceRoutesTo(s, pod, port) }) {
 			d.SessionAffinityServices = append(d.SessionAffinityServices, s.Name)
 		}
 		if len(d.MembersByService()[s.Name]) > 0 {

@@ -13,11 +13,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// Dependency is a server that a pod connects to, such as a database.
+// Dependency is an application that a pod connects to, such as a database.
 type Dependency struct {
 	// Name is for users: "postgres.shop:5432", "pod postgres-0.shop:5432", or the address.
 	Name string
-	// IsPerNode is true if the same address leads to a different server on each node. That is the case for a
+	// IsPerNode is true if the same address leads to a different application on each node. That is the case for a
 	// link-local address, and for a Service with internalTrafficPolicy Local.
 	IsPerNode bool
 }

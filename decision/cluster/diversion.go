@@ -41,7 +41,7 @@ type Diversion struct {
 	// UndivertableServices are the Services that keep routing to such a pod.
 	DivertableServices   []string
 	UndivertableServices []string
-	// HeadlessServices are headless Services that keep routing to a server that is out of service. Their
+	// HeadlessServices are headless Services that keep routing to a pod that is out of service. Their
 	// clients find the pods by DNS, and reconnect to a failed pod as long as it exists. Rollcall still moves
 	// the clients of other Services.
 	HeadlessServices []string
@@ -213,10 +213,10 @@ type AdmissionFeatures struct {
 
 // chooseOutOfServiceMethod returns the Diversion of a Presence. If failover.divert is unset, it prefers the mode that
 // is already in use: Label if the Services select AcceptingLabel, or ReadinessGate if all pods have the gate.
-func chooseOutOfServiceMethod(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*corev1.Pod, services []*corev1.Service) Diversion {
+func chooseOutOfServiceMethod(s *v1alpha1.ServersSpec, a AdmissionFeatures, members []*corev1.Pod, services []*corev1.Service) Diversion {
 	mode := s.Failover.Divert
 	forMode := func(m v1alpha1.DivertMode) Diversion {
-		d := diversionForMode(m, servers, services, s.Port)
+		d := diversionForMode(m, members, services, s.Port)
 		d.InjectsReadinessGate = a.InjectsReadinessGate && (mode != "" || !a.HasEndpointSliceAdmission)
 		d.ModeUnavailable = m == v1alpha1.DivertEndpointSlice && !a.HasEndpointSliceAdmission
 		return d
@@ -225,8 +225,8 @@ func chooseOutOfServiceMethod(s *v1alpha1.ServersSpec, a AdmissionFeatures, serv
 	if mode != "" || d.CanDivert() {
 		return d
 	}
-	someGated := slices.ContainsFunc(servers, v1alpha1.Gated)
-	allGated := someGated && !slices.ContainsFunc(servers, func(p *corev1.Pod) bool { return !v1alpha1.Gated(p) })
+	someGated := slices.ContainsFunc(members, v1alpha1.Gated)
+	allGated := someGated && !slices.ContainsFunc(members, func(p *corev1.Pod) bool { return !v1alpha1.Gated(p) })
 	switch {
 	case a.HasEndpointSliceAdmission && !allGated:
 		return forMode(v1alpha1.DivertEndpointSlice)
@@ -237,14 +237,14 @@ func chooseOutOfServiceMethod(s *v1alpha1.ServersSpec, a AdmissionFeatures, serv
 }
 
 // diversionForMode examines the pods and their Services, and returns the Diversion for the given mode.
-// Services that don't route to the servers' port appear only in ServicesWithoutEndpoints, PodsByService and
+// Services that don't route to the pods' port appear only in ServicesWithoutEndpoints, PodsByService and
 // UndivertableOtherServices.
-func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString) Diversion {
+func diversionForMode(mode v1alpha1.DivertMode, members []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString) Diversion {
 	d := Diversion{DivertMode: mode, PodsByService: map[string][]string{}, PodsByLabelService: map[string][]string{}, workloads: map[types.UID]*workloadPods{}}
 	divertable, undivertable, headless := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	routed, lacking := map[string]bool{}, map[string]bool{}
 	podsWithPort := 0
-	for _, pod := range servers {
+	for _, pod := range members {
 		if pods.IsFinished(pod) || pod.DeletionTimestamp != nil {
 			continue
 		}

@@ -19,7 +19,7 @@ import (
 // Inventory lists the nodes of the cluster, and the members that each Presence selects. It is immutable.
 type Inventory struct {
 	Nodes map[string]Node
-	// ObserverCandidates are the nodes that may observe servers and other nodes, sorted by name.
+	// ObserverCandidates are the nodes that may observe pods and other nodes, sorted by name.
 	ObserverCandidates []verdict.ObserverCandidate
 	// Presences are the Presences of this installation, the oldest first.
 	Presences []PresenceSelection
@@ -112,9 +112,9 @@ func (b *InventoryBuilder) selectNodes(inv *Inventory, p *v1alpha1.Presence) Pre
 	return s
 }
 
-// selectServers finds the pods that a Presence of servers selects, whether or not another Presence selects
+// selectPods finds the pods that a Presence of servers selects, whether or not another Presence selects
 // them too.
-func (b *InventoryBuilder) selectServers(e *presenceEntry) PresenceSelection {
+func (b *InventoryBuilder) selectPods(e *presenceEntry) PresenceSelection {
 	p := e.presence
 	s := PresenceSelection{Presence: p, MemberKind: v1alpha1.SubjectServers}
 	if cause := p.ServiceProblem(); cause != "" {
@@ -132,9 +132,9 @@ func (b *InventoryBuilder) selectServers(e *presenceEntry) PresenceSelection {
 	found := slices.DeleteFunc(slices.Collect(b.matchingPods(e)), pods.IsFinished)
 	s.Pods = slices.Grow(s.Pods, len(found))
 	for _, pod := range found {
-		server := PodOf(pod)
-		server.ProbeAddress, _ = pods.AddressOf(pod, p.Spec.Servers.ProbePort())
-		s.Pods = append(s.Pods, server)
+		member := PodOf(pod)
+		member.ProbeAddress, _ = pods.AddressOf(pod, p.Spec.Servers.ProbePort())
+		s.Pods = append(s.Pods, member)
 	}
 	if b.installation.Owns(p) && !p.Spec.Servers.Probe.Heartbeats() {
 		admission := b.admission

@@ -210,7 +210,7 @@ func (b *InventoryBuilder) selectMembers(inv *Inventory, e *presenceEntry) Prese
 	case kind == v1alpha1.SubjectNodes:
 		return b.selectNodes(inv, e.presence)
 	case kind == v1alpha1.SubjectServers:
-		return b.selectServers(e)
+		return b.selectPods(e)
 	default:
 		return PresenceSelection{Presence: e.presence, MemberKind: kind}
 	}

@@ -11,7 +11,7 @@ const observedOnlyAnnotation = "rollcall.dev/observed-only"
 
 // ObserveOnly returns a copy of a Presence for an installation that only observes. In the copy, each mode that
 // would act is Advise. It returns the Presence of Rollcall's own heartbeat servers unchanged, because the agents
-// depend on these servers.
+// depend on these pods.
 func ObserveOnly(p *v1alpha1.Presence, installation string) *v1alpha1.Presence {
 	if s := p.Spec.Servers; s != nil && p.Namespace == installation && s.Service == "" && s.Probe.Heartbeats() {
 		return p

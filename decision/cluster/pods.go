@@ -19,7 +19,7 @@ import (
 // terminating pod. With a shorter grace period, the clients wait until the pod is killed.
 const longGracePeriodThreshold = time.Minute
 
-// Pod holds the fields of a server's Kubernetes pod that the controller uses.
+// Pod holds the fields of a Kubernetes pod that the controller uses.
 type Pod struct {
 	Name string // "namespace/pod"
 	UID  types.UID
@@ -141,7 +141,7 @@ func policyKeyOf(p *corev1.Pod) uint64 {
 
 func hasPreStop(c corev1.Container) bool { return c.Lifecycle != nil && c.Lifecycle.PreStop != nil }
 
-// delaysReadiness ignores the proxy of a mesh, whose probe says nothing about the server.
+// delaysReadiness ignores the proxy of a mesh, whose probe says nothing about the application.
 func delaysReadiness(c corev1.Container) bool {
 	return (c.ReadinessProbe != nil || c.StartupProbe != nil) && !pods.IsMeshProxy(c)
 }
@@ -171,7 +171,7 @@ func (p Pod) WorkloadName() string {
 // IsPodFinished reports whether all containers of a pod have ended for good.
 func IsPodFinished(p *corev1.Pod) bool { return pods.IsFinished(p) }
 
-// IsOtherPodsIncarnation reports whether an incarnation, the ID of one run of a server, belongs to a
+// IsOtherPodsIncarnation reports whether an incarnation, the ID of one run of a pod, belongs to a
 // different pod with the same name. The incarnation of a heartbeat server begins with the UID of its pod.
 func (p Pod) IsOtherPodsIncarnation(incarnation string) bool {
 	uid, _, _ := strings.Cut(incarnation, ".")

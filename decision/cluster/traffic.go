@@ -18,11 +18,11 @@ type Traffic struct {
 }
 
 // trafficOf looks at the newest pod, because a rollout makes the others like it.
-func trafficOf(spec *v1alpha1.ServersSpec, servers []*corev1.Pod, services []*corev1.Service) (t Traffic) {
-	if len(servers) == 0 {
+func trafficOf(spec *v1alpha1.ServersSpec, members []*corev1.Pod, services []*corev1.Service) (t Traffic) {
+	if len(members) == 0 {
 		return t
 	}
-	pod := slices.MaxFunc(servers, func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	pod := slices.MaxFunc(members, func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
 	port, _ := pods.PortOf(pod, spec.Port)
 	for _, s := range services {
 		if !selectorMatches(s.Spec.Selector, pod.Labels, true) {

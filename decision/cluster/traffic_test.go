@@ -62,7 +62,7 @@ func TestAHeadlessServiceKeepsEndingPodsOnlyOnItsPorts(t *testing.T) {
 	}
 }
 
-func TestTheCacheKeepsOnlyThatAServerHasAProbe(t *testing.T) {
+func TestTheCacheKeepsOnlyThatAPodHasAProbe(t *testing.T) {
 	probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"password"}}}}
 	for name, want := range map[string]bool{"app": true, "istio-proxy": false} {
 		slim := slimPod(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: name, ReadinessProbe: probe}}}})

@@ -61,7 +61,7 @@ func TestAFailoverSaysFromItsCreationWhetherItIsAdvice(t *testing.T) {
 				w.runFor(20 * time.Second)
 				w.Intercept = func(e effect.Effect) bool { // the cluster hides deletions of directives
 					if e, ok := e.(effect.DeleteDirective); ok {
-						w.apply(core.DirectiveUpdate{Deleted: []string{e.Server}})
+						w.apply(core.DirectiveUpdate{Deleted: []string{e.Pod}})
 					}
 					return false
 				}

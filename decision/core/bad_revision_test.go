@@ -244,9 +244,9 @@ func TestAGoodPodDoesNotLeaveInFavourOfABadRevision(t *testing.T) {
 				w.hang("web-0")
 				w.runFor(8 * time.Second)
 				if symptom == "answers are slow" { // slow answers are better than none
-					w.wantOut("in its pause", "web-0")
+					w.wantOut("in its stall", "web-0")
 				} else {
-					w.wantOut("in its pause", c.want...)
+					w.wantOut("in its stall", c.want...)
 				}
 			})
 		}

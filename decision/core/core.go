@@ -5,12 +5,14 @@
 // The packages below it have one subject each:
 //
 //   - evidence and cluster hold the data from etcd and the Kubernetes API.
-//   - assess finds the state of nodes and servers, and plans which clients to move.
-//   - failover carries the moves out, serving takes servers out of service, outage moves the clients of failed
-//     nodes, nodes taints dead nodes, and orphans finds clients that are offline.
-//   - presence writes all of this into the statuses of Presences, hangs keeps their list of hangs, and checkpoint
-//     stores what the next leader must know.
-//   - effect has the actions that a decision returns, and snapshot reads the beginning of old recordings.
+//   - assess finds the state of nodes and pods, and plans which clients to move.
+//   - failover carries the moves out, and serving takes pods out of service.
+//   - nodes moves the clients of failed nodes, and taints dead nodes.
+//   - presence writes all of this into the statuses of Presences, with their lists of hangs.
+//   - effect has the actions that a decision returns.
+//
+// The core itself finds the clients of lost heartbeat servers that are offline (orphans.go), and stores what the next
+// leader must know (checkpoint.go). It also writes and reads recordings (record.go, replay.go and version1.go).
 package core
 
 import (
@@ -69,8 +71,8 @@ type Config struct {
 	// PreStopDelay is the length of the preStop hook that admission adds to new pods of labelled Services, or 0 if it adds
 	// none. A Presence's status.fromService.preStop says whether its pods are eligible.
 	PreStopDelay time.Duration `json:"PreStopDelay,omitempty"`
-	// FallbackObserver identifies this controller when it probes servers in place of a missing agent. It is
-	// nil if the controller can't probe servers.
+	// FallbackObserver identifies this controller when it probes pods in place of a missing agent. It is
+	// nil if the controller can't probe pods.
 	FallbackObserver *record.FallbackObserver `json:"StandIn"`
 }
 
@@ -137,7 +139,7 @@ func (c *Core) HasSynced() bool { return !c.evidence.SyncedAt().IsZero() }
 
 // Decision lists the effects to start and to stop now.
 type Decision struct {
-	// JudgeResult holds the states of all nodes and servers on which this decision is based.
+	// JudgeResult holds the states of all nodes and pods on which this decision is based.
 	JudgeResult *assess.Result
 	// EffectsToStart are the effects to begin. Effects that are already in progress aren't listed.
 	EffectsToStart []effect.Effect
@@ -157,7 +159,7 @@ func (c *Core) minDecisionInterval() time.Duration {
 	return minStandbyDecisionInterval
 }
 
-// Decide computes the state of all nodes and servers, and returns the effects to start and to stop.
+// Decide computes the state of all nodes and pods, and returns the effects to start and to stop.
 // storeUnavailableFor is how long etcd has been unreachable.
 func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision {
 	objectsChanged := c.objectsChanged || c.inventory == nil
@@ -203,13 +205,13 @@ func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, leaving
 	add := func(effects []effect.Effect, requeueAt time.Time) {
 		wanted, next = append(wanted, effects...), timing.Earliest(next, requeueAt)
 	}
-	c.failovers.DropCreationsForRecovered(r.ServerState)
+	c.failovers.DropCreationsForRecovered(r.PodState)
 	for _, group := range r.Groups {
 		for _, m := range group.PlanDecision.Moves {
 			if fo := c.failovers.QueueCreation(now, group.Presence, m, r.ClientsBeforeMove(m)); fo != nil {
 				setNodeShard(fo, r)
 			}
-			c.failovers.NoteCause(m.Server, group.Hangs[m.Server].Cause)
+			c.failovers.NoteCause(m.Pod, group.Hangs[m.Pod].Cause)
 		}
 	}
 	var outages nodes.OutageDecision
@@ -245,7 +247,7 @@ func (c *Core) desiredEffects(r *assess.Result) (wanted []effect.Effect, leaving
 		// Package serving puts a pod back in service only if a Presence selects it. For any other pod, the effect
 		// that deletes the directive must do that.
 		if w, ok := e.(effect.DeleteDirective); ok {
-			_, selected := r.Pod(w.Server)
+			_, selected := r.Pod(w.Pod)
 			w.ReturnPodToService = !selected
 			wanted[i] = w
 		}
@@ -278,7 +280,7 @@ func (c *Core) arePodsPutBack(r *assess.Result) bool {
 }
 
 // effectsAfterWarmup returns the effects that are only safe once the leader has received all reports about
-// servers and nodes, such as tainting nodes and taking pods out of service.
+// pods and nodes, such as tainting nodes and taking pods out of service.
 func (c *Core) effectsAfterWarmup(r *assess.Result, outages nodes.OutageDecision) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
 	if wantsEvictions(r) && c.permissions.checkAllowed(now, evictPodsPermission, &wanted) {
@@ -294,7 +296,7 @@ func (c *Core) effectsAfterWarmup(r *assess.Result, outages nodes.OutageDecision
 		Endpoints: c.endpoints, PodsOnFailedNodes: outages.OutOfServicePodsBySlice, InstallationNamespace: c.cfg.Installation.Namespace,
 	})...)
 	wanted = append(wanted, c.admission.dueTestEffects(now, r.Inventory, c.endpoints)...)
-	wanted = append(wanted, c.checkpoints.Decide(r, c.leaderTerm, c.evidence)...)
+	wanted = append(wanted, c.checkpoints.decide(r, c.leaderTerm, c.evidence)...)
 	wanted = append(wanted, c.failovers.Owned(now).Prune(c.keepsPodsOut)...)
 	s := nodes.Input{Result: r, LeaderTerm: c.leaderTerm, Pods: c.objects.Pods}
 	if nodes.WantsTaints(r) {
@@ -305,7 +307,7 @@ func (c *Core) effectsAfterWarmup(r *assess.Result, outages nodes.OutageDecision
 		s.CanSetCondition = c.permissions.checkAllowed(now, nodeStatusPermission, &wanted)
 	}
 	effects, next := c.nodes.Decide(s)
-	orphanEffects, requeueAt := c.orphans.Decide(orphansInput{
+	orphanEffects, requeueAt := c.orphans.decide(orphansInput{
 		Result: r, LeaderTerm: c.leaderTerm, StoreDataLostAt: c.storeDataLostAt, LookupPod: c.lookupPod, LastTakeoverAt: c.evidence.LastTakeoverAt,
 	})
 	return slices.Concat(wanted, effects, orphanEffects), timing.Earliest(next, requeueAt)
@@ -329,9 +331,9 @@ func wantsEvictions(r *assess.Result) bool {
 	return false
 }
 
-// lookupPod finds the pod of a server, whether or not a Presence selects it. It is nil if the pod is gone.
-func (c *Core) lookupPod(server string) *cluster.Pod {
-	namespace, name, _ := strings.Cut(server, "/")
+// lookupPod finds a pod, whether or not a Presence selects it. It is nil if the pod is gone.
+func (c *Core) lookupPod(pod string) *cluster.Pod {
+	namespace, name, _ := strings.Cut(pod, "/")
 	found := c.objects.Pod(namespace, name)
 	if found == nil || cluster.IsPodFinished(found) {
 		return nil
@@ -367,10 +369,10 @@ func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgenc
 		c.pendingEvents = append(c.pendingEvents, c.failovers.HandleCreateResult(now, r, request)...)
 		return decideNow
 	case effect.PutDirective:
-		c.failovers.HandleDirectiveResult(request.Server, request.Directive.Failover, r)
+		c.failovers.HandleDirectiveResult(request.Pod, request.Directive.Failover, r)
 		return decideNow
 	case effect.DeleteDirective:
-		c.failovers.HandleDirectiveResult(request.Server, request.FailoverName, r)
+		c.failovers.HandleDirectiveResult(request.Pod, request.FailoverName, r)
 	case effect.WriteFailoverStatus:
 		c.pendingEvents = append(c.pendingEvents, c.failovers.HandleStatusResult(r, request)...)
 	case effect.CountSessions:
@@ -379,10 +381,10 @@ func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgenc
 		c.presence.HandleWriteResult(request, r)
 		return decideLater
 	case effect.ListServerInstances:
-		c.orphans.HandleListResult(now, r, func(name string) evidence.ServerInfo { return c.evidence.Server(now, name) })
+		c.orphans.handleListResult(now, r, func(name string) evidence.ServerInfo { return c.evidence.Server(now, name) })
 	case effect.ExpireOrphans:
 		c.failovers.HandleExpireResult(request, r)
-		if c.orphans.HandleExpireResult(now, request, r) {
+		if c.orphans.handleExpireResult(now, request, r) {
 			c.evidence.ClearSessions(request.Server, request.Incarnation)
 		}
 	case effect.CheckPermission:
@@ -402,7 +404,7 @@ func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgenc
 		}
 	case effect.EvictPod:
 		c.permissions.invalidateIfForbidden(evictPodsPermission, r)
-		c.pendingEvents = append(c.pendingEvents, c.evictions.HandleResult(now, request, r, c.lookupPod(request.Server))...)
+		c.pendingEvents = append(c.pendingEvents, c.evictions.HandleResult(now, request, r, c.lookupPod(request.Pod))...)
 	case effect.TestEviction:
 		c.permissions.invalidateIfForbidden(evictPodsPermission, r)
 		c.evictions.HandleTestResult(now, request, r)

@@ -94,14 +94,14 @@ func newCoreWithPresences(presences int) *Core {
 // benchStart is when the benchmarks begin.
 var benchStart = time.Unix(1_800_000_000, 0)
 
-// decideAndCheck makes one decision, in which all servers are healthy.
+// decideAndCheck makes one decision, in which all pods are healthy.
 func decideAndCheck(b *testing.B, c *Core, presences int) {
 	r := c.Decide(benchStart, 0).JudgeResult
 	if len(r.Groups) != presences {
 		b.Fatalf("got %d Presences, want all", len(r.Groups))
 	}
 	last := r.Group("shops", fmt.Sprintf("shop-%d", presences-1))
-	if state := r.ServerState("shops/shop-0-2"); state != verdict.Alive || len(last.Pods) != 3 || len(last.Diversion.DivertableServices) != 1 {
+	if state := r.PodState("shops/shop-0-2"); state != verdict.Alive || len(last.Pods) != 3 || len(last.Diversion.DivertableServices) != 1 {
 		b.Fatalf("got a server that is %v, and a last Presence with %d pods and the Services %v; want Alive, 3 and 1", state, len(last.Pods), last.Diversion.DivertableServices)
 	}
 }

@@ -108,7 +108,7 @@ func compareEffects(a, b effect.Effect) int {
 }
 
 // effectPriority returns the order in which simultaneous effects start, lowest value first. Effects that move
-// the clients of a failed server come first. Presence statuses come second, ahead of hundreds of per-server
+// the clients of a failed pod come first. Presence statuses come second, ahead of hundreds of per-server
 // and per-node changes, because they show users whether failover is stopped.
 func effectPriority(e effect.Effect) int {
 	switch e.(type) {

@@ -20,8 +20,8 @@ func statusWriteWithDead(n int32) effect.Effect {
 
 func TestStatusOfPresenceWaitsOnlyForFailovers(t *testing.T) {
 	start, _, _ := effectTracker{}.diff(benchStart, []effect.Effect{
-		effect.PutCheckpoint{Server: "im/a", FlapPenalty: &record.FlapPenalty{}}, effect.SetNodeCondition{Node: "node-1"}, statusWriteWithDead(1),
-		effect.StateChanged{Server: "im/a"}, effect.SetAcceptingLabel{Server: "im/a"}, effect.PutDirective{Server: "im/a"},
+		effect.PutCheckpoint{Pod: "im/a", FlapPenalty: &record.FlapPenalty{}}, effect.SetNodeCondition{Node: "node-1"}, statusWriteWithDead(1),
+		effect.StateChanged{Pod: "im/a"}, effect.SetAcceptingLabel{Pod: "im/a"}, effect.PutDirective{Pod: "im/a"},
 	})
 	var got []string
 	for _, e := range start {

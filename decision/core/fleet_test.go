@@ -339,7 +339,7 @@ func (f *fleet) handleEffects() {
 	})
 	fake.On(f.Driver, func(e effect.SetOutOfService, _ *effect.Result) { f.syncSlice(e.Slice.Namespace, e.Slice.Name, e.Pods) })
 	fake.On(f.Driver, func(e effect.SetAcceptingLabel, _ *effect.Result) {
-		_, name, _ := strings.Cut(e.Server, "/")
+		_, name, _ := strings.Cut(e.Pod, "/")
 		f.changePod(name, func(p *corev1.Pod) { p.Labels[v1alpha1.AcceptingLabel] = e.Value })
 	})
 	fake.On(f.Driver, func(e effect.UpdateTaint, _ *effect.Result) {

@@ -136,7 +136,7 @@ func TestTheOutcomeOfAHangSaysWhatRollcallDoes(t *testing.T) {
 			w.reportSevered(4, 0)
 			w.reportKernel(w.running[0], wire.Observation{})
 		}, "app-0 9s Moved"},
-		{"the process only pauses", 3, automatic, func(w *restartCluster) {
+		{"the process stalls briefly", 3, automatic, func(w *restartCluster) {
 			stuck(hungWorker)(w)
 			w.runFor(2 * time.Second)
 			w.reportKernel(w.running[0], wire.Observation{})

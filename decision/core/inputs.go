@@ -54,21 +54,21 @@ type StoreUpdate[K comparable, V any] record.WatchUpdate[K, V]
 type (
 	// ServerUpdate changes the records of heartbeat servers.
 	ServerUpdate = StoreUpdate[string, record.Server]
-	// ObservationUpdate changes the reports about servers.
+	// ObservationUpdate changes the reports about pods.
 	ObservationUpdate = StoreUpdate[record.ObservationKey, record.Observation]
 	// SuspicionUpdate changes the reports about nodes.
 	SuspicionUpdate = StoreUpdate[record.SuspicionKey, record.Suspicion]
 	// AgentSessionUpdate changes the MQTT sessions of agents.
 	AgentSessionUpdate = StoreUpdate[record.SessionKey, record.Session]
-	// DirectiveUpdate changes the directives that tell servers to move clients.
+	// DirectiveUpdate changes the directives that send the clients of pods away.
 	DirectiveUpdate = StoreUpdate[string, record.Directive]
 	// FailoverPauseUpdate changes the pause that `rollcall pause` sets.
 	FailoverPauseUpdate = StoreUpdate[string, record.FailoverPause]
-	// FallbackAssignmentUpdate changes which fallback observers probe which servers.
+	// FallbackAssignmentUpdate changes which fallback observers probe which pods.
 	FallbackAssignmentUpdate = StoreUpdate[string, record.FallbackProbeAssignment]
-	// PendingFailbackUpdate changes which servers should get clients back.
+	// PendingFailbackUpdate changes which pods should get clients back.
 	PendingFailbackUpdate = StoreUpdate[string, record.PendingFailback]
-	// FlapPenaltyUpdate changes the penalties of servers that fail often.
+	// FlapPenaltyUpdate changes the penalties of pods that fail often.
 	FlapPenaltyUpdate = StoreUpdate[string, record.FlapPenalty]
 )
 

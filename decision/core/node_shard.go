@@ -18,11 +18,11 @@ const minOutagesForShards = 10
 // node can follow: the Failover names the pod's UID. The severers of the Presence's other pods would only use it to
 // report their counts sooner, for the estimate in status.moved.
 func setNodeShard(fo *v1alpha1.Failover, r *assess.Result) {
-	server := fo.Namespace + "/" + fo.Spec.Server
-	if len(r.OutagesByNode) < minOutagesForShards || fo.Spec.Reason != v1alpha1.FailoverDead || !r.IsServicePod(server) {
+	podKey := fo.Namespace + "/" + fo.Spec.Server
+	if len(r.OutagesByNode) < minOutagesForShards || fo.Spec.Reason != v1alpha1.FailoverDead || !r.IsServicePod(podKey) {
 		return
 	}
-	if pod, exists := r.Pod(server); exists && string(pod.UID) == fo.Spec.Incarnation && r.OutagesByNode[pod.Node].Cause != "" {
+	if pod, exists := r.Pod(podKey); exists && string(pod.UID) == fo.Spec.Incarnation && r.OutagesByNode[pod.Node].Cause != "" {
 		metav1.SetMetaDataLabel(&fo.ObjectMeta, pods.NodeShardLabel, pods.NodeShardOf(pod.Node))
 	}
 }

@@ -37,7 +37,7 @@ func DecideSessionExpiry(now time.Time, request effect.ExpireOrphans, installati
 	}
 	switch {
 	case client.InFailover && !request.FailoverBrake.FailoverStopped: // check often, because the Failover can end at any time
-		next = now.Add(LostServerCheckInterval)
+		next = now.Add(lostServerCheckInterval)
 	case next.IsZero() || next.After(now.Add(orphansResyncInterval)):
 		next = now.Add(orphansResyncInterval)
 	}

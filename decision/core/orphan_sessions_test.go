@@ -75,7 +75,7 @@ func (c orphanCase) offlineAt() int {
 			fo.Status.CompletedAt = new(cluster.APIMicroTime(at(c.failoverUntil)))
 		}
 		r.Failovers = []*v1alpha1.Failover{fo}
-		effects, _ := rec.Decide(orphansInput{
+		effects, _ := rec.decide(orphansInput{
 			Result: r, LeaderTerm: 1,
 			LastTakeoverAt: func(string) time.Time { return at(min(now, c.arrivalsUntil)) },
 			LookupPod: func(server string) *cluster.Pod {
@@ -91,7 +91,7 @@ func (c orphanCase) offlineAt() int {
 				if offline {
 					return now
 				}
-				rec.HandleExpireResult(at(now), request, effect.Result{NextOrphanCheckAt: next})
+				rec.handleExpireResult(at(now), request, effect.Result{NextOrphanCheckAt: next})
 			}
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// This file decides which clients of lost servers are offline. Normally the server of a client reports this,
+// An orphan is a client of a lost heartbeat server. Normally a server reports when its client goes offline,
 // but a lost server can't. A client counts as offline if it hasn't reached another server in time. That time
 // doesn't run while the client may be unable to move:
 //
@@ -28,8 +28,8 @@ import (
 //     most maxReconnectDelay after the Failover.
 
 const (
-	// LostServerCheckInterval is how often the controller looks for lost servers.
-	LostServerCheckInterval = time.Second
+	// lostServerCheckInterval is how often the controller looks for lost servers.
+	lostServerCheckInterval = time.Second
 	// orphansResyncInterval is the longest time between two checks of a server's clients. It is also how often the
 	// controller lists the server instances that have sessions in etcd.
 	orphansResyncInterval = 30 * time.Second
@@ -45,7 +45,7 @@ const (
 	maxReconnectDelay = 2 * time.Minute
 )
 
-// orphansInput holds the arguments of orphansReconciler.Decide.
+// orphansInput holds the arguments of orphansReconciler.decide.
 type orphansInput struct {
 	Result     *assess.Result
 	LeaderTerm int64
@@ -88,15 +88,15 @@ type instanceState struct {
 	goneAt time.Time
 }
 
-// Decide returns the effects that mark the clients of lost servers as offline, and the time at which to call
-// Decide again.
-func (rec *orphansReconciler) Decide(in orphansInput) ([]effect.Effect, time.Time) {
+// decide returns the effects that mark the clients of lost servers as offline, and the time at which to call
+// decide again.
+func (rec *orphansReconciler) decide(in orphansInput) ([]effect.Effect, time.Time) {
 	now := in.Result.Controller.Now
 	if rec.serverInstances == nil || rec.leaderTerm != in.LeaderTerm || !rec.storeDataLostAt.Equal(in.StoreDataLostAt) {
 		*rec = orphansReconciler{serverInstances: map[record.ServerInstance]*instanceState{}, leaderTerm: in.LeaderTerm, storeDataLostAt: in.StoreDataLostAt}
 	}
-	if now.Sub(rec.lastCheckAt) < LostServerCheckInterval {
-		return rec.effects, rec.lastCheckAt.Add(LostServerCheckInterval)
+	if now.Sub(rec.lastCheckAt) < lostServerCheckInterval {
+		return rec.effects, rec.lastCheckAt.Add(lostServerCheckInterval)
 	}
 	rec.lastCheckAt, rec.effects = now, nil
 	if now.Sub(rec.instancesListedAt) >= orphansResyncInterval {
@@ -108,7 +108,7 @@ func (rec *orphansReconciler) Decide(in orphansInput) ([]effect.Effect, time.Tim
 		}
 	}
 	for instance, state := range rec.serverInstances {
-		server, pod, v := in.Result.Servers[instance.Server], in.LookupPod(instance.Server), in.Result.ServerVerdict(instance.Server)
+		server, pod, v := in.Result.Servers[instance.Server], in.LookupPod(instance.Server), in.Result.PodVerdict(instance.Server)
 		since, unregistered := instanceLostAt(instance, state.firstSeenAt, server, pod, v)
 		if unregistered {
 			rec.unregisteredServerSeenAt = now
@@ -142,7 +142,7 @@ func (rec *orphansReconciler) Decide(in orphansInput) ([]effect.Effect, time.Tim
 		setClientGrace(&request, state.goneAt, timing.Latest(in.LastTakeoverAt(instance.Incarnation), rec.serversFullAt))
 		rec.effects = append(rec.effects, request)
 	}
-	return rec.effects, now.Add(LostServerCheckInterval)
+	return rec.effects, now.Add(lostServerCheckInterval)
 }
 
 // update records whether the instance is lost, and whether it is gone. lostAt is zero if it isn't lost.
@@ -184,7 +184,7 @@ func setClientGrace(request *effect.ExpireOrphans, goneAt, delayedAt time.Time) 
 // areServersFull reports whether heartbeat servers are running, but none of them has room for more clients.
 func areServersFull(r *assess.Result) (full bool) {
 	for name, s := range r.Servers {
-		if !s.HasLiveRecord || r.ServerVerdict(name).State.IsFailed() {
+		if !s.HasLiveRecord || r.PodVerdict(name).State.IsFailed() {
 			continue
 		}
 		if s.Record.Capacity == 0 || s.Record.TotalSessions() < s.Record.Capacity {
@@ -201,8 +201,8 @@ func (rec *orphansReconciler) trackInstance(instance record.ServerInstance, now 
 	}
 }
 
-// HandleListResult applies the result of ListServerInstances.
-func (rec *orphansReconciler) HandleListResult(now time.Time, r effect.Result, servers func(name string) evidence.ServerInfo) {
+// handleListResult applies the result of ListServerInstances.
+func (rec *orphansReconciler) handleListResult(now time.Time, r effect.Result, servers func(name string) evidence.ServerInfo) {
 	if r.Failed() || rec.serverInstances == nil {
 		return
 	}
@@ -217,10 +217,10 @@ func (rec *orphansReconciler) HandleListResult(now time.Time, r effect.Result, s
 	})
 }
 
-// HandleExpireResult applies the result of ExpireOrphans. It reports whether no client is left.
-func (rec *orphansReconciler) HandleExpireResult(now time.Time, request effect.ExpireOrphans, r effect.Result) (empty bool) {
+// handleExpireResult applies the result of ExpireOrphans. It reports whether no client is left.
+func (rec *orphansReconciler) handleExpireResult(now time.Time, request effect.ExpireOrphans, r effect.Result) (empty bool) {
 	// Remove the finished effect, or the next decision would repeat it at once. Clone the slice first,
-	// because Decide has already returned it to the caller.
+	// because decide has already returned it to the caller.
 	rec.effects = slices.DeleteFunc(slices.Clone(rec.effects), func(e effect.Effect) bool { return e.Key() == request.Key() })
 	state := rec.serverInstances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
 	if state == nil || state.lostAt.IsZero() { // the server may have recovered while the effect ran
@@ -228,7 +228,7 @@ func (rec *orphansReconciler) HandleExpireResult(now time.Time, request effect.E
 	}
 	state.nextCheckAt, state.failoverWasStopped = r.NextOrphanCheckAt, request.FailoverBrake.FailoverStopped
 	if r.Failed() {
-		state.nextCheckAt = now.Add(LostServerCheckInterval)
+		state.nextCheckAt = now.Add(lostServerCheckInterval)
 	}
 	return state.nextCheckAt.IsZero()
 }
@@ -286,7 +286,7 @@ func clientPolicies(r *assess.Result) map[string]effect.ClientPolicy {
 // failoverActivity reports whether a Failover moves the clients of a server, and when the last one ended.
 func failoverActivity(failovers []*v1alpha1.Failover, server string) (moving bool, ended time.Time) {
 	for _, fo := range failovers {
-		if fo.Namespace+"/"+fo.Spec.Server != server || !failover.DrainsServer(fo) {
+		if fo.Namespace+"/"+fo.Spec.Server != server || !failover.DrainsPod(fo) {
 			continue
 		}
 		if !failover.IsFinished(fo) {

@@ -88,7 +88,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	// ExpireOrphans effects. Each ends at once, and one client is left.
 	countExpiries := func(during time.Duration) (n int) {
 		for end := r.Controller.Now.Add(during); r.Controller.Now.Before(end); r.Controller.Now = r.Controller.Now.Add(20 * time.Millisecond) {
-			effects, _ := k.Decide(s)
+			effects, _ := k.decide(s)
 			for _, e := range effects {
 				request, ok := e.(effect.ExpireOrphans)
 				if !ok {
@@ -99,7 +99,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 				if offline {
 					t.Fatalf("the client is offline at %v", r.Controller.Now)
 				}
-				k.HandleExpireResult(r.Controller.Now, request, effect.Result{NextOrphanCheckAt: next})
+				k.handleExpireResult(r.Controller.Now, request, effect.Result{NextOrphanCheckAt: next})
 			}
 		}
 		return n
@@ -121,7 +121,7 @@ func TestALateResultExpiresNoClientsOfARecoveredServer(t *testing.T) {
 	state.update(now, now, false)
 	state.update(now.Add(time.Second), time.Time{}, false)
 	request := effect.ExpireOrphans{Server: instance.Server, Incarnation: instance.Incarnation}
-	if rec.HandleExpireResult(now.Add(time.Second), request, effect.Result{NextOrphanCheckAt: now.Add(time.Minute)}); !state.nextCheckAt.IsZero() {
+	if rec.handleExpireResult(now.Add(time.Second), request, effect.Result{NextOrphanCheckAt: now.Add(time.Minute)}); !state.nextCheckAt.IsZero() {
 		t.Errorf("the server's clients are checked again at %v", state.nextCheckAt)
 	}
 }

@@ -26,7 +26,7 @@ func TestAnswersOfAnEarlierPodDoNotCountForOneWithItsName(t *testing.T) {
 	}
 	w.apply(core.ObservationUpdate{Put: refused})
 	w.runFor(5 * time.Second)
-	if v := w.core.Decide(w.now, 0).JudgeResult.ServerVerdict("shop/app-0"); v.Reason != verdict.ReasonNeverAnswered || w.failover != nil {
+	if v := w.core.Decide(w.now, 0).JudgeResult.PodVerdict("shop/app-0"); v.Reason != verdict.ReasonNeverAnswered || w.failover != nil {
 		t.Errorf("got %+v and the Failover %v, want a pod that has never answered", v, w.failover)
 	}
 }

@@ -19,7 +19,7 @@ func TestADirectiveThatArrivesAfterThePauseIsDeleted(t *testing.T) {
 	w.Intercept = func(e effect.Effect) bool {
 		switch e := e.(type) {
 		case effect.PutDirective:
-			written.Put = map[string]record.Directive{e.Server: e.Directive}
+			written.Put = map[string]record.Directive{e.Pod: e.Directive}
 			return true
 		case effect.DeleteDirective:
 			deletions++

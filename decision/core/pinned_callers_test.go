@@ -114,7 +114,7 @@ func TestAPodWithPinnedCallersStaysAsLongAsWithAffinity(t *testing.T) {
 		"its process has ended":    {probes(wire.ProbeRefused, wire.ProbePortClosed), atOnce},
 		"its node is dead":         {func(w *webCluster) { w.powerOff(fleetNode(2)) }, 10 * time.Second},
 		"it wakes just in time":    {func(w *webCluster) { w.hangPinned(); w.runFor(27 * time.Second); w.wake() }, never},
-		"it pauses again and again": {func(w *webCluster) {
+		"it stalls again and again": {func(w *webCluster) {
 			for range 6 {
 				w.hangPinned()
 				w.runFor(8 * time.Second)

@@ -61,7 +61,7 @@ func newWebCluster(t *testing.T, divert v1alpha1.DivertMode) *webCluster {
 		return false
 	}
 	fake.On(f.Driver, func(e effect.SetReadinessGate, _ *effect.Result) {
-		f.changePod(strings.TrimPrefix(e.Server, "shop/"), func(p *corev1.Pod) { p.Status.Conditions[0].Status, p.Status.Conditions[1].Status = e.Status, e.Status })
+		f.changePod(strings.TrimPrefix(e.Pod, "shop/"), func(p *corev1.Pod) { p.Status.Conditions[0].Status, p.Status.Conditions[1].Status = e.Status, e.Status })
 	})
 	spec := fleetSpec("web")
 	policy := &spec.Servers.Failover

@@ -30,7 +30,7 @@ func TestSkippedJudgementsEqualFullOnes(t *testing.T) {
 	}
 }
 
-func TestAPresenceIsSkippedAgainAfterAPause(t *testing.T) {
+func TestAPresenceIsSkippedAgainAfterAStall(t *testing.T) {
 	w := newRestartCluster(t, restartSetup{pods: 3})
 	w.report(w.running[0], wire.ProbeHung)
 	w.runFor(5 * time.Second)
@@ -40,9 +40,9 @@ func TestAPresenceIsSkippedAgainAfterAPause(t *testing.T) {
 	w.runFor(time.Minute)
 
 	before := w.core.Decide(w.now, 0).JudgeResult
-	v := before.ServerVerdict("shop/app-0")
-	if v.PauseEndedAt.IsZero() {
-		t.Fatalf("the verdict doesn't remember a pause: %+v", v)
+	v := before.PodVerdict("shop/app-0")
+	if v.ShortStallEndedAt.IsZero() {
+		t.Fatalf("the verdict doesn't remember a stall: %+v", v)
 	}
 	if after := w.core.Decide(w.now.Add(time.Second), 0).JudgeResult; reusedGroups(before, after) != 1 {
 		t.Errorf("the Presence was judged again without new input. The verdict is %+v", v)
@@ -184,9 +184,9 @@ func TestPresencesAreSkippedWhileAZoneIsDown(t *testing.T) {
 			before = z.decide()
 		}
 		const lostPod = "shop/app0-2"
-		if reused := reusedGroups(before, z.decide()); reused != len(size.apps) || !before.ServerState(lostPod).IsFailed() || before.Directives[lostPod].Drain != tt.isOut {
+		if reused := reusedGroups(before, z.decide()); reused != len(size.apps) || !before.PodState(lostPod).IsFailed() || before.Directives[lostPod].Drain != tt.isOut {
 			t.Errorf("%s: %d Presences were reused. A pod of the zone has the directive %+v, and the verdict %+v",
-				tt.name, reused, before.Directives[lostPod], before.ServerVerdict(lostPod))
+				tt.name, reused, before.Directives[lostPod], before.PodVerdict(lostPod))
 		}
 	}
 }
@@ -224,8 +224,8 @@ func compareResults(got, want *assess.Result, wantSame func(what string, got, wa
 	for key := range want.Groups {
 		group := func(r *assess.Result) []any {
 			g := r.Groups[key]
-			return []any{g.RejectCause, g.Pods, g.Members, g.Diversion, g.Judgement, g.Evidence, g.PlanDecision, g.PlanServerStates, g.ActiveFailovers,
-				g.AnswerTimeBaseline, g.StuckServers, g.Hangs, g.Handovers, g.TroubledPods, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
+			return []any{g.RejectCause, g.Pods, g.Members, g.Diversion, g.Judgement, g.Evidence, g.PlanDecision, g.PlanPodStates, g.ActiveFailovers,
+				g.AnswerTimeBaseline, g.StuckPods, g.Hangs, g.Handovers, g.TroubledPods, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
 		}
 		wanted := group(want)
 		for i, part := range group(got) {
@@ -233,11 +233,11 @@ func compareResults(got, want *assess.Result, wantSame func(what string, got, wa
 		}
 	}
 	for name := range want.Inventory.PresenceByPod {
-		server := func(r *assess.Result) []any {
+		resultsOfPod := func(r *assess.Result) []any {
 			pod, _ := r.Pod(name)
-			return []any{pod, r.Instance(name), r.ServerVerdict(name)}
+			return []any{pod, r.Instance(name), r.PodVerdict(name)}
 		}
-		wantSame(name, server(got), server(want))
+		wantSame(name, resultsOfPod(got), resultsOfPod(want))
 	}
 }
 

@@ -82,7 +82,7 @@ func TestConnectionsOfAHungProcessAreClosedAndThePodStaysInService(t *testing.T)
 	w.wantCondition(v1alpha1.ReasonStuckConnections, v1alpha1.ConditionHealthy, `In shop/app-0, process 7 ("node") is stopped. Connections that wait for it: 4.`)
 	w.wantFailover(v1alpha1.ReasonMoving, "")
 	first := w.failover.Name
-	if o := w.failover.Status.Sever; !w.failover.ClosesStuckConnections() || failover.DrainsServer(w.failover) || o == nil || o.StuckAfter.Duration != 8*time.Second || !slices.Equal(o.OtherPorts, []int32{9090}) {
+	if o := w.failover.Status.Sever; !w.failover.ClosesStuckConnections() || failover.DrainsPod(w.failover) || o == nil || o.StuckAfter.Duration != 8*time.Second || !slices.Equal(o.OtherPorts, []int32{9090}) {
 		t.Fatalf("got %+v with the order %+v", w.failover.Spec, o)
 	}
 	w.StartController()
@@ -106,7 +106,7 @@ func TestStuckFailoverEndsAsMovedOnlyIfNoClientWaits(t *testing.T) {
 		name, state, words string
 		then               func(*restartCluster)
 	}{
-		{"the process only paused", v1alpha1.ReasonRecovered, "closed none", func(w *restartCluster) { w.reportKernel(w.running[0], wire.Observation{}) }},
+		{"the process stalled briefly", v1alpha1.ReasonRecovered, "closed none", func(w *restartCluster) { w.reportKernel(w.running[0], wire.Observation{}) }},
 		{"a request stays in the process", v1alpha1.ReasonTimedOut, "Connections left: 1", func(w *restartCluster) {
 			w.reportSevered(3, 1)
 			w.reportKernel(w.running[0], wire.Observation{Stuck: wire.StuckConnections{Count: 1, Process: hungWorker.Process}})

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// This file reads the first line of a recording in format 1, which releases up to 0.7.0 have written. It is a
-// dump of the core's private fields.
+// Releases up to 0.7.0 wrote recordings in format 1. Their first line is a dump of the core's private fields. This file
+// decodes such a dump, and version1.go converts it to inputs.
 //
 // The dump is JSON that preserves shared references. A pointer, a map or a slice has a number where it first occurs,
 // as in [7, {"Name": "node-a"}], and is that number alone later. A map is a list of keys and values.

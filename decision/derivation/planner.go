@@ -43,7 +43,7 @@ type Planner struct {
 type namespace struct {
 	object    *corev1.Namespace // nil while the Planner hasn't got it
 	services  map[string]*corev1.Service
-	presences map[string]*v1alpha1.Presence // of servers, and of all installations
+	presences map[string]*v1alpha1.Presence // of pods, and of all installations
 	pods      podIndex
 	workloads map[prestop.WorkloadRef]Object
 	// written are the settings that the caller has written, by the UID of the Presence. They have the paths

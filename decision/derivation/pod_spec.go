@@ -44,7 +44,7 @@ func specOf(pod *corev1.Pod) *podSpec {
 }
 
 // onlyConnects reports whether an httpGet goes to the proxy of a mesh, and stands for a tcpSocket probe. The
-// proxy then answers while the server hangs. It passes other probes on to the server.
+// proxy then answers while the application hangs. It passes other probes on to the application.
 func onlyConnects(pod *corev1.Pod, probe *corev1.Probe) bool {
 	if probe == nil || probe.HTTPGet == nil {
 		return false
@@ -84,9 +84,9 @@ func (s *podSpec) probesPort(port intstr.IntOrString) bool {
 	return number != 0 && slices.ContainsFunc(s.containers, func(c container) bool { return c.probedPort() == number })
 }
 
-// serverOf returns the container that serves a port, or nil if that isn't clear. Containers don't have to
+// applicationOf returns the container that serves a port, or nil if that isn't clear. Containers don't have to
 // declare their ports.
-func (s *podSpec) serverOf(port int32) *container {
+func (s *podSpec) applicationOf(port int32) *container {
 	for _, serves := range []func(container) bool{
 		func(c container) bool {
 			return slices.ContainsFunc(c.ports, func(p corev1.ContainerPort) bool { return p.ContainerPort == port && isTCP(p.Protocol) })

@@ -27,7 +27,7 @@ func (s *podSpec) healthCheck(port intstr.IntOrString) (check healthCheck, probl
 	if number == 0 {
 		return check, fmt.Sprintf("No container has a port called %s.", port.String())
 	}
-	c := s.serverOf(number)
+	c := s.applicationOf(number)
 	switch {
 	case c == nil:
 		return check, fmt.Sprintf("It isn't clear which container serves port %s: declare the port in one of them.", port.String())
@@ -82,7 +82,7 @@ func grpcProbe(action *corev1.GRPCAction) (*v1alpha1.GRPCProbe, string) {
 
 func httpProbe(action *corev1.HTTPGetAction) (*v1alpha1.HTTPProbe, string) {
 	// The kubelet follows some redirects, and counts the others as good answers. Agents follow none, because
-	// any answer shows that the server works. With 503, a server says that it isn't ready, for example while
+	// any answer shows that the application works. With 503, an application says that it isn't ready, for example while
 	// it drains. The kubelet acts on that, and it is no hang.
 	probe := &v1alpha1.HTTPProbe{Path: requestPath(action.Path), Codes: []string{"200-399", "503"}}
 	if action.Scheme == corev1.URISchemeHTTPS {

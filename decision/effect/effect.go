@@ -96,9 +96,9 @@ type DeleteFailover struct {
 // PutDirective writes a directive to etcd. A directive instructs a server to send its clients elsewhere, or
 // to refuse new clients.
 type PutDirective struct {
-	Server    string           `json:"Server"`
+	Pod       string           `json:"Server"`
 	Directive record.Directive `json:"Directive"`
-	// FailureDetectedAt is when the server's failure was first observed. It is zero unless this directive
+	// FailureDetectedAt is when the pod's failure was first observed. It is zero unless this directive
 	// starts a Failover.
 	FailureDetectedAt time.Time `json:"Detected,omitzero"`
 	// IsUpdate is true if the directive may only replace one of the same Failover. Another Failover may just have
@@ -106,9 +106,9 @@ type PutDirective struct {
 	IsUpdate bool `json:"IsUpdate,omitempty"`
 }
 
-// DeleteDirective deletes the directive of a server.
+// DeleteDirective deletes the directive of a pod.
 type DeleteDirective struct {
-	Server       string `json:"Server"`
+	Pod          string `json:"Server"`
 	FailoverName string `json:"Failover"` // the Failover that wrote the directive, as "namespace/name"
 	// Reason is why the directive is deleted. It is only logged.
 	Reason string `json:"Because"`
@@ -164,14 +164,14 @@ type ClientPolicy struct {
 
 // SetAcceptingLabel sets the label AcceptingLabel of a pod, which Services select.
 type SetAcceptingLabel struct {
-	Server string    `json:"Server"`
-	UID    types.UID `json:"UID"`
-	Value  string    `json:"Value"`
+	Pod   string    `json:"Server"`
+	UID   types.UID `json:"UID"`
+	Value string    `json:"Value"`
 }
 
 // SetReadinessGate sets the condition AcceptingGate of a pod.
 type SetReadinessGate struct {
-	Server string                 `json:"Server"`
+	Pod    string                 `json:"Server"`
 	UID    types.UID              `json:"UID"`
 	Status corev1.ConditionStatus `json:"Status"`
 }
@@ -196,7 +196,7 @@ type TestAdmission struct {
 
 // EvictPod evicts a pod.
 type EvictPod struct {
-	Server   string    `json:"Server"`
+	Pod      string    `json:"Server"`
 	UID      types.UID `json:"UID"`
 	Presence ObjectRef `json:"Presence"`
 	// IsCounted is true if the eviction counts toward failover.restart.maxPerHour.
@@ -205,7 +205,7 @@ type EvictPod struct {
 
 // TestEviction checks with a dry run whether the API server would evict a pod.
 type TestEviction struct {
-	Server      string    `json:"Server"`
+	Pod         string    `json:"Server"`
 	UID         types.UID `json:"UID"`
 	PresenceUID types.UID `json:"PresenceUID"`
 }
@@ -256,30 +256,30 @@ type WritePresenceStatus struct {
 	OverwrittenByManager string `json:"Overwritten,omitempty"`
 }
 
-// PutCheckpoint writes state about a server to etcd, so that the state survives a change of leader. Either
+// PutCheckpoint writes state about a pod to etcd, so that the state survives a change of leader. Either
 // FallbackAssignment or FlapPenalty is set.
 type PutCheckpoint struct {
-	Server             string                          `json:"Server"`
+	Pod                string                          `json:"Server"`
 	FallbackAssignment *record.FallbackProbeAssignment `json:"Assignment,omitempty"`
 	FlapPenalty        *record.FlapPenalty             `json:"Penalty,omitempty"`
 }
 
-// DeleteCheckpoint deletes a checkpoint record about a server from etcd.
+// DeleteCheckpoint deletes a checkpoint record about a pod from etcd.
 type DeleteCheckpoint struct {
-	Server string         `json:"Server"`
-	Kind   CheckpointKind `json:"What"`
+	Pod  string         `json:"Server"`
+	Kind CheckpointKind `json:"What"`
 }
 
 // CheckpointKind is a kind of record that a leader stores for the next leader.
 type CheckpointKind string
 
 const (
-	// CheckpointFallbackAssignment is the record that lists which observers probe a server in place of
+	// CheckpointFallbackAssignment is the record that lists which observers probe a pod in place of
 	// missing agents.
 	CheckpointFallbackAssignment CheckpointKind = "assignment"
-	// CheckpointFlapPenalty records how often a server has failed.
+	// CheckpointFlapPenalty records how often a pod has failed.
 	CheckpointFlapPenalty CheckpointKind = "penalty"
-	// CheckpointPendingFailback is the record that marks a recovered server as waiting for clients to be
+	// CheckpointPendingFailback is the record that marks a recovered pod as waiting for clients to be
 	// moved back to it.
 	CheckpointPendingFailback CheckpointKind = "due"
 )
@@ -305,10 +305,10 @@ type ReadWorkloadSelector struct {
 	cluster.Workload
 }
 
-// StateChanged logs that the state of a server has changed.
+// StateChanged logs that the state of a pod has changed.
 type StateChanged struct {
 	Presence string `json:"Presence"`
-	Server   string `json:"Server"`
+	Pod      string `json:"Server"`
 	OldState string `json:"From"`
 	NewState string `json:"To"`
 	Reason   string `json:"Reason"`
@@ -355,10 +355,10 @@ func (e DeleteFailover) Key() string { return "pruneFailovers " + e.Failover.Str
 
 // Key implements Effect. PutDirective and DeleteDirective have the same key, because they change the same
 // etcd record.
-func (e PutDirective) Key() string { return "directive " + e.Server }
+func (e PutDirective) Key() string { return "directive " + e.Pod }
 
 // Key implements Effect.
-func (e DeleteDirective) Key() string { return "directive " + e.Server }
+func (e DeleteDirective) Key() string { return "directive " + e.Pod }
 
 // Key implements Effect.
 func (e CountSessions) Key() string { return "countSessions " + e.Failover.String() }
@@ -370,10 +370,10 @@ func (e ListServerInstances) Key() string { return "lives" }
 func (e ExpireOrphans) Key() string { return "sweep " + e.Server + " " + e.Incarnation }
 
 // Key implements Effect.
-func (e SetAcceptingLabel) Key() string { return "label " + e.Server }
+func (e SetAcceptingLabel) Key() string { return "label " + e.Pod }
 
 // Key implements Effect.
-func (e SetReadinessGate) Key() string { return "gate " + e.Server }
+func (e SetReadinessGate) Key() string { return "gate " + e.Pod }
 
 // Key implements Effect.
 func (e SetOutOfService) Key() string { return "endpoints " + e.Slice.String() }
@@ -382,10 +382,10 @@ func (e SetOutOfService) Key() string { return "endpoints " + e.Slice.String() }
 func (e TestAdmission) Key() string { return "admission" }
 
 // Key implements Effect.
-func (e EvictPod) Key() string { return "evict " + e.Server }
+func (e EvictPod) Key() string { return "evict " + e.Pod }
 
 // Key implements Effect.
-func (e TestEviction) Key() string { return "testEviction " + e.Server }
+func (e TestEviction) Key() string { return "testEviction " + e.Pod }
 
 // Key implements Effect.
 func (e UpdateTaint) Key() string { return "taint " + e.Node }
@@ -399,13 +399,13 @@ func (e WritePresenceStatus) Key() string { return "presenceStatus " + e.Presenc
 // Key implements Effect.
 func (e PutCheckpoint) Key() string {
 	if e.FallbackAssignment != nil {
-		return "keep assignment " + e.Server
+		return "keep assignment " + e.Pod
 	}
-	return "keep penalty " + e.Server
+	return "keep penalty " + e.Pod
 }
 
 // Key implements Effect.
-func (e DeleteCheckpoint) Key() string { return "keep " + string(e.Kind) + " " + e.Server }
+func (e DeleteCheckpoint) Key() string { return "keep " + string(e.Kind) + " " + e.Pod }
 
 // Key implements Effect.
 func (e RevokeLeadership) Key() string { return "unseat " + e.Node }
@@ -419,7 +419,7 @@ func (e CheckPermission) Key() string {
 func (e ReadWorkloadSelector) Key() string { return "workload " + string(e.UID) }
 
 // Key implements Effect.
-func (e StateChanged) Key() string { return "state " + e.Server + " " + e.NewState }
+func (e StateChanged) Key() string { return "state " + e.Pod + " " + e.NewState }
 
 // Key implements Effect.
 func (e Event) Key() string {

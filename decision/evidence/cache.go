@@ -1,4 +1,4 @@
-// Package evidence holds what the controller knows about servers, clients and nodes. It
+// Package evidence holds what the controller knows about pods, clients and nodes. It
 // comes from etcd and from the Leases of kubelets. The package doesn't judge: package
 // verdict does.
 //
@@ -33,7 +33,7 @@ const (
 )
 
 // Cache holds the latest etcd records and kubelet Leases from which the controller derives the health of
-// servers and nodes. It isn't safe for concurrent use. Callers must not change the maps that it returns.
+// pods and nodes. It isn't safe for concurrent use. Callers must not change the maps that it returns.
 type Cache struct {
 	syncedWatches watchMask
 	syncedAt      time.Time // when all etcd watches had delivered their initial contents; zero until then
@@ -47,7 +47,7 @@ type Cache struct {
 	observerProcesses  map[string]observerProcess // by observer
 	kubeletLeases      map[string]leaseHistory    // by node
 
-	directives          map[string]record.Directive // directives, fallbackAssignments, pendingFailbacks and flapPenalties are keyed by server
+	directives          map[string]record.Directive // directives, fallbackAssignments, pendingFailbacks and flapPenalties are keyed by pod
 	fallbackAssignments map[string]record.FallbackProbeAssignment
 	pendingFailbacks    map[string]record.PendingFailback
 	flapPenalties       map[string]record.FlapPenalty
@@ -138,7 +138,7 @@ func (c *Cache) NoteObserverStart(at time.Time, observer string, bootTime int64)
 	c.changes.noteObserver(observer)
 }
 
-// cachedObservation is what one observer reports about one server.
+// cachedObservation is what one observer reports about one pod.
 type cachedObservation struct {
 	record.Observation
 	firstSeenAt time.Time // when the observer first reported this probe result for this incarnation
@@ -170,7 +170,7 @@ func (c *Cache) Apply(now time.Time, update any) {
 }
 
 // UpdateObservations updates the cache with new and deleted probe results that observers have written about
-// servers.
+// pods.
 func (c *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.ObservationKey, record.Observation]) {
 	isInitialSync := u.Reset && c.syncedWatches&watchObservations == 0
 	applyUpdate(c.observations, u, func(k record.ObservationKey, old cachedObservation, known bool, o record.Observation) cachedObservation {
@@ -183,12 +183,12 @@ func (c *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.Ob
 	c.markSynced(now, watchObservations, u.Reset)
 }
 
-// Observations returns the probe results for a server from the given observers. It skips observers that have
+// Observations returns the probe results for a pod from the given observers. It skips observers that have
 // reported nothing.
-func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Observer, isFailing ServerFailingFunc) []verdict.Observation {
+func (c *Cache) Observations(now time.Time, pod string, assigned []verdict.Observer, isFailing ServerFailingFunc) []verdict.Observation {
 	all := make([]verdict.Observation, 0, len(assigned))
 	for _, o := range assigned {
-		report, ok := c.observations[record.ObservationKey{Pod: server, Observer: o.Name}]
+		report, ok := c.observations[record.ObservationKey{Pod: pod, Observer: o.Name}]
 		if !ok {
 			continue
 		}
@@ -198,9 +198,9 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 			FirstSeenAt:       report.firstSeenAt,
 			ObserverStartedAt: c.observerProcesses[o.Name].firstReportAt,
 			Incarnation:       report.Incarnation,
-			ServerHasAnswered: report.PodHasAnswered,
+			PodHasAnswered:    report.PodHasAnswered,
 			ObserverHealthy:   report.ObserverUnhealthyScore == 0,
-			ObserverOnline:    c.isObserverOnline(now, o, server, report.ObserverBootTime, isFailing),
+			ObserverOnline:    c.isObserverOnline(now, o, pod, report.ObserverBootTime, isFailing),
 			AnswerTime:        time.Duration(report.AnswerTimeMicros) * time.Microsecond,
 			QueueDelay:        time.Duration(report.QueueDelayMicros) * time.Microsecond,
 			Detail:            report.Detail,
@@ -212,9 +212,9 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 
 // KernelReport returns the state of a pod's TCP connections, as reported by the severer, Rollcall's
 // socket-inspecting process on the pod's node. incarnation is the pod's UID.
-func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) verdict.KernelObservation {
+func (c *Cache) KernelReport(now time.Time, pod, node, incarnation string) verdict.KernelObservation {
 	severer := wire.KernelObserverName(node)
-	report, ok := c.observations[record.ObservationKey{Pod: server, Observer: severer}]
+	report, ok := c.observations[record.ObservationKey{Pod: pod, Observer: severer}]
 	if !ok || report.Incarnation != incarnation {
 		return verdict.KernelObservation{Connections: -1}
 	}

@@ -11,13 +11,13 @@ import (
 // are.
 func identityConvert[V any](_ string, _ V, _ bool, v V) V { return v }
 
-// UpdateDirectives updates the cached directives, which are the controller's instructions to servers.
+// UpdateDirectives updates the cached directives, which send the clients of pods away.
 func (c *Cache) UpdateDirectives(now time.Time, u record.WatchUpdate[string, record.Directive]) {
 	applyUpdate(c.directives, u, identityConvert)
 	c.markSynced(now, watchDirectives, u.Reset)
 }
 
-// UpdateFallbackAssignments updates the cached lists of observers that probe a server in place of missing
+// UpdateFallbackAssignments updates the cached lists of observers that probe a pod in place of missing
 // agents.
 func (c *Cache) UpdateFallbackAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackProbeAssignment]) {
 	applyUpdate(c.fallbackAssignments, u, identityConvert)
@@ -25,7 +25,7 @@ func (c *Cache) UpdateFallbackAssignments(now time.Time, u record.WatchUpdate[st
 	c.markSynced(now, watchFallbackAssignments, u.Reset)
 }
 
-// UpdatePendingFailbacks updates the cached records of recovered servers that are waiting for clients to be
+// UpdatePendingFailbacks updates the cached records of recovered pods that are waiting for clients to be
 // moved back. It replaces times in the future with the current time, because the clock of the leader that
 // wrote them may be ahead.
 func (c *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[string, record.PendingFailback]) {
@@ -38,7 +38,7 @@ func (c *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[strin
 	c.markSynced(now, watchPendingFailbacks, u.Reset)
 }
 
-// UpdateFlapPenalties updates the cached penalties that servers get for repeated failures. It corrects times
+// UpdateFlapPenalties updates the cached penalties that pods get for repeated failures. It corrects times
 // in the future, because the clock of the leader that wrote them may be ahead.
 func (c *Cache) UpdateFlapPenalties(now time.Time, u record.WatchUpdate[string, record.FlapPenalty]) {
 	applyUpdate(c.flapPenalties, u, func(_ string, _ record.FlapPenalty, _ bool, p record.FlapPenalty) record.FlapPenalty {
@@ -67,28 +67,28 @@ func (c *Cache) UpdateFailoverPause(now time.Time, u record.WatchUpdate[string, 
 // Paused returns the record that `rollcall pause` has written, or nil if Rollcall isn't paused.
 func (c *Cache) Paused() *record.FailoverPause { return c.failoverPause }
 
-// Directives returns the directives in etcd, by server.
+// Directives returns the directives in etcd, by pod.
 func (c *Cache) Directives() map[string]record.Directive { return c.directives }
 
-// FallbackAssignments returns, for each server, the observers that probe it in place of missing agents.
+// FallbackAssignments returns, for each pod, the observers that probe it in place of missing agents.
 func (c *Cache) FallbackAssignments() map[string]record.FallbackProbeAssignment {
 	return c.fallbackAssignments
 }
 
-// PendingFailbacks returns the recovered servers that are waiting for clients to be moved back to them.
+// PendingFailbacks returns the recovered pods that are waiting for clients to be moved back to them.
 func (c *Cache) PendingFailbacks() map[string]record.PendingFailback { return c.pendingFailbacks }
 
-// FlapPenalties returns the servers' penalties for frequent failures, by server.
+// FlapPenalties returns the pods' penalties for frequent failures, by pod.
 func (c *Cache) FlapPenalties() map[string]record.FlapPenalty { return c.flapPenalties }
 
-// isObserverOnline reports whether the observer that sent a report about a server is still running. An agent
-// must have an online session. A fallback observer must still be assigned to the server, and must not have
+// isObserverOnline reports whether the observer that sent a report about a pod is still running. An agent
+// must have an online session. A fallback observer must still be assigned to the pod, and must not have
 // restarted since the report.
-func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, server string, bootTime int64, isFailing ServerFailingFunc) bool {
+func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, pod string, bootTime int64, isFailing ServerFailingFunc) bool {
 	if observer.IsAgent() {
 		return c.isAgentOnline(now, observer.Name, isFailing)
 	}
-	for _, s := range c.fallbackAssignments[server].Observers {
+	for _, s := range c.fallbackAssignments[pod].Observers {
 		if s.Name != observer.Name || s.BootTime != bootTime {
 			continue
 		}

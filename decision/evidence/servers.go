@@ -156,7 +156,7 @@ func (c *Cache) storeServer(name string, latest record.Server, now time.Time, is
 	s.record, s.recordWrittenAt = latest, now
 	s.recordWriteCount++
 	taken := c.Takeovers(latest.Incarnation)
-	// Keep the old count while the server catches up after a pause, because its record still lists clients that
+	// Keep the old count while the server catches up after a stall, because its record still lists clients that
 	// have left.
 	if isNewIncarnation || !latest.CatchingUpWithEtcd {
 		s.takeoversAtRecordWrite = taken.Total()
@@ -230,7 +230,7 @@ func (s ServerInfo) LeaseState() verdict.LeaseState {
 	}
 }
 
-// AcceptsClients reports whether the server is registered in etcd and isn't still catching up after a pause.
+// AcceptsClients reports whether the server is registered in etcd and isn't still catching up after a stall.
 func (s ServerInfo) AcceptsClients() bool { return s.HasLiveRecord && !s.Record.CatchingUpWithEtcd }
 
 // Server returns what is known about a server now.

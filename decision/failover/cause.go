@@ -21,9 +21,9 @@ func (s *Step) setCause(c *v1alpha1.HangCause) {
 	}
 }
 
-// NoteCause records a hang's cause for the Event that announces the queued Failover of a server.
-func (t *Tracker) NoteCause(server string, cause *v1alpha1.HangCause) {
-	if c := t.pendingCreations[server]; c != nil && IsForHang(c.object) {
+// NoteCause records a hang's cause for the Event that announces the queued Failover of a pod.
+func (t *Tracker) NoteCause(pod string, cause *v1alpha1.HangCause) {
+	if c := t.pendingCreations[pod]; c != nil && IsForHang(c.object) {
 		c.cause = cause
 	}
 }

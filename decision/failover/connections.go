@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// minTimeWithoutConnections is how long a server must have had no connections before its Failover ends.
-	// The wait is needed because clients can reconnect to the server until its Services stop routing to it.
+	// minTimeWithoutConnections is how long a pod must have had no connections before its Failover ends.
+	// The wait is needed because clients can reconnect to the pod until its Services stop routing to it.
 	minTimeWithoutConnections = 5 * time.Second
-	// maxInitialConnCountAge is the maximum age of the other servers' connection counts when a Failover
+	// maxInitialConnCountAge is the maximum age of the other pods' connection counts when a Failover
 	// begins. During a Failover, the counts are reported more often.
 	maxInitialConnCountAge = 3 * time.Second
 	// firstConnectionCountTimeout is how long a Failover that a user has created waits for the first report
-	// of how many connections the server has.
+	// of how many connections the pod has.
 	firstConnectionCountTimeout = 10 * time.Second
 	// maxExitNoticeDelay is how long after the end of its connections the controller may learn that a pod has exited.
 	maxExitNoticeDelay = 3 * time.Second
@@ -28,15 +28,15 @@ const (
 
 // ConnectionCounts holds the numbers of TCP connections of pods behind a Service, as reported by the severers
 // on their nodes. A Failover of such a pod measures its progress by these numbers, because the pod can't ask
-// its clients to reconnect, and the clients don't report their previous server.
+// its clients to reconnect, and the clients don't report their previous pod.
 type ConnectionCounts struct {
-	// OnSourceServer is the number of connections to the server whose clients are being moved. It is negative
+	// OnSourcePod is the number of connections to the pod whose clients are being moved. It is negative
 	// if the number is unknown.
-	OnSourceServer, OnOtherServers int
-	// UnreadableReason says why the severer on the node of that server can't see its connections. It is empty
+	OnSourcePod, OnOtherPods int
+	// UnreadableReason says why the severer on the node of that pod can't see its connections. It is empty
 	// if the severer can, or doesn't report.
 	UnreadableReason string
-	// HasShutDown is true if that server's pod terminates, and no longer listens.
+	// HasShutDown is true if that pod terminates, and no longer listens.
 	HasShutDown bool
 }
 
@@ -45,19 +45,19 @@ type ConnectionCounts struct {
 type ConnectionProgress struct {
 	// Initialized reports whether the other fields are set.
 	Initialized bool
-	// InitialCountOnOtherServers is the number of connections that the other servers had before the Failover.
-	// LowestCountOnSource is the lowest number of connections seen so far on the server whose clients are
+	// InitialCountOnOtherPods is the number of connections that the other pods had before the Failover.
+	// LowestCountOnSource is the lowest number of connections seen so far on the pod whose clients are
 	// being moved.
-	InitialCountOnOtherServers int
-	LowestCountOnSource        int
-	// NoConnectionsSince is when the server lost its last connection, or zero while it has connections.
+	InitialCountOnOtherPods int
+	LowestCountOnSource     int
+	// NoConnectionsSince is when the pod lost its last connection, or zero while it has connections.
 	// LastProgressAt is when LowestCountOnSource last decreased. To prevent a timeout, LastProgressAt also
-	// advances while the Failover is paused, while the order to close connections has expired, and while
+	// advances while the Failover is held, while the order to close connections has expired, and while
 	// Rollcall leaves connections open on purpose.
 	NoConnectionsSince time.Time
 	LastProgressAt     time.Time
-	// SeveredIfAllMove is the count that the severer reaches if it moves all connections that the server last had.
-	// EndedWithPod is true if the server lost the last of them when it exited.
+	// SeveredIfAllMove is the count that the severer reaches if it moves all connections that the pod last had.
+	// EndedWithPod is true if the pod lost the last of them when it exited.
 	SeveredIfAllMove int
 	EndedWithPod     bool
 }
@@ -67,7 +67,7 @@ func (s podStep) isPodGone() bool {
 	return !s.pod.Exists || s.pod.Incarnation != s.Progress.Incarnation
 }
 
-// trackLastConnections records when and how the server has lost its last connection. left is how many it has now.
+// trackLastConnections records when and how the pod has lost its last connection. left is how many it has now.
 func (s *podStep) trackLastConnections(in StepInput, left int) {
 	c := &s.Progress.Connections
 	if left > 0 {
@@ -107,7 +107,7 @@ func (in StepInput) severedConnections() int {
 	return int(in.SevererReport.Connections)
 }
 
-// remainingConnections returns how many connections the server has, or a negative number if that isn't known. While
+// remainingConnections returns how many connections the pod has, or a negative number if that isn't known. While
 // the severer has an order, it prefers the count in the Failover's status.severed, which is more recent than the
 // severer's regular report.
 func (s podStep) remainingConnections(in StepInput) int {
@@ -116,29 +116,29 @@ func (s podStep) remainingConnections(in StepInput) int {
 		return 0 // the connections ended with their pod
 	case s.pod.Connections.UnreadableReason != "" && (d == nil || d.Connections+d.Remaining == 0):
 		return -1 // the severer finds no connections because it can't see them
-	case s.Status.Sever != nil && d != nil && d.Port != 0 && (in.ServerState != verdict.Dead || s.pod.Connections.OnSourceServer > 0):
+	case s.Status.Sever != nil && d != nil && d.Port != 0 && (in.PodState != verdict.Dead || s.pod.Connections.OnSourcePod > 0):
 		return int(d.Remaining)
 	}
-	return s.pod.Connections.OnSourceServer
+	return s.pod.Connections.OnSourcePod
 }
 
-// settleTime returns how long the server must have had no connections before its Failover ends. A client that has got a
+// settleTime returns how long the pod must have had no connections before its Failover ends. A client that has got a
 // reset can still reach a hung pod for a while. Only a Failover in progress frees that client again.
 func (s podStep) settleTime(in StepInput) time.Duration {
 	d := in.SevererReport
 	hasResetClients := d != nil && d.Connections > d.HandedOver+d.Drained
-	if hasResetClients && in.ServerState != verdict.Alive && !s.isPodGone() {
+	if hasResetClients && in.PodState != verdict.Alive && !s.isPodGone() {
 		return policy.ResetTrackingTime
 	}
 	return minTimeWithoutConnections
 }
 
-// trackConnections updates a Failover's status from the connection counts, and ends the Failover when its server
+// trackConnections updates a Failover's status from the connection counts, and ends the Failover when its pod
 // has no connections left.
 //
 // The number of moved clients is an estimate, and never decreases. It is the larger of two numbers. One is how many
-// connections the severer has closed. The other is how many connections the other servers have gained, but at most
-// as many as this server has lost. If the Failover ends because no connection is left, all clients count as moved.
+// connections the severer has closed. The other is how many connections the other pods have gained, but at most
+// as many as this pod has lost. If the Failover ends because no connection is left, all clients count as moved.
 // The exception is a working pod that exits: see cancelAfterExit.
 func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	c, left := &s.Progress.Connections, s.remainingConnections(in)
@@ -151,7 +151,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Progress.ClientsToMove = clients
 	justStarted := in.Now.Sub(s.Progress.StartedAt) < maxInitialConnCountAge && in.severedConnections() == 0 && s.Status.Moved == 0
 	if !c.Initialized || justStarted {
-		c.InitialCountOnOtherServers = s.pod.Connections.OnOtherServers - int(s.Status.Moved)
+		c.InitialCountOnOtherPods = s.pod.Connections.OnOtherPods - int(s.Status.Moved)
 	}
 	// Count only a new lowest number of connections as progress. Otherwise short-lived connections, such as
 	// probes, would look like progress each time they close.
@@ -161,7 +161,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	// The order to close connections expires while the API server is down, because it can't be renewed. That
 	// time must not count toward the Failover's timeout.
 	orderExpired := s.Status.Sever != nil && in.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if orderExpired || in.Sever.isHeld() || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
+	if orderExpired || in.Sever.isHeld() || s.Progress.Pace.HoldReason != "" || s.keepsConnectionsOpen(in) {
 		c.LastProgressAt = in.Now
 	}
 	s.trackLastConnections(in, left)
@@ -171,10 +171,10 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
 	case left >= 0:
 		gone = max(0, clients-left)
-	case in.ServerState == verdict.Dead || s.pod.NodeSweep.NodeFailoverName != "":
+	case in.PodState == verdict.Dead || s.pod.NodeSweep.NodeFailoverName != "":
 		gone = clients
 	}
-	moved := max(int(s.Status.Moved), min(gone, s.pod.Connections.OnOtherServers-c.InitialCountOnOtherServers), in.severedConnections())
+	moved := max(int(s.Status.Moved), min(gone, s.pod.Connections.OnOtherPods-c.InitialCountOnOtherPods), in.severedConnections())
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
 			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
@@ -189,26 +189,26 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Status.Moved, s.Status.Pending = int32(moved), int32(pending)
 	s.Status.MovedBy = v1alpha1.MovedBy{Severed: int32(severed), OwnTimeout: int32(moved - severed)}
 
-	if s.pod.NodeSweep.NodeFailoverName != "" && in.ServerState != verdict.Alive {
+	if s.pod.NodeSweep.NodeFailoverName != "" && in.PodState != verdict.Alive {
 		return s.followNodeSweep(fo, in)
 	}
 
 	deadline := c.LastProgressAt.Add(MinMoveTimeout)
 	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= s.settleTime(in); {
-	case isSettled && c.EndedWithPod && c.SeveredIfAllMove > in.severedConnections() && !isForFailedServer(fo):
+	case isSettled && c.EndedWithPod && c.SeveredIfAllMove > in.severedConnections() && !isForFailedPod(fo):
 		return s.cancelAfterExit(fo, in)
 	case left == 0 && isSettled:
-		// The other servers' counts can miss these clients, because severers report small changes late.
+		// The other pods' counts can miss these clients, because severers report small changes late.
 		s.Status.Moved = int32(max(moved, clients))
 		s.Status.MovedBy.OwnTimeout = s.Status.Moved - s.Status.MovedBy.Severed
 		if IsTrial(fo) {
 			return s.finish(fo, in, v1alpha1.ReasonMoved, "The server is out of service on trial, and all its clients have moved.")
 		}
-		gained := min(moved, max(0, s.pod.Connections.OnOtherServers-c.InitialCountOnOtherServers))
+		gained := min(moved, max(0, s.pod.Connections.OnOtherPods-c.InitialCountOnOtherPods))
 		return s.finish(fo, in, v1alpha1.ReasonMoved, s.describeMove(in, clients, gained))
-	case left < 0 && in.ServerState == verdict.Dead && clients > 0 && pending == 0 && isSettled:
+	case left < 0 && in.PodState == verdict.Dead && clients > 0 && pending == 0 && isSettled:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The other servers gained %d connections, as many as the failed server had.", moved))
-	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
+	case isForFailedPod(fo) && in.PodState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
 	case !in.Now.Before(deadline) && IsTrial(fo):
 		return s.finish(fo, in, v1alpha1.ReasonMoved, trialMessage)
@@ -216,7 +216,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonNotCounted, fmt.Sprintf("Connections left when last counted: %d.%s", pending, s.unreadableMessage()))
 	case !in.Now.Before(deadline) && left < 0:
 		reason := v1alpha1.ReasonTimedOut
-		if in.ServerState == verdict.Dead { // don't report a timeout, because the number of pending clients is only an estimate
+		if in.PodState == verdict.Dead { // don't report a timeout, because the number of pending clients is only an estimate
 			reason = v1alpha1.ReasonNotCounted
 		}
 		return s.finish(fo, in, reason, fmt.Sprintf(
@@ -228,7 +228,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.adjustMoveRate(fo, in).orderSeveringOfPod(fo, in)
 }
 
-// describeMove says how the server has lost its connections.
+// describeMove says how the pod has lost its connections.
 func (s podStep) describeMove(in StepInput, clients, gained int) string {
 	had := fmt.Sprintf("The server has no connections left. It had %d", clients)
 	if lossless := s.describeLosslessMoves(in); lossless != "" {
@@ -258,7 +258,7 @@ func (s Step) describeLosslessMoves(in StepInput) (text string) {
 	return text + " None was reset."
 }
 
-// followNodeSweep handles the Failover of a server whose whole node has failed. The server's connections
+// followNodeSweep handles the Failover of a pod whose whole node has failed. The pod's connections
 // can't be counted there, so its Failover ends when the node's Failover has closed the connections on all
 // other nodes.
 func (s podStep) followNodeSweep(fo *v1alpha1.Failover, in StepInput) Step {
@@ -276,16 +276,16 @@ func (s podStep) followNodeSweep(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.finish(fo, in, v1alpha1.ReasonMoved, failed+"Failover "+sweep.NodeFailoverName+" has closed the connections to all its pods, and counts them.")
 }
 
-// handleUnknownConnCount handles a Failover whose server's connections have never been counted. A Failover
-// that a user has created ends soon, because waiting doesn't help. A Failover of a failed server waits
-// longer, because the server may recover, or a severer may start and count the connections.
+// handleUnknownConnCount handles a Failover whose pod's connections have never been counted. A Failover
+// that a user has created ends soon, because waiting doesn't help. A Failover of a failed pod waits
+// longer, because the pod may recover, or a severer may start and count the connections.
 func (s podStep) handleUnknownConnCount(fo *v1alpha1.Failover, in StepInput) Step {
 	wait := firstConnectionCountTimeout
-	if isForFailedServer(fo) {
+	if isForFailedPod(fo) {
 		wait = MinMoveTimeout
 	}
 	switch left := s.Progress.StartedAt.Add(wait).Sub(in.Now); {
-	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
+	case isForFailedPod(fo) && in.PodState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
 	case left > 0:
 		s.RequeueAfter = min(failoverRecheckInterval, left)
@@ -296,7 +296,7 @@ func (s podStep) handleUnknownConnCount(fo *v1alpha1.Failover, in StepInput) Ste
 		message = "Services still route new connections to the server."
 	}
 	unknown := " How many it still has is unknown, because no severer reports from its node (Helm value agent.sever.enabled)."
-	if in.ServerState == verdict.Dead {
+	if in.PodState == verdict.Dead {
 		unknown = " How many clients it had is unknown, because no severer reports from its node. If the node is off, they reconnect after their own timeout."
 	}
 	if s.pod.Connections.UnreadableReason != "" {
@@ -305,7 +305,7 @@ func (s podStep) handleUnknownConnCount(fo *v1alpha1.Failover, in StepInput) Ste
 	return s.finish(fo, in, v1alpha1.ReasonNotCounted, message+unknown)
 }
 
-// unreadableMessage returns a sentence to append to a message if the severer can't see the server's connections.
+// unreadableMessage returns a sentence to append to a message if the severer can't see the pod's connections.
 func (s podStep) unreadableMessage() string {
 	return " Clients may still wait, because the severer can't see their connections: " + s.pod.Connections.UnreadableReason + "."
 }
@@ -316,7 +316,7 @@ func (in StepInput) notSeveringReason() string {
 	switch {
 	case in.Sever.SeveringReason == v1alpha1.ReasonCallersPickedPod:
 		return ": their callers have picked the pod by its address. If the pods hold no sessions or shards, set servers.interchangeable"
-	case !in.ServerState.IsFailed():
+	case !in.PodState.IsFailed():
 		return ", and Rollcall closes none while the server answers"
 	case in.Sever.Node == "":
 		return ": its pod is being deleted"

@@ -23,7 +23,7 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, mode v1alp
 		Regarding: effect.RefOf("Presence", presence), Related: effect.RefOf("Failover", fo),
 		Type: corev1.EventTypeNormal, Reason: v1alpha1.EventFailoverCreated, Action: "Failover",
 	}
-	if isForFailedServer(fo) || fo.ClosesStuckConnections() {
+	if isForFailedPod(fo) || fo.ClosesStuckConnections() {
 		e.Type = corev1.EventTypeWarning
 	}
 	verb, object := "moves", "the clients"

@@ -80,15 +80,15 @@ func (h *HeartbeatServer) trackMove(s Step, fo *v1alpha1.Failover, in StepInput)
 	switch {
 	case pending == 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has no clients left. Moved: %d. Offline: %d.", moved, s.Status.Lost))
-	case DrainsServer(fo) && isLive && h.Record.TotalSessions() == 0 && idle >= clientCountSettleTime:
+	case DrainsPod(fo) && isLive && h.Record.TotalSessions() == 0 && idle >= clientCountSettleTime:
 		s.Status.Pending = 0
 		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has no clients left.")
-	case !DrainsServer(fo) && directiveDone && idle >= clientCountSettleTime:
+	case !DrainsPod(fo) && directiveDone && idle >= clientCountSettleTime:
 		s.Status.Pending = 0
 		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has sent away as many clients as it could.")
-	case isForFailedServer(fo) && in.ServerState == verdict.Alive && h.Record.Incarnation != s.Progress.Incarnation:
+	case isForFailedPod(fo) && in.PodState == verdict.Alive && h.Record.Incarnation != s.Progress.Incarnation:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server restarted and answers again. Clients that haven't reconnected to any server: %d.", pending))
-	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
+	case isForFailedPod(fo) && in.PodState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Clients left: %d.", pending))
 	}
 	rate := in.ClientsPerSecond
@@ -97,7 +97,7 @@ func (h *HeartbeatServer) trackMove(s Step, fo *v1alpha1.Failover, in StepInput)
 	}
 	// The Failover needs a deadline, because a hung server doesn't report that a client has gone offline. Such a client
 	// would count as pending forever.
-	deadline := timing.Earliest(s.Progress.StartedAt.Add(MoveTimeout(s.Progress.ClientsToMove, rate)), timing.Latest(s.Progress.StartedAt, s.Progress.LastClientMovedAt).Add(MoveTimeout(pending, rate))).Add(s.Progress.TotalPausedTime)
+	deadline := timing.Earliest(s.Progress.StartedAt.Add(MoveTimeout(s.Progress.ClientsToMove, rate)), timing.Latest(s.Progress.StartedAt, s.Progress.LastClientMovedAt).Add(MoveTimeout(pending, rate))).Add(s.Progress.TotalHeldTime)
 	if !in.Now.Before(deadline) {
 		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Clients that haven't reached another server in time: %d.", pending))
 	}
@@ -141,7 +141,7 @@ func movedClientsByCause(t record.TakeoverCounts, report *v1alpha1.Severed) v1al
 // began. For a Failover that moves only some clients, it returns the previous count, because only the server
 // knows which of its clients were chosen to move.
 func (h *HeartbeatServer) offlineClients(s Step, fo *v1alpha1.Failover) int {
-	if !DrainsServer(fo) {
+	if !DrainsPod(fo) {
 		return int(s.Status.Lost)
 	}
 	n := s.Progress.InitialLostClients + s.Progress.ExpiredOrphans

@@ -31,7 +31,7 @@ func (s *Step) trackHold(in StepInput) {
 // orderHandoverInService has the severer hand over the requests of a hung pod that is held.
 func (s Step) orderHandoverInService(fo *v1alpha1.Failover, in StepInput, rate float64) Step {
 	s.setState(fo, in, v1alpha1.ReasonMoving, holdMessages[in.Sever.Rule])
-	if rate <= 0 || !in.allowsOrder(fo) || !in.ServerStateProven || in.ServerState != verdict.Overloaded || !s.isSameInstance(in) {
+	if rate <= 0 || !in.allowsOrder(fo) || !in.PodStateProven || in.PodState != verdict.Overloaded || !s.isSameInstance(in) {
 		return s.withdrawSeverOrder()
 	}
 	order := v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Handover: in.Sever.handoverOrder(in.newSeverOrder(rate).ClientsPerSecond)}

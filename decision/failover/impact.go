@@ -15,7 +15,7 @@ import (
 const impactDelay = 2 * wire.RequestWindow
 
 // IsChecked reports whether the planner checks what a Failover does for the clients: see plan.Move.
-func IsChecked(fo *v1alpha1.Failover) bool { return isForFailedServer(fo) || IsRelief(fo) }
+func IsChecked(fo *v1alpha1.Failover) bool { return isForFailedPod(fo) || IsRelief(fo) }
 
 // ClientsBefore returns what the clients of the Presence got when a move began.
 func ClientsBefore(fo *v1alpha1.Failover) (_ policy.Experience, isKnown bool) {

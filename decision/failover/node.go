@@ -196,20 +196,20 @@ func (s *nodeStep) moveClients() {
 	s.sweep.setPods(s.Pods)
 	switch {
 	case s.Brake.FailoverStopped:
-		s.suspendSweep("Rollcall closes no connections now. " + StoppedProblem(s.Brake).Message())
+		s.holdSweep("Rollcall closes no connections now. " + StoppedProblem(s.Brake).Message())
 	case !s.Outage.Proven:
-		s.suspendSweep("Rollcall closes no connections, because the node may be back.")
+		s.holdSweep("Rollcall closes no connections, because the node may be back.")
 	case s.runSweep(severable, spared):
 		s.setState(v1alpha1.ReasonMoving, "The severers close the connections to the node's pods.")
 	case slices.ContainsFunc(s.Pods, func(p NodePod) bool { return p.KeepsSessions }):
-		s.suspendSweep(s.summary() + " Pods with session affinity or pinned callers stay in their Services until the node is known to be dead, " +
+		s.holdSweep(s.summary() + " Pods with session affinity or pinned callers stay in their Services until the node is known to be dead, " +
 			"or until their deadline (servers.failover.sever.after).")
 	case wait > 0:
-		s.suspendSweep(fmt.Sprintf("The node's pods leave their Services. Rollcall closes their connections if the node stays silent for %v.", wait))
+		s.holdSweep(fmt.Sprintf("The node's pods leave their Services. Rollcall closes their connections if the node stays silent for %v.", wait))
 	case !spared.isEmpty():
-		s.suspendSweep(s.summary() + " " + s.describeSparedRequests(spared))
+		s.holdSweep(s.summary() + " " + s.describeSparedRequests(spared))
 	case len(s.ServicesUnableToReroute) > 0:
-		s.suspendSweep(fmt.Sprintf("%s Connections to %s stay open until another pod takes over.", s.summary(), abbreviateList(s.ServicesUnableToReroute)))
+		s.holdSweep(fmt.Sprintf("%s Connections to %s stay open until another pod takes over.", s.summary(), abbreviateList(s.ServicesUnableToReroute)))
 	case len(s.sweep.SweptPods) == 0:
 		s.finish(v1alpha1.ReasonNotCounted, s.summary()+" Clients may still wait, because the connections of these pods are to stay open.")
 	case s.sweep.MissedConnectionsMessage != "":
@@ -248,9 +248,9 @@ func (s *nodeStep) summary() string {
 	return text
 }
 
-// suspendSweep withdraws the order to close connections from the Failover's status. The pods stay out of
+// holdSweep withdraws the order to close connections from the Failover's status. The pods stay out of
 // service.
-func (s *nodeStep) suspendSweep(message string) {
+func (s *nodeStep) holdSweep(message string) {
 	s.failover.Status.Node.Sweep = nil
 	s.setState(v1alpha1.ReasonMoving, message)
 }

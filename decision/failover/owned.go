@@ -24,7 +24,7 @@ type Owned struct {
 	// Recent has each Failover of OfPods that is unfinished, or younger than LateCauseWindow. It may also have
 	// older ones, because the list is only rebuilt when a Failover changes.
 	Recent []*v1alpha1.Failover
-	// ByPresence groups OfPods by the Presence of their servers.
+	// ByPresence groups OfPods by the Presence of their pods.
 	ByPresence map[types.NamespacedName][]*v1alpha1.Failover
 
 	// aboveLimit are the oldest finished Failovers of each Presence that has more than FinishedFailoverLimit.

@@ -19,19 +19,19 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "a", Incarnation: "now", Clients: 1000, Reason: v1alpha1.FailoverOverloaded},
 	}
-	receiver := func(name string) plan.ServerState {
-		return plan.ServerState{Name: name, Address: name + ":1", Sessions: 100, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}
+	receiver := func(name string) plan.PodState {
+		return plan.PodState{Name: name, Address: name + ":1", Sessions: 100, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}
 	}
-	servers := []plan.ServerState{{Name: "im/a", Sessions: 1000, OutOfService: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
+	pods := []plan.PodState{{Name: "im/a", Sessions: 1000, OutOfService: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
 	f := StepInput{
-		Now: start, FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 400, ServerState: verdict.Overloaded,
-		Server: heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, HasLiveRecord: true, Record: record.Server{
+		Now: start, FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 400, PodState: verdict.Overloaded,
+		Source: heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, HasLiveRecord: true, Record: record.Server{
 			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
 		}}),
 		Receivers: ReceiverChoice{ClientsPerSecond: 400, FirstWaveSize: 50, Targets: []plan.MoveTarget{
-			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
+			{Pod: "im/b", Address: "im/b:1", Weight: 500}, {Pod: "im/c", Address: "im/c:1", Weight: 500},
 		}},
-		Plan: PlanInput{Policy: plan.Policy{Rate: 400}, Servers: servers, ActiveFailovers: []plan.ActiveFailover{{Server: "im/a", Reason: string(verdict.Overloaded)}}},
+		Plan: PlanInput{Policy: plan.Policy{Rate: 400}, Pods: pods, ActiveFailovers: []plan.ActiveFailover{{Pod: "im/a", Reason: string(verdict.Overloaded)}}},
 	}
 	progress := Progress{Incarnation: "now", ClientsToMove: 1000, RemainingSessions: -1}
 	step := func(after time.Duration) Step {
@@ -61,7 +61,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	if s := step(time.Second); s.PutDirective == nil || !s.OnlyRateOrTargetsChanged || s.PutDirective.ClientsPerSecond != 480 || s.PutDirective.Failover != "im/fo" || !s.PutDirective.Drain || s.PutDirective.FirstWaveSize != 50 {
 		t.Errorf("fast receivers: got directive %+v, want 480 clients a second", s.PutDirective)
 	}
-	servers[1].QueueDelay = 512 * time.Millisecond
+	pods[1].QueueDelay = 512 * time.Millisecond
 	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.ClientsPerSecond != 0 || len(s.PutDirective.Targets) != 2 {
 		t.Errorf("a slow receiver: got directive %+v, want a rate of 0", s.PutDirective)
 	}
@@ -69,9 +69,9 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		t.Errorf("got message %q", got)
 	}
 	for range 2 * MinMoveTimeout / time.Second {
-		step(time.Second) // a Failover doesn't end during a pause
+		step(time.Second) // a Failover doesn't end while it is held
 	}
-	servers[1].QueueDelay = 0
+	pods[1].QueueDelay = 0
 
 	// Another leader continues from the directive.
 	progress = RestoreProgress(fo, f)
@@ -81,7 +81,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.ClientsPerSecond != 200 || message() != "Clients are being moved." {
 		t.Errorf("got directive %+v with message %q, want 200 clients a second", s.PutDirective, message())
 	}
-	servers[1].Verdict.State = verdict.Dead
+	pods[1].Verdict.State = verdict.Dead
 	if s := step(time.Second); s.PutDirective == nil || len(s.PutDirective.Targets) != 1 || s.PutDirective.Targets[0].Address != "im/c:1" || s.Status.Receivers != 1 {
 		t.Errorf("after a receiver failed: got directive %+v, want only the other one as the target", s.PutDirective)
 	}

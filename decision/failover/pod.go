@@ -56,7 +56,7 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.orderHandoverInService(fo, in, rate)
 	}
 	hasFailed := in.hasProvenFailure() && !IsTrial(fo)
-	onlyDrains := in.Sever.DrainsConnections && (IsTrial(fo) || !isCreatedByController(fo) && (in.ServerState == verdict.Alive || in.Sever.IsPodWithdrawing))
+	onlyDrains := in.Sever.DrainsConnections && (IsTrial(fo) || !isCreatedByController(fo) && (in.PodState == verdict.Alive || in.Sever.IsPodWithdrawing))
 	if rate <= 0 || !in.allowsSevering(fo) || !hasFailed && !onlyDrains || !s.isSameInstance(in) {
 		return s.withdrawSeverOrder()
 	}
@@ -79,7 +79,7 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	if !pod.LosesAllConns(in.Now) {
 		order.After, order.StuckAfter = &metav1.Duration{Duration: in.Sever.SeverAfter}, &metav1.Duration{Duration: in.Sever.SeverAfter}
 	}
-	if in.ServerState == verdict.Overloaded { // no request reaches a pod without a network
+	if in.PodState == verdict.Overloaded { // no request reaches a pod without a network
 		order.Handover = in.Sever.handoverOrder(order.ClientsPerSecond)
 		if in.Sever.DrainsConnections {
 			order.Drain.ConnectionsPerSecond = order.ClientsPerSecond
@@ -107,8 +107,8 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	return s.setSeverOrder(in, order)
 }
 
-// keepsConnectionsOpen reports whether Rollcall leaves the server's connections open on purpose. The Failover must
-// not time out meanwhile. The exception is a server that still answers, if restarts are enabled. Its Failover times
+// keepsConnectionsOpen reports whether Rollcall leaves the pod's connections open on purpose. The Failover must
+// not time out meanwhile. The exception is a pod that still answers, if restarts are enabled. Its Failover times
 // out as usual, because the pod is only evicted after the Failover has ended.
 func (s Step) keepsConnectionsOpen(in StepInput) bool {
 	switch reason := in.Sever.SeveringReason; {

@@ -6,12 +6,12 @@ import "github.com/rollcall-dev/rollcall/api/v1alpha1"
 // It reads the Failover object and the records in etcd.
 func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 	progress := Progress{Incarnation: fo.Spec.Incarnation, ClientsToMove: int(fo.Spec.Clients), RemainingSessions: -1}
-	server, hasDirective := in.Server.instance(), in.hasDirectiveOf(fo)
+	pod, hasDirective := in.Source.instance(), in.hasDirectiveOf(fo)
 	if progress.Incarnation == "" {
-		progress.Incarnation = server.Incarnation
-		// Use the directive's incarnation only if this Failover has started, or the server is unknown.
+		progress.Incarnation = pod.Incarnation
+		// Use the directive's incarnation only if this Failover has started, or the pod is unknown.
 		// Otherwise the directive may be left over from an earlier Failover with the same name.
-		if hasDirective && (IsMovingClients(fo) || !server.Exists) {
+		if hasDirective && (IsMovingClients(fo) || !pod.Exists) {
 			progress.Incarnation = in.Directive.Incarnation
 		}
 	}
@@ -20,12 +20,12 @@ func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 	case IsMovingClients(fo):
 		progress.ClientsToMove = int(fo.Status.Moved + fo.Status.Pending + fo.Status.Lost)
 	default:
-		progress.ClientsToMove = server.Clients
+		progress.ClientsToMove = pod.Clients
 	}
 	if fo.Spec.Count != nil && (progress.ClientsToMove == 0 || int(*fo.Spec.Count) < progress.ClientsToMove) {
 		progress.ClientsToMove = int(*fo.Spec.Count)
 	}
-	in.Server.restoreCounts(fo, &progress)
+	in.Source.restoreCounts(fo, &progress)
 	if IsMovingClients(fo) {
 		progress.DirectiveWrittenAt, progress.StartedAt = in.Now, in.Now
 		if hasDirective {
@@ -35,7 +35,7 @@ func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 	return progress
 }
 
-// hasClientCount reports whether a Failover's spec says how many clients the server had. Users usually leave that out.
+// hasClientCount reports whether a Failover's spec says how many clients the pod had. Users usually leave that out.
 func hasClientCount(fo *v1alpha1.Failover) bool {
 	return isCreatedByController(fo) || fo.Spec.Clients > 0
 }

@@ -33,11 +33,11 @@ func (s Step) isSurplusDrained(in StepInput) bool {
 
 // endSurplusMove ends the move of a slow pod's surplus.
 func (s Step) endSurplusMove(fo *v1alpha1.Failover, in StepInput, drained, left int) Step {
-	switch pauseReason := s.Progress.Pace.PauseReason; {
+	switch holdReason := s.Progress.Pace.HoldReason; {
 	case drained > 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %d connections, and the server has %d left.", drained, left))
-	case pauseReason != "":
-		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Paused: "+pauseReason+".")
+	case holdReason != "":
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Paused: "+holdReason+".")
 	}
 	return s.finish(fo, in, v1alpha1.ReasonCancelled, "The severer has drained no connection. "+in.whyNoneMove())
 }

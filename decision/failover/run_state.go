@@ -22,7 +22,7 @@ const (
 	// on every node.
 	statusWriteInterval = time.Second
 	// rebalanceStatusInterval is the shortest time between two status writes of a Failover that rebalances
-	// connections. It is longer than statusWriteInterval, because every server can have such a Failover at
+	// connections. It is longer than statusWriteInterval, because every pod can have such a Failover at
 	// the same time.
 	rebalanceStatusInterval = 2 * time.Second
 	// directiveWriteTimeout is how long the controller waits for a directive to be written to etcd. After
@@ -42,7 +42,7 @@ type failoverRunState struct {
 	inflightStatus         *v1alpha1.FailoverStatus
 	inflightStatusIsUrgent bool      // true if inflightStatus changes more than the client counts
 	lastStatusWriteAt      time.Time // when the last write began
-	// receivers are the servers that were chosen to receive the clients. It is nil if another leader or a
+	// receivers are the pods that were chosen to receive the clients. It is nil if another leader or a
 	// user created the Failover.
 	receivers *ReceiverChoice
 	// pendingStep is a computed step that takes effect only after its directive has been written to etcd, or
@@ -79,7 +79,7 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 	}
 	if step.NeedsSessionCount {
 		effects = append(effects, effect.CountSessions{
-			Failover: cluster.KeyOf(fo), Server: serverOf(fo), Incarnation: run.progress.Incarnation, LastClientMovedAt: run.progress.LastClientMovedAt,
+			Failover: cluster.KeyOf(fo), Server: podKeyOf(fo), Incarnation: run.progress.Incarnation, LastClientMovedAt: run.progress.LastClientMovedAt,
 		})
 	}
 	write, writeAt := run.statusWriteEffect(fo, input.Now)
@@ -102,7 +102,7 @@ func withStatus(fo *v1alpha1.Failover, status v1alpha1.FailoverStatus) *v1alpha1
 // commitStep saves the status and the progress that a step has computed as the Failover's current state.
 func (run *failoverRunState) commitStep(s Step) {
 	run.progress, run.status = s.Progress, s.Status
-	run.receivers, run.pendingStep = nil, nil // the chosen target servers are now stored in the directive, or are out of date
+	run.receivers, run.pendingStep = nil, nil // the chosen target pods are now stored in the directive, or are out of date
 }
 
 // directiveEffect returns the effect that writes or deletes the directive.
@@ -110,7 +110,7 @@ func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 	if s.DeleteDirective {
 		return deleteDirectiveOf(fo)
 	}
-	d := effect.PutDirective{Server: serverOf(fo), Directive: *s.PutDirective, IsUpdate: s.OnlyRateOrTargetsChanged}
+	d := effect.PutDirective{Pod: podKeyOf(fo), Directive: *s.PutDirective, IsUpdate: s.OnlyRateOrTargetsChanged}
 	if fo.Spec.DetectedAt != nil && !s.OnlyRateOrTargetsChanged && !IsRelief(fo) {
 		d.FailureDetectedAt = fo.Spec.DetectedAt.Time
 	}
@@ -118,12 +118,12 @@ func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 }
 
 func deleteDirectiveOf(fo *v1alpha1.Failover) effect.Effect {
-	return effect.DeleteDirective{Server: serverOf(fo), FailoverName: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
+	return effect.DeleteDirective{Pod: podKeyOf(fo), FailoverName: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
 }
 
 // DeleteLateDirective returns the effect that deletes a directive that a finished Failover has left behind. That
 // happens if the Failover ends before the etcd watch has delivered its directive. It returns nil if the Failover
-// still runs, or if its directive must stay to keep the server out of service.
+// still runs, or if its directive must stay to keep the pod out of service.
 func DeleteLateDirective(fo *v1alpha1.Failover) effect.Effect {
 	if IsFinished(fo) && mustDeleteDirective(fo, ProcessingReason(fo)) {
 		return deleteDirectiveOf(fo)
@@ -133,10 +133,10 @@ func DeleteLateDirective(fo *v1alpha1.Failover) effect.Effect {
 
 // HandleDirectiveResult applies the result of PutDirective or DeleteDirective. The pending step is committed
 // only if the effect succeeded.
-func (t *Tracker) HandleDirectiveResult(server, failover string, r effect.Result) {
+func (t *Tracker) HandleDirectiveResult(pod, failover string, r effect.Result) {
 	namespace, name, _ := strings.Cut(failover, "/")
 	e := t.entries[types.NamespacedName{Namespace: namespace, Name: name}]
-	if e == nil || e.runState.pendingStep == nil || serverOf(e.object) != server {
+	if e == nil || e.runState.pendingStep == nil || podKeyOf(e.object) != pod {
 		return
 	}
 	if r.Failed() {
@@ -146,13 +146,13 @@ func (t *Tracker) HandleDirectiveResult(server, failover string, r effect.Result
 	e.runState.commitStep(*e.runState.pendingStep)
 }
 
-// PendingDrains returns, by server, the directives that take a server out of service and whose write to etcd
+// PendingDrains returns, by pod, the directives that take a pod out of service and whose write to etcd
 // is still in progress.
 func (t *Tracker) PendingDrains() map[string]record.Directive {
 	all := map[string]record.Directive{}
 	for _, e := range t.entries {
 		if s := e.runState.pendingStep; s != nil && s.PutDirective != nil && s.PutDirective.Drain {
-			all[serverOf(e.object)] = *s.PutDirective
+			all[podKeyOf(e.object)] = *s.PutDirective
 		}
 	}
 	return all
@@ -174,7 +174,7 @@ func (t *Tracker) HandleExpireResult(request effect.ExpireOrphans, r effect.Resu
 		return
 	}
 	for _, e := range t.entries {
-		if run := &e.runState; serverOf(e.object) == request.Server && run.progress.Incarnation == request.Incarnation {
+		if run := &e.runState; podKeyOf(e.object) == request.Server && run.progress.Incarnation == request.Incarnation {
 			run.progress.addExpiredOrphans(r.SessionCount)
 			if run.pendingStep != nil {
 				run.pendingStep.Progress.addExpiredOrphans(r.SessionCount)
@@ -277,7 +277,7 @@ func compareStatus(old, updated v1alpha1.FailoverStatus) (same, urgent bool) {
 		return false, true
 	}
 	if old.Sever != nil && updated.Sever.ClientsPerSecond < old.Sever.ClientsPerSecond {
-		return false, true // write at once, because the servers that receive the clients need the lower rate now
+		return false, true // write at once, because the pods that receive the clients need the lower rate now
 	}
 	if old.Sever != nil && old.Sever.ClientsPerSecond == 0 && updated.Sever.ClientsPerSecond > 0 {
 		return false, true // write at once, because clients are waiting for their connections to be closed

@@ -19,13 +19,13 @@ import (
 // order that isn't renewed expires after v1alpha1.SeverOrderGood.
 const severOrderRenewInterval = v1alpha1.SeverOrderGood / 3
 
-// SeverInput holds the inputs for deciding whether the severer on a server's node may close the server's
+// SeverInput holds the inputs for deciding whether the severer on a pod's node may close the pod's
 // connections. With the zero value, no connections are closed.
 type SeverInput struct {
 	Policy v1alpha1.SeverPolicy
 	// InstallationNamespace is the namespace of this installation.
 	InstallationNamespace string
-	// Port is the server port that clients connect to. Node and PodUID identify the server's pod.
+	// Port is the pod's port that clients connect to. Node and PodUID identify the pod.
 	Port   intstr.IntOrString
 	Node   string
 	PodUID types.UID
@@ -36,11 +36,11 @@ type SeverInput struct {
 	// PodOutOfService is true if the Services have stopped routing new clients to the pod, or are about to
 	// stop.
 	PodOutOfService bool
-	// SeverAfter is how long the server may be stalled before its connections are closed. StalledSince is
-	// when the server stopped answering, or zero while it answers.
+	// SeverAfter is how long the pod may be stalled before its connections are closed. StalledSince is
+	// when the pod stopped answering, or zero while it answers.
 	SeverAfter   time.Duration
 	StalledSince time.Time
-	// MetricsShowStall is true if the server's own metrics show that it finishes no work.
+	// MetricsShowStall is true if the pod's own metrics show that it finishes no work.
 	MetricsShowStall bool
 	// HasHungProcess is true if one process of the pod hangs while others work, and the severer reports that it can
 	// close the connections that wait for this process.
@@ -49,10 +49,10 @@ type SeverInput struct {
 	SeveringReason string
 	// SevererMessage is the severer's explanation of why it closes no connections, or empty.
 	SevererMessage string
-	// NodeFailed is true if the server's node has failed. No order to close connections is given then,
+	// NodeFailed is true if the pod's node has failed. No order to close connections is given then,
 	// because the node's severer would act on the stale order if the node returned.
 	NodeFailed bool
-	// PodRestartEnabled is true if a server that stays Overloaded is evicted after its Failover has ended.
+	// PodRestartEnabled is true if a pod that stays Overloaded is evicted after its Failover has ended.
 	PodRestartEnabled bool
 	// Handover says which pod receives the unread requests. A handover fails no request, so it doesn't wait for
 	// SeverAfter.
@@ -132,20 +132,20 @@ func changesHandover(old, updated v1alpha1.FailoverStatus) bool {
 	return old.Handover != updated.Handover
 }
 
-// allowsOrder reports whether the conditions hold that every order for all connections of a server needs. The Presence
-// must allow it, the Failover's directive must be in etcd, and the server's node must work.
+// allowsOrder reports whether the conditions hold that every order for all connections of a pod needs. The Presence
+// must allow it, the Failover's directive must be in etcd, and the pod's node must work.
 func (in StepInput) allowsOrder(fo *v1alpha1.Failover) bool {
-	return in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && !in.Sever.NodeFailed && DrainsServer(fo) && in.hasDirectiveOf(fo)
+	return in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && !in.Sever.NodeFailed && DrainsPod(fo) && in.hasDirectiveOf(fo)
 }
 
-// allowsSevering reports whether connections may close. Their clients would reconnect to a server that is still in service.
+// allowsSevering reports whether connections may close. Their clients would reconnect to a pod that is still in service.
 func (in StepInput) allowsSevering(fo *v1alpha1.Failover) bool {
 	return in.allowsOrder(fo) && in.Sever.PodOutOfService
 }
 
-func (in StepInput) hasProvenFailure() bool { return in.ServerStateProven && in.ServerState.IsFailed() }
+func (in StepInput) hasProvenFailure() bool { return in.PodStateProven && in.PodState.IsFailed() }
 
-// moveRate returns how many clients move per second. It is zero while the Failover is paused.
+// moveRate returns how many clients move per second. It is zero while the Failover is held.
 func (s Step) moveRate(fo *v1alpha1.Failover, in StepInput) float64 {
 	if s.Progress.Pace.AdjustedAt.IsZero() && in.hasDirectiveOf(fo) {
 		return in.Directive.ClientsPerSecond // a previous leader wrote the directive

@@ -16,7 +16,7 @@ import (
 func stalledServiceFailover() (*v1alpha1.Failover, Progress, StepInput) {
 	fo, m, f := ignoredFailover()
 	m.StartedAt, m.DirectiveWrittenAt = f.Now.Add(-time.Second), f.Now.Add(-time.Second)
-	f.pod().Connections, f.SevererReport = ConnectionCounts{OnSourceServer: 100, OnOtherServers: 200}, &v1alpha1.Severed{Port: 8080, Remaining: 100}
+	f.pod().Connections, f.SevererReport = ConnectionCounts{OnSourcePod: 100, OnOtherPods: 200}, &v1alpha1.Severed{Port: 8080, Remaining: 100}
 	f.Sever.SeverAfter, f.Sever.StalledSince = 4*time.Second, f.Now.Add(-3*time.Second)
 	return fo, m, f
 }
@@ -106,7 +106,7 @@ func TestHeartbeatServersWaitOnlyIfThePresenceSaysSo(t *testing.T) {
 func TestHandoversBeginBeforeTheWaitEnds(t *testing.T) {
 	for state, want := range map[verdict.State]int32{verdict.Overloaded: 400, verdict.Dead: 0} {
 		fo, m, f := stalledServiceFailover()
-		f.Sever.Handover.ReceiverUID, f.ServerState = "receiver", state
+		f.Sever.Handover.ReceiverUID, f.PodState = "receiver", state
 		if o := NextStep(fo, m, f).Status.Sever; o == nil || o.ClientsPerSecond != 0 || o.Handover.RequestsPerSecond != want {
 			t.Errorf("%s: got %+v, want no resets and %d handovers a second", state, o, want)
 		}
@@ -132,7 +132,7 @@ func TestADrainDoesNotWaitForTheDeadline(t *testing.T) {
 		"a user drains one that works": {v1alpha1.FailoverDrain, verdict.Alive, v1alpha1.DrainOrder{ConnectionsPerSecond: 400, ToAnyPod: true}},
 	} {
 		fo, m, f := stalledServiceFailover()
-		fo.Spec.Reason, f.ServerState, f.Sever.DrainsConnections = c.reason, c.state, true
+		fo.Spec.Reason, f.PodState, f.Sever.DrainsConnections = c.reason, c.state, true
 		if o := NextStep(fo, m, f).Status.Sever; o == nil || o.Drain != c.want || o.ClientsPerSecond != 0 || o.After == nil {
 			t.Errorf("%s: got %+v, want %+v and no reset", name, o, c.want)
 		}

@@ -26,8 +26,8 @@ func ignoredFailover() (*v1alpha1.Failover, Progress, StepInput) {
 	})
 	m := Progress{Incarnation: "now", ClientsToMove: 100, RemainingSessions: -1, DirectiveWrittenAt: start, StartedAt: start}
 	f := StepInput{
-		Now: start.Add(10 * time.Second), FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Overloaded, ServerStateProven: true,
-		Server:    heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}}),
+		Now: start.Add(10 * time.Second), FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, PodState: verdict.Overloaded, PodStateProven: true,
+		Source:    heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}}),
 		Directive: &record.Directive{Failover: "im/fo", Drain: true, ClientsPerSecond: 400, FirstWaveSize: 20},
 		Sever: SeverInput{
 			Policy: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverPaced}, InstallationNamespace: "rollcall",
@@ -46,27 +46,27 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 		rate   int32 // the rate in the order to the severer; 0: there is no order
 	}{
 		{"a hung server", func(*v1alpha1.Failover, *Progress, *StepInput) {}, 400},
-		{"a dead server", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.ServerState = verdict.Dead }, 400},
+		{"a dead server", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.PodState = verdict.Dead }, 400},
 		{"at the rate set for severing", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.Policy.ClientsPerSecond = &slower }, 50},
 		{"at the last adjusted rate", func(_ *v1alpha1.Failover, m *Progress, _ *StepInput) {
 			m.Pace = plan.MovePace{Rate: 123.4, AdjustedAt: start}
 		}, 123},
 		{"not while receivers are slow", func(_ *v1alpha1.Failover, m *Progress, _ *StepInput) {
-			m.Pace = plan.MovePace{PauseReason: "a receiver is slow", AdjustedAt: start}
+			m.Pace = plan.MovePace{HoldReason: "a receiver is slow", AdjustedAt: start}
 		}, 0},
 		{"not with mode Off", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, 0},
 		{"not without a severing policy", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever = SeverInput{} }, 0},
 		{"not while Services route to the server", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.PodOutOfService = false }, 0},
-		{"not after the server answers again", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.ServerStateProven = false }, 0},
+		{"not after the server answers again", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.PodStateProven = false }, 0},
 		{"not if the server is only Suspect", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) {
-			f.ServerState, f.ServerStateProven = verdict.Suspect, false
+			f.PodState, f.PodStateProven = verdict.Suspect, false
 		}, 0},
 		{"not during a user's drain of a healthy server", func(fo *v1alpha1.Failover, _ *Progress, f *StepInput) {
-			fo.Spec.Reason, f.ServerState, f.ServerStateProven = v1alpha1.FailoverDrain, verdict.Alive, false
+			fo.Spec.Reason, f.PodState, f.PodStateProven = v1alpha1.FailoverDrain, verdict.Alive, false
 		}, 0},
 		{"during a user's drain of a hung server", func(fo *v1alpha1.Failover, _ *Progress, _ *StepInput) { fo.Spec.Reason = v1alpha1.FailoverDrain }, 400},
 		{"not if only some clients are moved", func(fo *v1alpha1.Failover, _ *Progress, f *StepInput) {
-			fo.Spec.Count, fo.Spec.Reason, f.ServerState = &count, v1alpha1.FailoverReturned, verdict.Alive
+			fo.Spec.Count, fo.Spec.Reason, f.PodState = &count, v1alpha1.FailoverReturned, verdict.Alive
 		}, 0},
 		{"not before the directive is written", func(_ *v1alpha1.Failover, m *Progress, f *StepInput) { f.Directive, m.DirectiveWrittenAt = nil, f.Now }, 0},
 		{"not within half a second of the directive", func(_ *v1alpha1.Failover, m *Progress, f *StepInput) {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// MinMoveTimeout is the minimum time that a Failover gives clients to reach another server. With many clients,
+	// MinMoveTimeout is the minimum time that a Failover gives clients to reach another pod. With many clients,
 	// the timeout is longer: moveTimeoutFactor times the time that they need at the slowest rate so far.
 	//
 	// A Failover has two deadlines, and times out at the earlier one. The first is the timeout for all clients,
@@ -40,7 +40,7 @@ const (
 	notAutomaticMessage = "The mode of the Presence is no longer Automatic."
 )
 
-// StepInput holds the inputs for one reconciliation of a server's Failover.
+// StepInput holds the inputs for one reconciliation of a pod's Failover.
 type StepInput struct {
 	Now time.Time
 	// CancelReason is why the Failover must not go on: its Presence is gone, a user has paused it, or an
@@ -49,60 +49,60 @@ type StepInput struct {
 	FailoverMode     v1alpha1.FailoverMode
 	IsObservedOnly   bool    // the installation only observes, so FailoverMode is never Automatic
 	ClientsPerSecond float64 // the maximum move rate that the Presence allows
-	// ServerStateProven is true if current reports confirm ServerState, and false if the state is only
+	// PodStateProven is true if current reports confirm PodState, and false if the state is only
 	// carried over from earlier reports.
-	ServerState       verdict.State
-	ServerStateProven bool
-	Server            Server
-	// HasStoppedAnswering is true if the server is dead or stalls. Returns is true if the planner puts the pod back in
+	PodState       verdict.State
+	PodStateProven bool
+	Source         SourcePod
+	// HasStoppedAnswering is true if the pod is dead or stalls. Returns is true if the planner puts the pod back in
 	// service, and Check says whether it undoes the move.
 	HasStoppedAnswering, Returns bool
 	Check                        plan.MoveCheck
 	// Clients says what the clients of the Presence get now. It is nil if no severer measures that.
 	Clients *policy.Experience
-	// Directive is the server's directive in etcd, or nil.
+	// Directive is the pod's directive in etcd, or nil.
 	Directive *record.Directive
 	// Plan holds the inputs for adjusting the move rate of a running Failover.
 	Plan PlanInput
-	// SurplusConnections is only set if the Failover rebalances, by closing the connections that a server has
+	// SurplusConnections is only set if the Failover rebalances, by closing the connections that a pod has
 	// above its share.
 	SurplusConnections RebalanceProgress
 	// Stuck is only set if the Failover closes the connections of one hung process.
 	Stuck StuckConnections
 	// Cause is the cause of the hang, or nil if there is nothing to add to the status.
 	Cause *v1alpha1.HangCause
-	// Sever determines whether the severer on the server's node may close the server's connections.
+	// Sever determines whether the severer on the pod's node may close the pod's connections.
 	Sever SeverInput
 	// SevererReport is the severer's latest report from the Failover's status.severed, or nil. It is more
-	// recent than ConnectionCounts.OnSourceServer. It is passed separately because the leader works on its own
+	// recent than ConnectionCounts.OnSourcePod. It is passed separately because the leader works on its own
 	// copy of the status, which doesn't contain the severer's writes.
 	SevererReport *v1alpha1.Severed
-	// Receivers lists the servers that would receive the clients if the Failover started now.
+	// Receivers lists the pods that would receive the clients if the Failover started now.
 	Receivers ReceiverChoice
 }
 
-// PlanInput holds the inputs that package plan last used to decide on moves. If Servers is empty, a running
+// PlanInput holds the inputs that package plan last used to decide on moves. If Pods is empty, a running
 // Failover keeps its current move rate.
 type PlanInput struct {
 	Policy          plan.Policy
 	Brake           verdict.Brake
-	Servers         []plan.ServerState
+	Pods            []plan.PodState
 	ActiveFailovers []plan.ActiveFailover
 }
 
-// ReceiverChoice lists the servers that receive the clients, and the rate of the move.
+// ReceiverChoice lists the pods that receive the clients, and the rate of the move.
 type ReceiverChoice struct {
 	Targets          []plan.MoveTarget
 	ClientsPerSecond float64
 	FirstWaveSize    int
-	// BlockedReason explains why no server can receive clients. It is empty if there are Targets.
+	// BlockedReason explains why no pod can receive clients. It is empty if there are Targets.
 	BlockedReason string
 }
 
 // Progress is the in-memory state that the leader keeps for a Failover between two reconciliations. A new
 // leader reconstructs it approximately with RestoreProgress.
 type Progress struct {
-	// Incarnation is the server instance whose clients move.
+	// Incarnation is the run of the pod whose clients move.
 	Incarnation   string
 	ClientsToMove int
 	// InitialTakeovers counts the clients that had already left the server instance before the Failover
@@ -117,19 +117,19 @@ type Progress struct {
 	// IsHeld is true while the pod stays in its Services in spite of the directive. HoldEndedAt is when that ended.
 	IsHeld      bool
 	HoldEndedAt time.Time
-	// Pace holds the current move rate and target servers. SlowestMoveRate is the lowest rate used so far, in
-	// clients per second, or 0 if no rate was set yet. TotalPausedTime is how long the Failover has been
-	// paused in total.
+	// Pace holds the current move rate and target pods. SlowestMoveRate is the lowest rate used so far, in
+	// clients per second, or 0 if no rate was set yet. TotalHeldTime is how long the Failover has been
+	// held in total.
 	Pace            plan.MovePace
 	SlowestMoveRate float64
-	TotalPausedTime time.Duration
+	TotalHeldTime   time.Duration
 	// InitialOfflineSessions is the number of sessions that the server had declared offline when this leader
 	// began to run the Failover. It is -1 until the server's record is known. InitialLostClients is the value
 	// of status.lost at that time.
 	InitialOfflineSessions int
 	InitialLostClients     int
 	// DisconnectedClients is the number of clients that the server has asked to reconnect. In a rebalance, it
-	// is the number of connections closed on all servers together. LastDisconnectAt is when the number last
+	// is the number of connections closed on all pods together. LastDisconnectAt is when the number last
 	// increased.
 	DisconnectedClients int
 	LastDisconnectAt    time.Time
@@ -147,10 +147,10 @@ type Step struct {
 	Status   v1alpha1.FailoverStatus
 	Progress Progress
 	// PutDirective is the directive to write to etcd, or nil. OnlyRateOrTargetsChanged is true if it differs
-	// from the existing directive only in the move rate or the target servers.
+	// from the existing directive only in the move rate or the target pods.
 	PutDirective             *record.Directive
 	OnlyRateOrTargetsChanged bool
-	// DeleteDirective deletes the directive. The server then accepts clients again.
+	// DeleteDirective deletes the directive. The pod then accepts clients again.
 	DeleteDirective bool
 	// NeedsSessionCount is true if no client has arrived at another server for a while. The controller then
 	// counts the sessions that remain in etcd.
@@ -160,14 +160,14 @@ type Step struct {
 	RequeueAfter time.Duration
 }
 
-// DrainsServer reports whether a Failover moves all clients, and so takes its server out of service.
-func DrainsServer(fo *v1alpha1.Failover) bool { return fo.Spec.Count == nil }
+// DrainsPod reports whether a Failover moves all clients, and so takes its pod out of service.
+func DrainsPod(fo *v1alpha1.Failover) bool { return fo.Spec.Count == nil }
 
 // mustDeleteDirective reports whether the directive must be deleted when a Failover ends with the given reason. The
 // directive stays only after a Failover that moves all clients and wasn't cancelled or undone. It then keeps the
-// server out of service.
+// pod out of service.
 func mustDeleteDirective(fo *v1alpha1.Failover, reason string) bool {
-	return !DrainsServer(fo) || reason == v1alpha1.ReasonCancelled || reason == v1alpha1.ReasonUndone
+	return !DrainsPod(fo) || reason == v1alpha1.ReasonCancelled || reason == v1alpha1.ReasonUndone
 }
 
 // IsFinished reports whether a Failover has come to its end.
@@ -226,7 +226,7 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has stopped answering. Another Failover moves its remaining clients.")
 	case IsTrial(fo) && in.Returns:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The trial is over, and the server keeps its remaining clients.")
-	case isForFailedServer(fo) && in.Returns:
+	case isForFailedPod(fo) && in.Returns:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The server answers again, and its peers need it. It keeps its remaining clients.")
 	case IsMovingClients(fo):
 		return s.continueMove(fo, in)
@@ -236,7 +236,7 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 	return s.startMove(fo, in)
 }
 
-// hasDirectiveOf reports whether the server's directive names this Failover. An earlier Failover may have
+// hasDirectiveOf reports whether the pod's directive names this Failover. An earlier Failover may have
 // had the same name.
 func (in StepInput) hasDirectiveOf(fo *v1alpha1.Failover) bool {
 	return in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
@@ -253,7 +253,7 @@ func (s Step) resumeFromDirective(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.continueMove(fo, in)
 }
 
-// startMove starts a Failover by writing the directive that tells the server to send its clients away. If the
+// startMove starts a Failover by writing the directive that tells the pod to send its clients away. If the
 // Failover can't start, startMove ends it or lets it wait.
 func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
@@ -265,15 +265,15 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, notAutomaticMessage)
 	case isCreatedByController(fo) && in.FailoverMode == v1alpha1.ModeOff:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The mode of the Presence is Off, so Rollcall moves no clients.")
-	case !in.Server.instance().Exists:
+	case !in.Source.instance().Exists:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "No heartbeat server with this name is registered. Check spec.server and that the server runs.")
-	case !s.isSameInstance(in) && in.ServerState == verdict.Alive:
+	case !s.isSameInstance(in) && in.PodState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server restarted and answers again.")
 	}
 	s.Status.Pending = int32(s.Progress.ClientsToMove)
-	// Check the server again, because it may have recovered while the Failover object was being created.
+	// Check the pod again, because it may have recovered while the Failover object was being created.
 	switch brake := in.Plan.Brake; {
-	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
+	case isForFailedPod(fo) && in.PodState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
 	case in.isBlockedByBrake(fo):
 		return s.waitToStart(fo, in, v1alpha1.ReasonPending, StoppedProblem(brake).Message())
@@ -282,13 +282,13 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	s.PutDirective = &record.Directive{
 		Failover: fo.Namespace + "/" + fo.Name, Incarnation: s.Progress.Incarnation,
-		Drain: DrainsServer(fo), ClientsPerSecond: in.Receivers.ClientsPerSecond, FirstWaveSize: in.Receivers.FirstWaveSize,
+		Drain: DrainsPod(fo), ClientsPerSecond: in.Receivers.ClientsPerSecond, FirstWaveSize: in.Receivers.FirstWaveSize,
 	}
 	if fo.Spec.Count != nil {
 		s.PutDirective.ClientsToMove = int(*fo.Spec.Count)
 	}
 	for _, t := range in.Receivers.Targets {
-		s.PutDirective.Targets = append(s.PutDirective.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
+		s.PutDirective.Targets = append(s.PutDirective.Targets, record.MoveTarget{Server: t.Pod, Address: t.Address, Weight: t.Weight})
 	}
 	s.Progress.DirectiveWrittenAt, s.Progress.Pace = in.Now, paceOf(s.PutDirective, in.Now)
 	s.Progress.trackSlowestRate(s.PutDirective.ClientsPerSecond)
@@ -297,7 +297,7 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	s.Status.Receivers = int32(len(s.PutDirective.Targets))
 	s.setState(fo, in, v1alpha1.ReasonMoving, movingMessage)
-	return in.Server.trackMove(s, fo, in)
+	return in.Source.trackMove(s, fo, in)
 }
 
 // waitToStart sets the state of a Failover that can't start yet, and schedules the next check.
@@ -310,7 +310,7 @@ func (s Step) waitToStart(fo *v1alpha1.Failover, in StepInput, reason, message s
 // isBlockedByBrake reports whether a Failover must wait because automatic failover is currently stopped.
 // Failovers that users have created never wait for this reason.
 func (in StepInput) isBlockedByBrake(fo *v1alpha1.Failover) bool {
-	return isCreatedByController(fo) && plan.IsStopped(in.Plan.Brake, fo.Namespace+"/"+fo.Spec.Server, in.Plan.Servers)
+	return isCreatedByController(fo) && plan.IsStopped(in.Plan.Brake, fo.Namespace+"/"+fo.Spec.Server, in.Plan.Pods)
 }
 
 // continueMove reconciles a Failover that is already moving clients. It cancels the Failover if it must not
@@ -322,8 +322,8 @@ func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, in.CancelReason)
 	case isCreatedByController(fo) && in.FailoverMode != v1alpha1.ModeAutomatic:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, notAutomaticMessage)
-	case !DrainsServer(fo) && in.ServerState.IsFailed():
-		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server has become "+string(in.ServerState)+". Another Failover moves all its clients.")
+	case !DrainsPod(fo) && in.PodState.IsFailed():
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server has become "+string(in.PodState)+". Another Failover moves all its clients.")
 	case in.Directive != nil && !hasDirective && in.Now.Sub(s.Progress.DirectiveWrittenAt) > maxWatchDelay:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Failover "+in.Directive.Failover+" has taken over.")
 	case !hasDirective && in.Now.Sub(s.Progress.DirectiveWrittenAt) > maxWatchDelay:
@@ -332,7 +332,7 @@ func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
 			return s.startMove(fo, in)
 		}
 	}
-	return in.Server.trackMove(s, fo, in)
+	return in.Source.trackMove(s, fo, in)
 }
 
 // addExpiredOrphans records that the controller has marked n clients offline, and has the remaining sessions
@@ -347,11 +347,11 @@ func (p *Progress) trackSlowestRate(rate float64) {
 	}
 }
 
-// finish ends a Failover with the given reason. If the Failover has moved all clients, the server stays out
+// finish ends a Failover with the given reason. If the Failover has moved all clients, the pod stays out
 // of service until package plan puts it back. If the Failover moved only some clients, or was cancelled, the
-// server accepts clients again at once.
+// pod accepts clients again at once.
 func (s Step) finish(fo *v1alpha1.Failover, in StepInput, reason, message string) Step {
-	if fo.Spec.Reason == v1alpha1.FailoverDrain && DrainsServer(fo) && reason != v1alpha1.ReasonCancelled {
+	if fo.Spec.Reason == v1alpha1.FailoverDrain && DrainsPod(fo) && reason != v1alpha1.ReasonCancelled {
 		message += fmt.Sprintf(" The server stays out of service. To put it back: kubectl delete failover %s -n %s", fo.Name, fo.Namespace)
 	}
 	if d := in.SevererReport; d != nil && d.HandedOver > 0 {
@@ -390,8 +390,8 @@ func setStateConditions(status *v1alpha1.FailoverStatus, generation int64, now t
 	meta.SetStatusCondition(&status.Conditions, condition)
 }
 
-// isForFailedServer reports whether the reason of a Failover is that its server has failed.
-func isForFailedServer(fo *v1alpha1.Failover) bool {
+// isForFailedPod reports whether the reason of a Failover is that its pod has failed.
+func isForFailedPod(fo *v1alpha1.Failover) bool {
 	return fo.Spec.Reason == v1alpha1.FailoverOverloaded || fo.Spec.Reason == v1alpha1.FailoverDead
 }
 
@@ -404,5 +404,5 @@ func MoveTimeout(clients int, rate float64) time.Duration {
 	return max(MinMoveTimeout, time.Duration(moveTimeoutFactor*float64(clients)/rate*float64(time.Second)))
 }
 
-// serverOf returns the server of a Failover as "namespace/pod".
-func serverOf(fo *v1alpha1.Failover) string { return fo.Namespace + "/" + fo.Spec.Server }
+// podKeyOf returns the pod of a Failover as "namespace/pod".
+func podKeyOf(fo *v1alpha1.Failover) string { return fo.Namespace + "/" + fo.Spec.Server }

@@ -21,7 +21,7 @@ var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 // stepTestCase is one step: the situation, and the expected result.
 type stepTestCase struct {
 	name string
-	// These fields describe the Failover. By default, its server has failed, and it began ten
+	// These fields describe the Failover. By default, its pod has failed, and it began ten
 	// seconds ago.
 	reason        v1alpha1.FailoverReason
 	count         int32
@@ -53,13 +53,13 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 		{name: "mode Advise moves no clients", notStarted: true, change: func(f *StepInput, _ *Progress) { f.FailoverMode = v1alpha1.ModeAdvise },
 			wantReason: v1alpha1.ReasonAdvised},
 		{name: "a user's drain moves clients in every mode", notStarted: true, reason: v1alpha1.FailoverDrain,
-			change:     func(f *StepInput, _ *Progress) { f.FailoverMode = v1alpha1.ModeOff; f.ServerState = verdict.Alive },
+			change:     func(f *StepInput, _ *Progress) { f.FailoverMode = v1alpha1.ModeOff; f.PodState = verdict.Alive },
 			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
 		{name: "a new failover is cancelled while Rollcall is paused", notStarted: true, change: func(f *StepInput, _ *Progress) { f.CancelReason = "Paused." },
 			wantReason: v1alpha1.ReasonCancelled},
 		{name: "a new failover waits without receivers", notStarted: true, change: func(f *StepInput, _ *Progress) { f.Receivers = ReceiverChoice{BlockedReason: "full"} },
 			wantReason: v1alpha1.ReasonNoHeadroom, wantPending: 100},
-		{name: "a new failover does nothing if the server answers again", notStarted: true, change: func(f *StepInput, _ *Progress) { f.ServerState = verdict.Alive },
+		{name: "a new failover does nothing if the server answers again", notStarted: true, change: func(f *StepInput, _ *Progress) { f.PodState = verdict.Alive },
 			wantReason: v1alpha1.ReasonRecovered, wantPending: 100},
 		{name: "a new failover waits while failover is stopped", notStarted: true, change: func(f *StepInput, _ *Progress) { f.Plan.Brake.FailoverStopped = true },
 			wantReason: v1alpha1.ReasonPending, wantPending: 100},
@@ -83,7 +83,7 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 			},
 			wantReason: v1alpha1.ReasonCancelled, wantDelete: true},
 		{name: "a new failover is cancelled if the server has restarted and is healthy", notStarted: true,
-			change:     func(f *StepInput, m *Progress) { f.ServerState = verdict.Alive; m.Incarnation = "before" },
+			change:     func(f *StepInput, m *Progress) { f.PodState = verdict.Alive; m.Incarnation = "before" },
 			wantReason: v1alpha1.ReasonCancelled},
 
 		{name: "only clients that moved after the start count",
@@ -127,10 +127,10 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "clients without a session on the server or in etcd aren't pending", change: func(_ *StepInput, m *Progress) { m.RemainingSessions = 4 },
 			wantReason: v1alpha1.ReasonMoving, wantPending: 4},
-		{name: "a server that answers again keeps its other clients", change: func(f *StepInput, _ *Progress) { setLive(f, 30); f.ServerState = verdict.Alive },
+		{name: "a server that answers again keeps its other clients", change: func(f *StepInput, _ *Progress) { setLive(f, 30); f.PodState = verdict.Alive },
 			wantReason: v1alpha1.ReasonRecovered, wantPending: 100},
 		{name: "the drain of a healthy server continues", reason: v1alpha1.FailoverDrain,
-			change:     func(f *StepInput, _ *Progress) { setLive(f, 30); f.ServerState = verdict.Alive },
+			change:     func(f *StepInput, _ *Progress) { setLive(f, 30); f.PodState = verdict.Alive },
 			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "a failover ends at its deadline, and the directive stays",
 			change:     func(f *StepInput, _ *Progress) { f.Now = start.Add(MinMoveTimeout) },
@@ -140,17 +140,17 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 			wantReason: v1alpha1.ReasonMoving, wantPending: 20000, wantSessionCount: true},
 		{name: "a failover that was held has a later deadline",
 			change: func(f *StepInput, m *Progress) {
-				f.Now, m.TotalPausedTime = start.Add(2*MinMoveTimeout-1), MinMoveTimeout
+				f.Now, m.TotalHeldTime = start.Add(2*MinMoveTimeout-1), MinMoveTimeout
 			},
 			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "a failover at a low rate has a later deadline", reason: v1alpha1.FailoverReturned, count: 10000,
 			change: func(f *StepInput, m *Progress) {
-				f.Now, f.ServerState, m.SlowestMoveRate = start.Add(3000*time.Second-1), verdict.Alive, 10
+				f.Now, f.PodState, m.SlowestMoveRate = start.Add(3000*time.Second-1), verdict.Alive, 10
 			},
 			wantReason: v1alpha1.ReasonMoving, wantPending: 10000, wantSessionCount: true},
 		{name: "a failover at a low rate ends at its deadline", reason: v1alpha1.FailoverReturned, count: 10000,
 			change: func(f *StepInput, m *Progress) {
-				f.Now, f.ServerState, m.SlowestMoveRate = start.Add(3000*time.Second), verdict.Alive, 10
+				f.Now, f.PodState, m.SlowestMoveRate = start.Add(3000*time.Second), verdict.Alive, 10
 			},
 			wantReason: v1alpha1.ReasonTimedOut, wantPending: 10000, wantDelete: true},
 		{name: "the last clients get a minute after the last progress", initialStatus: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
@@ -187,21 +187,21 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 		{name: "a move of some clients ends when they have moved", reason: v1alpha1.FailoverReturned, count: 20,
 			change: func(f *StepInput, _ *Progress) {
 				setTakeovers(f, record.TakeoverCounts{Redirected: 20})
-				f.ServerState = verdict.Alive
+				f.PodState = verdict.Alive
 			},
 			wantReason: v1alpha1.ReasonMoved, wantMoved: 20, wantDelete: true, wantFirstMovedAt: true},
 		{name: "a move of some clients doesn't count others that go offline as lost", reason: v1alpha1.FailoverReturned, count: 10,
 			change: func(f *StepInput, _ *Progress) {
 				setLive(f, 80)
 				setTakeovers(f, record.TakeoverCounts{Redirected: 4})
-				f.ServerState, f.heartbeatServer().Record.EndedSessions = verdict.Alive, 50
+				f.PodState, f.heartbeatServer().Record.EndedSessions = verdict.Alive, 50
 			},
 			wantReason: v1alpha1.ReasonMoving, wantMoved: 4, wantPending: 6, wantFirstMovedAt: true},
 		{name: "a move of some clients ends when the server has asked all it can", reason: v1alpha1.FailoverReturned, count: 20,
 			initialStatus: v1alpha1.FailoverStatus{Moved: 15, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *StepInput, _ *Progress) {
 				setLive(f, 80)
-				f.ServerState = verdict.Alive
+				f.PodState = verdict.Alive
 				f.heartbeatServer().Record.Drain = &record.DrainProgress{Failover: "im/fo", RedirectedClients: 15, Done: true}
 			},
 			wantReason: v1alpha1.ReasonMoved, wantMoved: 15, wantDelete: true},
@@ -224,9 +224,9 @@ func (s stepTestCase) run(t *testing.T) {
 		progress.ClientsToMove = int(s.count)
 	}
 	f := StepInput{
-		Now: start.Add(10 * time.Second), FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Overloaded,
-		Server:    heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}}),
-		Receivers: ReceiverChoice{Targets: []plan.MoveTarget{{Server: "im/server-0", Address: "a:1", Weight: 1}}, ClientsPerSecond: 400},
+		Now: start.Add(10 * time.Second), FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, PodState: verdict.Overloaded,
+		Source:    heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}}),
+		Receivers: ReceiverChoice{Targets: []plan.MoveTarget{{Pod: "im/server-0", Address: "a:1", Weight: 1}}, ClientsPerSecond: 400},
 	}
 	if !s.notStarted {
 		meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{
@@ -264,7 +264,7 @@ func (s stepTestCase) run(t *testing.T) {
 	}
 }
 
-func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
+func TestRecoveredMessageSaysIfPodRestarted(t *testing.T) {
 	fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Server: "server-2", Reason: v1alpha1.FailoverOverloaded}}
 	fo.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving}}
 	for process, want := range map[string]string{
@@ -272,8 +272,8 @@ func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
 		"later": "The server restarted and answers again. Clients that haven't reconnected to any server: 100.",
 	} {
 		got := NextStep(fo, Progress{Incarnation: "now", ClientsToMove: 100, RemainingSessions: -1}, StepInput{
-			Now: start, FailoverMode: v1alpha1.ModeAutomatic, ServerState: verdict.Alive,
-			Server: heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, HasLiveRecord: true, Record: record.Server{Incarnation: process, Sessions: map[string]int{"im/apps": 100}}}),
+			Now: start, FailoverMode: v1alpha1.ModeAutomatic, PodState: verdict.Alive,
+			Source: heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, HasLiveRecord: true, Record: record.Server{Incarnation: process, Sessions: map[string]int{"im/apps": 100}}}),
 		})
 		if c := meta.FindStatusCondition(got.Status.Conditions, v1alpha1.ConditionSucceeded); c.Reason != v1alpha1.ReasonRecovered || c.Message != want {
 			t.Errorf("got %s: %q, want Recovered: %q", c.Reason, c.Message, want)
@@ -284,7 +284,7 @@ func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
 func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 	input := StepInput{
 		Now:       start,
-		Server:    heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}}),
+		Source:    heartbeatServer(evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}}),
 		Directive: &record.Directive{Failover: "im/fo", Incarnation: "now"},
 	}
 	input.heartbeatServer().TakeoversFrom = func(string) record.TakeoverCounts {
@@ -327,8 +327,8 @@ func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 		}},
 	}
 	input := StepInput{
-		Now: start, FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Dead,
-		Server:    heartbeatServer(evidence.ServerInfo{}),
+		Now: start, FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, PodState: verdict.Dead,
+		Source:    heartbeatServer(evidence.ServerInfo{}),
 		Directive: &record.Directive{Failover: "im/fo", Incarnation: "now"},
 	}
 	step := Step{Status: fo.Status, Progress: RestoreProgress(fo, input)}
@@ -358,7 +358,7 @@ func TestMovedClientsCountAsSeveredOnlyIfSevererClosedThem(t *testing.T) {
 	for closed, want := range map[int32]v1alpha1.MovedBy{
 		0:  {Directive: 30, OwnTimeout: 30},
 		15: {Directive: 30, OwnTimeout: 15, Severed: 15},
-		90: {Directive: 30, OwnTimeout: 10, Severed: 20}, // the other closed connections were probes, or reconnected to the same server
+		90: {Directive: 30, OwnTimeout: 10, Severed: 20}, // the other closed connections were probes, or reconnected to the same pod
 	} {
 		fo, m, f := ignoredFailover()
 		if closed > 0 {

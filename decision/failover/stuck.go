@@ -11,9 +11,9 @@ import (
 )
 
 // StuckConnections is what the controller knows about the connections that wait for one hung process of a
-// server.
+// pod.
 type StuckConnections struct {
-	// Count is the number of these connections, according to the severer on the server's node. It is negative if
+	// Count is the number of these connections, according to the severer on the pod's node. It is negative if
 	// the severer doesn't report.
 	Count int
 	// BlockedReason says why the connections must not be closed now. It is empty if they may be closed.
@@ -21,7 +21,7 @@ type StuckConnections struct {
 }
 
 // trackStuckConnections reconciles a Failover with the reason Stuck, which closes only the connections of one hung
-// process. The server stays in service. So the Failover writes no directive, and needs no other server with free
+// process. The pod stays in service. So the Failover writes no directive, and needs no other pod with free
 // capacity.
 func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	if reason, message := s.whyStuckFailoverMustEnd(fo, in); reason != "" {
@@ -88,8 +88,8 @@ func (s Step) whyStuckFailoverMustEnd(fo *v1alpha1.Failover, in StepInput) (reas
 		return v1alpha1.ReasonCancelled, "The Presence doesn't allow Rollcall to close connections."
 	case in.Sever.PodUID == "" || !s.isSameInstance(in):
 		return v1alpha1.ReasonCancelled, "The pod is gone, or is being deleted."
-	case in.ServerState.IsFailed():
-		return v1alpha1.ReasonCancelled, "The server has become " + string(in.ServerState) + ". Another Failover moves all its clients."
+	case in.PodState.IsFailed():
+		return v1alpha1.ReasonCancelled, "The server has become " + string(in.PodState) + ". Another Failover moves all its clients."
 	}
 	return "", ""
 }

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	// minTimeWithoutSurplus is how long all servers must have stayed within their share of the connections before a
+	// minTimeWithoutSurplus is how long all pods must have stayed within their share of the connections before a
 	// rebalancing Failover ends. Disconnected clients take a moment to reconnect, and may return to the same
-	// server.
+	// pod.
 	minTimeWithoutSurplus = 5 * time.Second
-	// minTimeWithoutSurplusFewConns replaces minTimeWithoutSurplus if the server has at most wire.MaxFewConnections. It
+	// minTimeWithoutSurplusFewConns replaces minTimeWithoutSurplus if the pod has at most wire.MaxFewConnections. It
 	// is longer, because a severer must inspect a new connection twice to see that it carries requests all the time.
 	// Both inspections must happen before the Failover ends, because severers inspect connections frequently only while
 	// a Failover runs.
 	minTimeWithoutSurplusFewConns = 8 * time.Second
-	// These constants detect clients that keep reconnecting to the same server during a rebalance. The check
+	// These constants detect clients that keep reconnecting to the same pod during a rebalance. The check
 	// runs after affinityCheckDelay, so that clients have time to reconnect and be counted. It compares the
-	// connections that the other servers have gained with the number that random load balancing would give
+	// connections that the other pods have gained with the number that random load balancing would give
 	// them. The ratio must be at least minReconnectedElsewhereRatio. The check is skipped if that expected
 	// number is below minExpectedReconnects.
 	affinityCheckDelay, minReconnectedElsewhereRatio, minExpectedReconnects = 10 * time.Second, 0.25, 20
@@ -34,24 +34,24 @@ const (
 
 // RebalanceProgress is the combined progress of all Failovers that rebalance the connections of one Presence.
 //
-// These Failovers must be coordinated, because a disconnected client can reconnect to any server. Each
+// These Failovers must be coordinated, because a disconnected client can reconnect to any pod. Each
 // severer first selects which existing connections it may close, and no severer closes a connection until all
 // have made their selection. This prevents a client from being disconnected twice.
 type RebalanceProgress struct {
 	// AllSeverersReady is true once every severer has selected the connections that it may close.
 	AllSeverersReady bool
-	// HasSurplusConnections is true if some server may still have more than its share of the connections.
+	// HasSurplusConnections is true if some pod may still have more than its share of the connections.
 	HasSurplusConnections bool
 	// ClosedConnections is how many connections all severers together have closed.
 	ClosedConnections int
-	// ClientsReturnToSameServer is true if disconnected clients reconnect to the server that they came from,
+	// ClientsReturnToSamePod is true if disconnected clients reconnect to the pod that they came from,
 	// so rebalancing has no effect.
-	ClientsReturnToSameServer bool
+	ClientsReturnToSamePod bool
 }
 
 // RebalanceProgressOf sums up the progress of the Failovers that rebalance the connections of a Presence.
 // creating is true if more such Failovers are being created. connections is the number of connections of each
-// server in service, by pod name.
+// pod in service, by pod name.
 func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool, connections map[string]int) RebalanceProgress {
 	s := RebalanceProgress{AllSeverersReady: !creating}
 	var sample *v1alpha1.Failover // any of the Failovers will do, because all have the same targets
@@ -75,12 +75,12 @@ func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool,
 	}
 	if sample != nil && now.Sub(firstClosedAt) >= affinityCheckDelay {
 		expected := float64(s.ClosedConnections*len(sample.Spec.Targets)) / float64(max(1, len(connections)))
-		s.ClientsReturnToSameServer = expected >= minExpectedReconnects && float64(gainedConnections(sample, connections)) < minReconnectedElsewhereRatio*expected
+		s.ClientsReturnToSamePod = expected >= minExpectedReconnects && float64(gainedConnections(sample, connections)) < minReconnectedElsewhereRatio*expected
 	}
 	return s
 }
 
-// gainedConnections returns how many connections the target servers of a rebalancing Failover have gained since it
+// gainedConnections returns how many connections the target pods of a rebalancing Failover have gained since it
 // started. A target's weight is how many connections it lacked to reach spec.keep, so its initial count is
 // spec.keep minus its weight.
 func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int) {
@@ -91,7 +91,7 @@ func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int
 }
 
 // trackSurplusConnections reconciles a Failover that rebalances connections. It ends the Failover when no
-// server has more than its share, or when no more connections can be closed.
+// pod has more than its share, or when no more connections can be closed.
 func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	closed, left := in.severedConnections(), int(fo.Spec.Clients)
 	if d := in.SevererReport; d != nil && d.Port != 0 {
@@ -108,7 +108,7 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() {
 		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = in.SurplusConnections.ClosedConnections, in.Now
 	}
-	// In a rebalance, LastClientMovedAt is the last time at which some server may still have had a surplus.
+	// In a rebalance, LastClientMovedAt is the last time at which some pod may still have had a surplus.
 	if in.SurplusConnections.HasSurplusConnections || !in.SurplusConnections.AllSeverersReady {
 		s.Progress.LastClientMovedAt = in.Now
 	}
@@ -117,21 +117,21 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 		quietTime = minTimeWithoutSurplusFewConns
 	}
 	deadline := s.Progress.LastDisconnectAt.Add(MinMoveTimeout)
-	switch pauseReason := s.Progress.Pace.PauseReason; {
+	switch holdReason := s.Progress.Pace.HoldReason; {
 	case IsRelief(fo) && s.isSurplusDrained(in):
 		return s.endSurplusMove(fo, in, closed, left)
 	case IsRelief(fo):
 	case in.SurplusConnections.AllSeverersReady && !in.SurplusConnections.HasSurplusConnections && in.Now.Sub(s.Progress.LastClientMovedAt) >= quietTime:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.%s", closed, left, s.describeLosslessMoves(in)))
-	case in.SurplusConnections.ClientsReturnToSameServer:
+	case in.SurplusConnections.ClientsReturnToSamePod:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf(
 			"The severer closed %d connections, but the clients reconnected to the same servers. %s", closed, problem.UsualFix(v1alpha1.ReasonClientsReturn)))
 	case in.Now.Before(deadline):
 	case !in.SurplusConnections.AllSeverersReady:
 		return s.finish(fo, in, v1alpha1.ReasonNotCounted, fmt.Sprintf(
 			"No connections were closed, because a severer hasn't reported within %v. The condition Severing of the Failovers says why. If it is missing, check the severers.", MinMoveTimeout))
-	case pauseReason != "":
-		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf("Paused for %v: %s. The severer had closed %d connections.", MinMoveTimeout, pauseReason, closed))
+	case holdReason != "":
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf("Paused for %v: %s. The severer had closed %d connections.", MinMoveTimeout, holdReason, closed))
 	default:
 		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf(
 			"The severer closed %d connections, and the server has %d left. No severer has closed any in the last %v. %s", closed, left, MinMoveTimeout, in.whyNoneMove()))
@@ -149,8 +149,8 @@ func (in StepInput) whyNoneMove() string {
 	return cmp.Or(in.Sever.SevererMessage, "Check that the severer on the server's node runs.")
 }
 
-// orderClosingSurplusConns orders the severer to close the connections that a server has above its share. The
-// ordered rate is zero while the Failover is paused, and until every severer has selected which connections
+// orderClosingSurplusConns orders the severer to close the connections that a pod has above its share. The
+// ordered rate is zero while the Failover is held, and until every severer has selected which connections
 // it may close.
 func (s Step) orderClosingSurplusConns(fo *v1alpha1.Failover, in StepInput) Step {
 	if in.Sever.Node == "" || in.Sever.PodUID == "" || !in.hasDirectiveOf(fo) {
@@ -158,7 +158,7 @@ func (s Step) orderClosingSurplusConns(fo *v1alpha1.Failover, in StepInput) Step
 		return s
 	}
 	rate := 0.0
-	if s.Progress.Pace.PauseReason == "" && in.SurplusConnections.AllSeverersReady {
+	if s.Progress.Pace.HoldReason == "" && in.SurplusConnections.AllSeverersReady {
 		rate = max(1, min(s.Progress.Pace.Rate, in.ClientsPerSecond))
 	}
 	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))}

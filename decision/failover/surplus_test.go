@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// surplusFailover returns a Failover that leaves 525 of a server's 667 connections. The arguments are the
+// surplusFailover returns a Failover that leaves 525 of a pod's 667 connections. The arguments are the
 // severer's report.
 func surplusFailover(reason string, closed, left int32) *v1alpha1.Failover {
 	fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{
@@ -46,13 +46,13 @@ func TestRebalancingWaitsForAllSeverers(t *testing.T) {
 	}
 }
 
-// With four servers, a random choice gives the new server a quarter of the clients.
+// With four pods, a random choice gives the new pod a quarter of the clients.
 func TestClientsThatComeBackAreNotDisconnectedForever(t *testing.T) {
 	for _, c := range []struct {
-		name                 string
-		after                time.Duration
-		newServerConnections int
-		want                 bool
+		name              string
+		after             time.Duration
+		newPodConnections int
+		want              bool
 	}{
 		{"the new server gets no clients", affinityCheckDelay, 0, true},
 		{"the new server gets clients", affinityCheckDelay, 60, false},
@@ -61,8 +61,8 @@ func TestClientsThatComeBackAreNotDisconnectedForever(t *testing.T) {
 		fo := surplusFailover(v1alpha1.ReasonSevering, 200, 667)
 		fo.Spec.Targets = []v1alpha1.FailoverTarget{{Server: "web-4", Weight: 525}}
 		fo.Status.Severed.FirstAt = new(metav1.NewMicroTime(start))
-		got := RebalanceProgressOf(start.Add(c.after), []*v1alpha1.Failover{fo}, false, map[string]int{"web-1": 667, "web-2": 667, "web-3": 667, "web-4": c.newServerConnections})
-		if got.ClientsReturnToSameServer != c.want {
+		got := RebalanceProgressOf(start.Add(c.after), []*v1alpha1.Failover{fo}, false, map[string]int{"web-1": 667, "web-2": 667, "web-3": 667, "web-4": c.newPodConnections})
+		if got.ClientsReturnToSamePod != c.want {
 			t.Errorf("%s: %+v", c.name, got)
 		}
 	}
@@ -74,7 +74,7 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 		severingReason string
 		closed, left   int32
 		surplus        RebalanceProgress
-		pauseReason    string
+		holdReason     string
 
 		rate           int32 // the rate in the order to the severer; -1: there is no order
 		moved, pending int32
@@ -95,8 +95,8 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 		},
 		"a held move closes no connections, and is cancelled in the end": {
 			{severingReason: v1alpha1.ReasonSevering, closed: 100, left: 600, surplus: withSurplus, rate: 16, moved: 67, pending: 75, outcome: moving},
-			{after: MinMoveTimeout - 1, pauseReason: "web-2 is Suspect", severingReason: v1alpha1.ReasonWaiting, closed: 100, left: 600, surplus: withSurplus, rate: 0, moved: 67, pending: 75, outcome: moving},
-			{after: 1, pauseReason: "web-2 is Suspect", severingReason: v1alpha1.ReasonWaiting, closed: 100, left: 600, surplus: withSurplus, rate: -1, moved: 67, pending: 75, outcome: v1alpha1.ReasonCancelled,
+			{after: MinMoveTimeout - 1, holdReason: "web-2 is Suspect", severingReason: v1alpha1.ReasonWaiting, closed: 100, left: 600, surplus: withSurplus, rate: 0, moved: 67, pending: 75, outcome: moving},
+			{after: 1, holdReason: "web-2 is Suspect", severingReason: v1alpha1.ReasonWaiting, closed: 100, left: 600, surplus: withSurplus, rate: -1, moved: 67, pending: 75, outcome: v1alpha1.ReasonCancelled,
 				message: "Paused for 1m0s: web-2 is Suspect."},
 		},
 		"a severer is missing": {
@@ -113,10 +113,10 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 			fo := surplusFailover("", 0, 0)
 			fo.Status = begun.Status
 			fo.Namespace, fo.Name = "im", "trim-1"
-			input.Directive.Failover, input.ServerState, input.ServerStateProven, input.ClientsPerSecond = "im/trim-1", verdict.Alive, false, 50
+			input.Directive.Failover, input.PodState, input.PodStateProven, input.ClientsPerSecond = "im/trim-1", verdict.Alive, false, 50
 			progress.Pace.Rate, progress.Pace.AdjustedAt = 16, input.Now
 			for i, l := range steps {
-				input.Now, input.SurplusConnections, progress.Pace.PauseReason = input.Now.Add(l.after), l.surplus, l.pauseReason
+				input.Now, input.SurplusConnections, progress.Pace.HoldReason = input.Now.Add(l.after), l.surplus, l.holdReason
 				input.SurplusConnections.ClosedConnections = int(l.closed)
 				input.pod().Connections, input.SevererReport = ConnectionCounts{}, surplusFailover(l.severingReason, l.closed, l.left).Status.Severed
 				step := NextStep(fo, progress, input)
@@ -146,7 +146,7 @@ func TestASurplusThatStaysSaysWhy(t *testing.T) {
 		begun, progress, input := ignoredFailover()
 		fo := surplusFailover("", 0, 0)
 		fo.Namespace, fo.Name, fo.Spec.Reason, fo.Status = "im", "trim-1", v1alpha1.FailoverSurplus, begun.Status
-		input.Directive.Failover, input.ServerState, input.pod().Connections = "im/trim-1", verdict.Alive, ConnectionCounts{}
+		input.Directive.Failover, input.PodState, input.pod().Connections = "im/trim-1", verdict.Alive, ConnectionCounts{}
 		input.Sever.SevererMessage, input.SevererReport = tt.severerMessage, &v1alpha1.Severed{Port: 8080, Remaining: 667, HandoverProblem: tt.handoverProblem}
 		progress.LastDisconnectAt = input.Now.Add(-maxDrainGap)
 

@@ -149,7 +149,7 @@ func hasSameTerms(a, b *v1alpha1.SweepOrder) bool {
 // RenewBatch renews all batched orders with one write, if that is due. It renews none while the withdrawal of a stale
 // order waits for its write. next is when to decide again.
 func (t *Tracker) RenewBatch(now time.Time, b *SweepBatch) (effects []effect.Effect, next time.Time) {
-	t.skipHeldTime(now, b)
+	t.extendSweepsByHeldTime(now, b)
 	if len(b.stored) == 0 || b.hasStaleOrder {
 		return nil, time.Time{}
 	}
@@ -171,8 +171,9 @@ func (t *Tracker) RenewBatch(now time.Time, b *SweepBatch) (effects []effect.Eff
 	return effects, now.Add(sweepInterval)
 }
 
-// skipHeldTime stops the clocks of the rounds while renewals are held back, because no severer scans meanwhile.
-func (t *Tracker) skipHeldTime(now time.Time, b *SweepBatch) {
+// extendSweepsByHeldTime extends each sweep by the time for which renewals were held back, because no severer scans
+// meanwhile.
+func (t *Tracker) extendSweepsByHeldTime(now time.Time, b *SweepBatch) {
 	if !t.batch.heldAt.IsZero() {
 		held := now.Sub(t.batch.heldAt)
 		for _, fo := range b.stored {

@@ -34,7 +34,7 @@ type Tracker struct {
 	installation v1alpha1.Installation
 	objects      *cluster.ObjectCache
 	entries      map[types.NamespacedName]*trackedFailover
-	// pendingCreations are the Failovers that are queued for creation in the API server, by server.
+	// pendingCreations are the Failovers that are queued for creation in the API server, by pod.
 	pendingCreations map[string]*pendingCreation
 	batch            batchRenewal
 	// owned caches the last result of Owned. Set it to nil whenever an entry is added or removed, or its object
@@ -127,21 +127,21 @@ func (t *Tracker) WithLatestStatus(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	return withStatus(fo, t.entries[cluster.KeyOf(fo)].runState.status)
 }
 
-// PendingCreations returns the moves whose Failover is being created, sorted by server. It leaves out
+// PendingCreations returns the moves whose Failover is being created, sorted by pod. It leaves out
 // Failovers of nodes, and those with the reason Stuck.
 func (t *Tracker) PendingCreations() []plan.ActiveFailover {
 	all := make([]plan.ActiveFailover, 0, len(t.pendingCreations))
-	for _, server := range slices.Sorted(maps.Keys(t.pendingCreations)) {
-		if move, isPending := t.PendingCreation(server); isPending {
+	for _, pod := range slices.Sorted(maps.Keys(t.pendingCreations)) {
+		if move, isPending := t.PendingCreation(pod); isPending {
 			all = append(all, move)
 		}
 	}
 	return all
 }
 
-// PendingCreation returns the entry of PendingCreations for one server.
-func (t *Tracker) PendingCreation(server string) (_ plan.ActiveFailover, isPending bool) {
-	c := t.pendingCreations[server]
+// PendingCreation returns the entry of PendingCreations for one pod.
+func (t *Tracker) PendingCreation(pod string) (_ plan.ActiveFailover, isPending bool) {
+	c := t.pendingCreations[pod]
 	if c == nil || c.object.OfNode() || c.object.ClosesStuckConnections() {
 		return plan.ActiveFailover{}, false
 	}

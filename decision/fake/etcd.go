@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// Etcd is an in-memory fake of the etcd records that the controller writes. Its maps are keyed by server
+// Etcd is an in-memory fake of the etcd records that the controller writes. Its maps are keyed by pod
 // ("namespace/pod").
 type Etcd struct {
 	Directives       map[string]record.Directive
@@ -33,42 +33,42 @@ func NewEtcd() *Etcd {
 func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 	switch eff := eff.(type) {
 	case effect.PutDirective:
-		if eff.IsUpdate && e.Directives[eff.Server].Failover != eff.Directive.Failover {
+		if eff.IsUpdate && e.Directives[eff.Pod].Failover != eff.Directive.Failover {
 			return nil
 		}
-		return []core.Input{putRecord(e.Directives, eff.Server, eff.Directive)}
+		return []core.Input{putRecord(e.Directives, eff.Pod, eff.Directive)}
 	case effect.DeleteDirective:
 		return e.withdrawDirective(now, eff)
 	case effect.PutCheckpoint:
 		if eff.FlapPenalty != nil {
-			changes = append(changes, putRecord(e.Penalties, eff.Server, *eff.FlapPenalty))
+			changes = append(changes, putRecord(e.Penalties, eff.Pod, *eff.FlapPenalty))
 		}
 		if eff.FallbackAssignment != nil {
-			changes = append(changes, putRecord(e.Assignments, eff.Server, *eff.FallbackAssignment))
+			changes = append(changes, putRecord(e.Assignments, eff.Pod, *eff.FallbackAssignment))
 		}
 	case effect.DeleteCheckpoint:
 		switch eff.Kind {
 		case effect.CheckpointPendingFailback:
-			return []core.Input{deleteRecord(e.PendingFailbacks, eff.Server)}
+			return []core.Input{deleteRecord(e.PendingFailbacks, eff.Pod)}
 		case effect.CheckpointFlapPenalty:
-			return []core.Input{deleteRecord(e.Penalties, eff.Server)}
+			return []core.Input{deleteRecord(e.Penalties, eff.Pod)}
 		case effect.CheckpointFallbackAssignment:
-			return []core.Input{deleteRecord(e.Assignments, eff.Server)}
+			return []core.Input{deleteRecord(e.Assignments, eff.Pod)}
 		}
 	}
 	return changes
 }
 
-// withdrawDirective deletes the directive of a Failover. If the directive took the server out of service,
-// withdrawDirective also records that clients should be moved back to the server.
+// withdrawDirective deletes the directive of a Failover. If the directive took the pod out of service,
+// withdrawDirective also records that clients should be moved back to the pod.
 func (e *Etcd) withdrawDirective(now time.Time, eff effect.DeleteDirective) []core.Input {
-	d, known := e.Directives[eff.Server]
+	d, known := e.Directives[eff.Pod]
 	if !known || d.Failover != eff.FailoverName {
 		return nil
 	}
-	changes := []core.Input{deleteRecord(e.Directives, eff.Server)}
+	changes := []core.Input{deleteRecord(e.Directives, eff.Pod)}
 	if d.Drain {
-		changes = append(changes, putRecord(e.PendingFailbacks, eff.Server, record.PendingFailback{Failover: eff.FailoverName, RecoveredAt: now}))
+		changes = append(changes, putRecord(e.PendingFailbacks, eff.Pod, record.PendingFailback{Failover: eff.FailoverName, RecoveredAt: now}))
 	}
 	return changes
 }

@@ -1,8 +1,10 @@
-// Package nodes decides what to do about dead nodes: whether to taint them, so that their pods
-// run elsewhere, and which condition to set on them. It also counts how many of their pods run
-// elsewhere.
+// Package nodes decides what to do about failed nodes. It has two parts:
 //
-// If in doubt, it does less:
+//   - OutageReconciler moves the clients of all pods of a node that is dead, frozen or cut off: see outage.go.
+//   - Reconciler decides whether to taint a dead node, so that its pods run elsewhere, and which condition to set on
+//     it. It also counts how many of these pods run elsewhere.
+//
+// If in doubt, Reconciler does less:
 //
 //   - While failover is stopped or in doubt (verdict.Brake.DelayFailoverUntil), no taint is added or removed.
 //   - Only current evidence adds a taint. A node that merely was Dead keeps the taint that it has.

@@ -144,7 +144,7 @@ func (rec *OutageReconciler) HasPodsIn(namespace string) bool {
 
 // podPresence returns the Presence of this installation that selects a pod, or nil.
 func podPresence(in OutageInput, pod *corev1.Pod) *v1alpha1.Presence {
-	if group := in.Result.GroupOfServer(pod.Namespace + "/" + pod.Name); group != nil {
+	if group := in.Result.GroupOfPod(pod.Namespace + "/" + pod.Name); group != nil {
 		return group.Presence
 	}
 	return nil

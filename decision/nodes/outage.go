@@ -17,11 +17,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// This file moves the clients of all pods of a node that is dead, frozen or cut off. It opens one Failover for
-// the node, chooses the pods, and decides which endpoints must be out of service. Package failover has the steps of
-// that Failover, and package serving changes the EndpointSlices.
+// A node has an outage while it is dead, frozen or cut off. Rollcall then opens one Failover for the node, chooses the
+// pods, and decides which endpoints must be out of service. Package failover has the steps of that Failover, and
+// package serving changes the EndpointSlices.
 //
-// This package never changes a pod itself. If it made a pod unready, a database operator could start a failover of
+// The pods themselves stay unchanged. If Rollcall made one unready, a database operator could start a failover of
 // its own.
 
 // OutageInput holds the arguments of OutageReconciler.Decide.

@@ -8,11 +8,11 @@ import (
 )
 
 // holdForSessions keeps a pod in its Services while its node may still run, if session affinity or pinned callers bind
-// clients to it. These clients would otherwise lose their sessions in a short pause of the machine. A pod that has left
+// clients to it. These clients would otherwise lose their sessions in a short stall of the machine. A pod that has left
 // its Services doesn't return, because its clients are bound to other pods by then.
 func (n *failedNodeSurvey) holdForSessions(in OutageInput, entry *failedPod, endpoints []podEndpoint) {
 	uid, isBound, deadline := entry.pod.UID, false, policy.DefaultDeadline
-	if group := in.Result.GroupOfServer(entry.pod.Namespace + "/" + entry.pod.Name); group != nil {
+	if group := in.Result.GroupOfPod(entry.pod.Namespace + "/" + entry.pod.Name); group != nil {
 		isBound, deadline = group.PinnedPods[uid], group.SeverAfter()
 	}
 	keepsSessions := slices.ContainsFunc(endpoints, func(e podEndpoint) bool { return e.isReady && (isBound || e.service.hasAffinity) })

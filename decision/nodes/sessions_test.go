@@ -81,7 +81,7 @@ func TestAPodKeepsItsSessionsWhileItsNodeMayRun(t *testing.T) {
 	}
 }
 
-func TestAPauseOfTheMachineEndsNoSessions(t *testing.T) {
+func TestAStallOfTheMachineEndsNoSessions(t *testing.T) {
 	for binding, bind := range bindings {
 		t.Run(binding, func(t *testing.T) {
 			w := newClusterWithSessions(t, bind)

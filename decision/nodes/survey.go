@@ -126,7 +126,7 @@ func failoverModeOf(in OutageInput, entry *failedPod, presence *v1alpha1.Presenc
 		return v1alpha1.ModeOff
 	case entry.hasAutomaticFailover() && (!entry.presence.Spec.Servers.Probe.Heartbeats() || in.Judge.HasSeverers(in.Result)):
 		// Include a heartbeat server only if severers run in the cluster. Without severers, the node's
-		// Failover could add nothing to the server's own Failover.
+		// Failover could add nothing to the pod's own Failover.
 		return v1alpha1.ModeAutomatic
 	case !in.HasEndpointSliceAdmission || choice.FailoverOff || choice.Mode == v1alpha1.ModeOff:
 		return v1alpha1.ModeOff

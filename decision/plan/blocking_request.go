@@ -30,7 +30,7 @@ type BlockingRequest struct {
 
 // stayForRepeats keeps a pod in its Services while its Failover runs. Its other clients mustn't suffer from that. But if
 // the next pod already hangs, it is more important that the repeats spare the remaining ones.
-func (p *podPlanner) stayForRepeats(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayForRepeats(s *PodState) (Ruling, bool) {
 	b := &s.BlockingRequest
 	r := Ruling{GetsClients: true, HasNotLeft: true, RecheckAt: b.LeavesAt}
 	switch {
@@ -41,10 +41,10 @@ func (p *podPlanner) stayForRepeats(s *ServerState) (Ruling, bool) {
 	case !p.now.Before(b.LeavesAt):
 		return r, false
 	}
-	return r, p.doesHandoverKeepUp(s) || slices.ContainsFunc(p.servers, func(peer *ServerState) bool { return peer != s && p.mayBeBlocked(peer) })
+	return r, p.doesHandoverKeepUp(s) || slices.ContainsFunc(p.pods, func(peer *PodState) bool { return peer != s && p.mayBeBlocked(peer) })
 }
 
-func (p *podPlanner) doesHandoverKeepUp(s *ServerState) bool {
+func (p *podPlanner) doesHandoverKeepUp(s *PodState) bool {
 	if s.BlockingRequest.LacksReceiver || p.roomFor(s).HasQueue() {
 		return false
 	}
@@ -55,7 +55,7 @@ func (p *podPlanner) doesHandoverKeepUp(s *ServerState) bool {
 }
 
 // mayBeBlocked includes a pod that has just become Suspect, because its severer needs a moment to find the request.
-func (p *podPlanner) mayBeBlocked(s *ServerState) bool {
+func (p *podPlanner) mayBeBlocked(s *PodState) bool {
 	isNewSuspect := s.Verdict.State == verdict.Suspect && p.now.Sub(s.Verdict.Since) < handoverCatchUpTime
 	return s.BlockingRequest.HoldsSuspect || isNewSuspect && isManaged(s) && !s.HasQueue
 }

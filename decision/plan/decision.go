@@ -7,16 +7,16 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// ClientMove is a decision to move clients away from a server. It becomes a Failover.
+// ClientMove is a decision to move clients away from a pod. It becomes a Failover.
 type ClientMove struct {
-	Server       string
+	Pod          string
 	Incarnation  string
 	Reason       string // a FailoverReason of the API
 	Evidence     string // why the clients move, as a message for users
-	TotalClients int    // how many clients the server has
-	// ClientsToMove is how many clients move. Zero: all of them, and the server goes out of service.
+	TotalClients int    // how many clients the pod has
+	// ClientsToMove is how many clients move. Zero: all of them, and the pod goes out of service.
 	ClientsToMove int
-	// ConnectionsToKeep is the number of connections that the server keeps when the severer on its node
+	// ConnectionsToKeep is the number of connections that the pod keeps when the severer on its node
 	// closes the excess. ClientsToMove is then the most that the severer may close. If it is zero, no
 	// connections are closed, and the server asks its clients to move.
 	ConnectionsToKeep int
@@ -29,31 +29,31 @@ type ClientMove struct {
 	AdviseOnly bool
 }
 
-// Decision is the result of a planner: which clients to move, and which servers to readmit or restart.
+// Decision is the result of a planner: which clients to move, and which pods to readmit or restart.
 type Decision struct {
 	Moves []ClientMove
-	// ServersToReadmit are the servers to put back in service.
-	ServersToReadmit []string
+	// PodsToReadmit are the pods to put back in service.
+	PodsToReadmit []string
 	// Rulings says whether a pod should get clients, by its name. It lacks the pods to which RuleWorks applies.
 	Rulings map[string]Ruling
 	// MoveChecks has the pods with a Move that still answer, by name.
 	MoveChecks map[string]MoveCheck
-	// ServerToRestart is the server to restart now. Empty: none.
-	ServerToRestart string
-	// InServiceRestart is the next restart of a server that stays in service. It happens now if ServerToRestart names
-	// the same server.
+	// PodToRestart is the pod to restart now. Empty: none.
+	PodToRestart string
+	// InServiceRestart is the next restart of a pod that stays in service. It happens now if PodToRestart names
+	// the same pod.
 	InServiceRestart InServiceRestart
-	// DependsOnRestart is true if restarts are enabled, and a server can't be taken out of service.
+	// DependsOnRestart is true if restarts are enabled, and a pod can't be taken out of service.
 	DependsOnRestart bool
 	// BlockedMessage explains which action is blocked now, and why. Empty: nothing is blocked.
 	BlockedMessage string
 	// BlockedFix says how a user can allow the blocked action. It may be empty.
 	BlockedFix string
-	// ReliefObstacle says why the clients of a slow server stay, although Policy.Relief is enabled. It may be empty.
+	// ReliefObstacle says why the clients of a slow pod stay, although Policy.Relief is enabled. It may be empty.
 	ReliefObstacle string
 	// HungProcessObstacle says why the connections of hung processes stay open, although failover isn't stopped.
 	HungProcessObstacle string
-	// BlockedByCapacity is true if clients of a failed server stay there, because the receivers don't have
+	// BlockedByCapacity is true if clients of a failed pod stay there, because the receivers don't have
 	// enough free capacity, or would be busier than Policy.MaxLoadPercent.
 	BlockedByCapacity bool
 	// ShedOrders are the heartbeat servers that should refuse new clients now. All others should accept them.

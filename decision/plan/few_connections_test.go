@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// busyStep is one decision about servers that have only busy connections.
+// busyStep is one decision about pods that have only busy connections.
 type busyStep struct {
 	after      time.Duration
 	busy       []int
@@ -69,11 +69,11 @@ func TestFewConnectionsAreClosedInRounds(t *testing.T) {
 			now, p := epoch, automaticRebalance()
 			for i, step := range append(firstRound[:2:2], steps...) {
 				now = now.Add(step.after)
-				servers := serversWithConnections(step.busy)
+				pods := podsWithConnections(step.busy)
 				for i, n := range step.busy {
-					servers[i].BusyConnections = n
+					pods[i].BusyConnections = n
 				}
-				d := plan.DecideForPods(now, p, verdict.Brake{}, servers, nil)
+				d := plan.DecideForPods(now, p, verdict.Brake{}, pods, nil)
 				p.History = d.History
 				closed := 0
 				for _, m := range d.Moves {
@@ -91,15 +91,15 @@ func TestEvenConnectionsStayOpenWhileTheActiveUsersChange(t *testing.T) {
 	for _, activePercent := range []int{5, 20, 50} {
 		random, p, rounds := rand.New(rand.NewPCG(1, 0)), automaticRebalance(), 0
 		for at := time.Duration(0); at < 24*time.Hour; at += 30 * time.Second {
-			servers := serversWithConnections([]int{44, 40, 40, 36})
-			for i := range servers {
-				for range servers[i].Sessions {
+			pods := podsWithConnections([]int{44, 40, 40, 36})
+			for i := range pods {
+				for range pods[i].Sessions {
 					if random.IntN(100) < activePercent {
-						servers[i].BusyConnections++
+						pods[i].BusyConnections++
 					}
 				}
 			}
-			d := plan.DecideForPods(epoch.Add(at), p, verdict.Brake{}, servers, nil)
+			d := plan.DecideForPods(epoch.Add(at), p, verdict.Brake{}, pods, nil)
 			if p.History = d.History; len(d.Moves) > 0 {
 				rounds++
 			}
@@ -111,10 +111,10 @@ func TestEvenConnectionsStayOpenWhileTheActiveUsersChange(t *testing.T) {
 }
 
 func TestModeAdviseEndsTheRounds(t *testing.T) {
-	p, servers := automaticRebalance(), serversWithConnections([]int{6, 0})
-	servers[0].BusyConnections = 6
+	p, pods := automaticRebalance(), podsWithConnections([]int{6, 0})
+	pods[0].BusyConnections = 6
 	p.ConnectionRebalance.Mode, p.History = plan.ModeAdvise, plan.DecisionHistory{LastRebalanceAt: epoch, Rounds: plan.RebalanceRounds{Count: 1}}
-	if d := plan.DecideForPods(epoch.Add(time.Second), p, verdict.Brake{}, servers, nil); len(d.Moves) > 0 {
+	if d := plan.DecideForPods(epoch.Add(time.Second), p, verdict.Brake{}, pods, nil); len(d.Moves) > 0 {
 		t.Errorf("got moves %+v, want none", d.Moves)
 	}
 }
@@ -133,11 +133,11 @@ func TestBalancedMessageIsTrue(t *testing.T) {
 		{"idle connections hide the busy ones", []int{12, 12, 12, 12}, []int{12}, "s0 has 12 busy connections"},
 		{"many connections differ by chance", []int{125, 90, 85}, []int{125, 90, 85}, "too small to close connections"},
 	} {
-		servers := serversWithConnections(c.all)
+		pods := podsWithConnections(c.all)
 		for i, n := range c.busy {
-			servers[i].BusyConnections = n
+			pods[i].BusyConnections = n
 		}
-		if got := plan.DecideForPods(epoch, automaticRebalance(), verdict.Brake{}, servers, nil).Balance.Message; !strings.Contains(got, c.want) {
+		if got := plan.DecideForPods(epoch, automaticRebalance(), verdict.Brake{}, pods, nil).Balance.Message; !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}

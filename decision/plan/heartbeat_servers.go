@@ -27,16 +27,16 @@ import (
 //
 // Clients only move to even the load, or to a server that is back, while no Failover is in progress. The load
 // isn't evened while a server comes back, because that server gets its share soon.
-func DecideForHeartbeatServers(now time.Time, p Policy, brake verdict.Brake, servers []ServerState, active []ActiveFailover) Decision {
+func DecideForHeartbeatServers(now time.Time, p Policy, brake verdict.Brake, servers []PodState, active []ActiveFailover) Decision {
 	p = p.withDefaults()
 	f := newFleetState(p, servers, active)
 	d := Decision{History: f.nextHistory(now, p.History, brake, active)}
-	var failed []*ServerState
+	var failed []*PodState
 	var recovered []string
-	for _, s := range f.servers {
+	for _, s := range f.pods {
 		switch v := &s.Verdict; {
 		case p.putsBack(s) && !f.leavingService[s.Name]: // a running Failover cancels itself
-			d.ServersToReadmit = append(d.ServersToReadmit, s.Name)
+			d.PodsToReadmit = append(d.PodsToReadmit, s.Name)
 		case f.hasRecovered(now, s) && !isSuppressed(p.Mode, s):
 			recovered = append(recovered, s.Name)
 		case v.State.IsFailed() && v.FailureProven && !s.ExemptFromFailover && f.isInService(s) && mayStartFailover(p.Mode, s):
@@ -57,17 +57,17 @@ func DecideForHeartbeatServers(now time.Time, p Policy, brake verdict.Brake, ser
 		}
 		return d
 	}
-	d.ServersToReadmit = append(d.ServersToReadmit, recovered...)
-	slices.Sort(d.ServersToReadmit)
+	d.PodsToReadmit = append(d.PodsToReadmit, recovered...)
+	slices.Sort(d.PodsToReadmit)
 	lacksCapacity := d.planFailovers(now, p, brake, f, failed)
-	d.planRestart(now, p, f, func(s *ServerState, delayEnd time.Time) (time.Time, bool) {
+	d.planRestart(now, p, f, func(s *PodState, delayEnd time.Time) (time.Time, bool) {
 		return delayEnd, s.OutOfService && f.hasNothingLeftToMove(s)
 	})
 	d.renewShedOrders(p.Mode, f)
-	d.readmitSuppressed(f, f.suppressedServers(now, p.Mode), lacksCapacity)
+	d.readmitSuppressed(f, f.suppressedPods(now, p.Mode), lacksCapacity)
 	if p.Mode == ModeAutomatic && len(active) == 0 && len(failed) == 0 {
 		d.planFailback(now, p, f)
-		if len(d.Moves) == 0 && len(d.ServersToReadmit) == 0 && !f.hasUnhealthyServer() {
+		if len(d.Moves) == 0 && len(d.PodsToReadmit) == 0 && !f.hasUnhealthyPod() {
 			d.planRebalance(now, p, f)
 		}
 	}
@@ -76,7 +76,7 @@ func DecideForHeartbeatServers(now time.Time, p Policy, brake verdict.Brake, ser
 
 // planFailovers plans a move for each failed server, as far as the limits allow. lacksCapacity is true if the clients
 // of a failed server can't move, and one more server in service could help.
-func (d *Decision) planFailovers(now time.Time, p Policy, brake verdict.Brake, f *fleetState, failed []*ServerState) (lacksCapacity bool) {
+func (d *Decision) planFailovers(now time.Time, p Policy, brake verdict.Brake, f *fleetState, failed []*PodState) (lacksCapacity bool) {
 	if len(failed) > 0 && !d.isDueElseRecheck(now, brake.DelayFailoverUntil) {
 		return false
 	}
@@ -106,10 +106,10 @@ func (d *Decision) planFailovers(now time.Time, p Policy, brake verdict.Brake, f
 }
 
 // readmitSuppressed puts the first of the servers that fail too often back in service, if it is needed.
-func (d *Decision) readmitSuppressed(f *fleetState, suppressed []*ServerState, lacksCapacity bool) {
-	if len(suppressed) > 0 && (lacksCapacity || len(d.ServersToReadmit) == 0 && !f.hasHealthyServer()) {
-		d.ServersToReadmit = append(d.ServersToReadmit, suppressed[0].Name)
-		slices.Sort(d.ServersToReadmit)
+func (d *Decision) readmitSuppressed(f *fleetState, suppressed []*PodState, lacksCapacity bool) {
+	if len(suppressed) > 0 && (lacksCapacity || len(d.PodsToReadmit) == 0 && !f.hasHealthyPod()) {
+		d.PodsToReadmit = append(d.PodsToReadmit, suppressed[0].Name)
+		slices.Sort(d.PodsToReadmit)
 		suppressed = suppressed[1:]
 	}
 	for _, s := range suppressed {
@@ -117,15 +117,15 @@ func (d *Decision) readmitSuppressed(f *fleetState, suppressed []*ServerState, l
 	}
 }
 
-func (d *Decision) addShedOrder(s *ServerState, reason string) {
+func (d *Decision) addShedOrder(s *PodState, reason string) {
 	d.ShedOrders = append(d.ShedOrders, ShedOrder{Server: s.Name, Incarnation: s.Incarnation, RetryAfter: RefusedClientRetryDelay, Reason: reason})
 }
 
 // renewShedOrders keeps overloaded servers refusing new clients until they have recovered or their clients
 // are moved.
 func (d *Decision) renewShedOrders(m FailoverMode, f *fleetState) {
-	for _, s := range f.servers {
-		decided := func(move ClientMove) bool { return move.Server == s.Name }
+	for _, s := range f.pods {
+		decided := func(move ClientMove) bool { return move.Pod == s.Name }
 		listed := func(shed ShedOrder) bool { return shed.Server == s.Name }
 		if m == ModeAutomatic && s.RefusingNewClients && s.Verdict.State == verdict.Overloaded && !s.ExemptFromFailover && f.isInService(s) &&
 			!slices.ContainsFunc(d.Moves, decided) && !slices.ContainsFunc(d.ShedOrders, listed) {

@@ -25,24 +25,24 @@ type HungProcess struct {
 // planHungProcesses closes the connections that wait for a hung process. That doesn't change whether the pod gets
 // clients, so it applies after any ruling.
 func (p *podPlanner) planHungProcesses() {
-	hung, limit := p.count(func(s *ServerState) bool { return s.HungProcess.CanClose }), p.policy.HungProcesses.MaxPods
+	hung, limit := p.count(func(s *PodState) bool { return s.HungProcess.CanClose }), p.policy.HungProcesses.MaxPods
 	if limit == 0 {
-		limit = max(1, len(p.servers)/2)
+		limit = max(1, len(p.pods)/2)
 	}
 	switch {
 	case hung == 0 || p.brake.FailoverStopped:
 		return
 	case hung > limit:
 		p.HungProcessObstacle = fmt.Sprintf("Processes hang in %d of %d pods, and the limit is %d (servers.failover.maxFailed). "+
-			"They probably have a common cause, such as a database.", hung, len(p.servers), limit)
+			"They probably have a common cause, such as a database.", hung, len(p.pods), limit)
 		return
 	case p.policy.Mode == ModeOff || !p.policy.HungProcesses.MayClose:
 		return
 	}
-	for _, s := range p.servers {
+	for _, s := range p.pods {
 		if h := &s.HungProcess; h.CanClose && !h.MustWait && !s.IsDependencyShared {
 			p.Moves = append(p.Moves, ClientMove{
-				Server: s.Name, Incarnation: s.Incarnation, Reason: ReasonStuck, Evidence: h.Evidence,
+				Pod: s.Name, Incarnation: s.Incarnation, Reason: ReasonStuck, Evidence: h.Evidence,
 				ClientsToMove: max(1, h.Connections), DetectedAt: p.now, AdviseOnly: p.policy.Mode == ModeAdvise,
 			})
 		}

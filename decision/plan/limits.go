@@ -7,16 +7,16 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// The limits in this file protect the capacity of a Service. A server that serves no client adds no capacity, so they
-// apply to such a server only if its Presence sets them.
+// The limits in this file protect the capacity of a Service. A pod that serves no client adds no capacity, so they
+// apply to such a pod only if its Presence sets them.
 
 const defaultMaxOutOfServicePercent = 10
 
-// IsStopped reports whether the brake stops the failover of the named server. The brake can exempt an unresponsive
-// server, so IsStopped looks the server's verdict up in servers.
-func IsStopped(brake verdict.Brake, server string, servers []ServerState) bool {
-	return brake.FailoverStopped && !slices.ContainsFunc(servers, func(s ServerState) bool {
-		return s.Name == server && !brake.Stops(&s.Verdict)
+// IsStopped reports whether the brake stops the failover of the named pod. The brake can exempt an unresponsive
+// pod, so IsStopped looks the pod's verdict up in pods.
+func IsStopped(brake verdict.Brake, pod string, pods []PodState) bool {
+	return brake.FailoverStopped && !slices.ContainsFunc(pods, func(s PodState) bool {
+		return s.Name == pod && !brake.Stops(&s.Verdict)
 	})
 }
 
@@ -31,9 +31,9 @@ func (p Policy) maxOutOfService(total int) int {
 	return max(1, p.MaxOutOfService(total))
 }
 
-// whyTooManyAreOut explains why Policy.MaxOutOfService keeps a server in service. why is empty if it doesn't.
-func (f *fleetState) whyTooManyAreOut(p Policy, s *ServerState) (why, fix string) {
-	allowed := p.maxOutOfService(len(f.servers))
+// whyTooManyAreOut explains why Policy.MaxOutOfService keeps a pod in service. why is empty if it doesn't.
+func (f *fleetState) whyTooManyAreOut(p Policy, s *PodState) (why, fix string) {
+	allowed := p.maxOutOfService(len(f.pods))
 	if s.Verdict.AddsNoCapacity() && p.MaxOutOfService == nil || f.outOfServiceCount < allowed || f.countedFailedNodes[s.FailedNode] {
 		return "", ""
 	}
@@ -44,4 +44,4 @@ func (f *fleetState) whyTooManyAreOut(p Policy, s *ServerState) (why, fix string
 }
 
 // byDetection sorts the oldest failure first, so that it gets what the limits allow.
-func byDetection(a, b *ServerState) int { return a.Verdict.DetectedAt.Compare(b.Verdict.DetectedAt) }
+func byDetection(a, b *PodState) int { return a.Verdict.DetectedAt.Compare(b.Verdict.DetectedAt) }

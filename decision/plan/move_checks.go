@@ -34,7 +34,7 @@ type Move struct {
 type MoveCheck struct {
 	// WhyUndone is empty unless the Failover must end, and the pod must get clients again.
 	WhyUndone string
-	// HasTroubleFollowed is true if a test has shown that the pod isn't the cause.
+	// HasTroubleFollowed is true if an experiment has shown that the pod isn't the cause.
 	HasTroubleFollowed bool
 	// After is what clients get from the peers now.
 	After policy.Experience
@@ -42,13 +42,13 @@ type MoveCheck struct {
 	DrainsPerSecond int
 }
 
-// Pauses follow an undone move, and apply to the whole Presence. The clients may be the cause, and would trouble each
-// pod in turn. Each kind of move has its own, so that a trial never keeps a failed pod in service.
-type Pauses struct{ Failure, Trial, Surplus, Test policy.Backoff }
+// BackoffsAfterUndo follow an undone move, and apply to the whole Presence. The clients may be the cause, and would
+// trouble each pod in turn. Each kind of move has its own, so that a trial never keeps a failed pod in service.
+type BackoffsAfterUndo struct{ Failure, Trial, Surplus, Experiment policy.Backoff }
 
 // checkMoves undoes the moves that have made clients worse off. It leaves a pod that works again to the rule Recovered.
 func (p *podPlanner) checkMoves() {
-	for _, s := range p.servers {
+	for _, s := range p.pods {
 		isStillFaulty := stillAnswers(&s.Verdict) || !s.Verdict.State.IsFailed() && (p.isOnTrial(s) || s.Move.Reason == ReasonSurplus)
 		if s.Move.Reason == "" || !isStillFaulty || s.ExemptFromFailover {
 			continue
@@ -60,23 +60,23 @@ func (p *podPlanner) checkMoves() {
 	}
 }
 
-// checkMove undoes a move for as long as its pause lasts, so that better counts can't revive a move that is just ending.
-func (p *podPlanner) checkMove(s *ServerState) MoveCheck {
-	check, room, pause := p.checkTest(s), p.roomFor(s), p.History.Pauses.after(s.Move.Reason)
-	if p.isTest(s) {
-		pause = &p.History.Pauses.Test
+// checkMove undoes a move for as long as its backoff lasts, so that better counts can't revive a move that is just ending.
+func (p *podPlanner) checkMove(s *PodState) MoveCheck {
+	check, room, backoff := p.checkExperiment(s), p.roomFor(s), p.History.Backoffs.after(s.Move.Reason)
+	if p.isExperiment(s) {
+		backoff = &p.History.Backoffs.Experiment
 	}
 	check.After = p.clientsOfPeers(s)
 	check.WhyUndone = cmp.Or(check.WhyUndone, p.findHarm(s, check.After, room))
 	switch {
-	case pause.Lasts(p.now):
+	case backoff.Lasts(p.now):
 		check.WhyUndone = cmp.Or(check.WhyUndone, "a recent move made clients worse off")
-	case check.WhyUndone != "" && p.isTest(s):
-		p.pauseTests()
+	case check.WhyUndone != "" && p.isExperiment(s):
+		p.holdExperiments()
 	case check.WhyUndone != "" && s.Move.Reason == ReasonSlow: // a slow pod can wait, and another trial would harm clients again
-		*pause = policy.LongestBackoff(p.now)
+		*backoff = policy.LongestBackoff(p.now)
 	case check.WhyUndone != "":
-		*pause = pause.Next(p.now)
+		*backoff = backoff.Next(p.now)
 	case room.IsDoubtful() && !s.Verdict.FailsNearlyAll(): // the clients of such a pod have nothing to lose
 		check.DrainsPerSecond = max(1, max(s.Move.Clients, s.Sessions)/cautiousDrainSeconds)
 	}
@@ -85,8 +85,8 @@ func (p *podPlanner) checkMove(s *ServerState) MoveCheck {
 
 // findHarm compares what clients get from the peers now with what all clients got before a move. It returns "" if the
 // move may go on.
-func (p *podPlanner) findHarm(s *ServerState, after policy.Experience, room policy.Room) string {
-	hasBecomeSlow := func(peer *ServerState) bool {
+func (p *podPlanner) findHarm(s *PodState, after policy.Experience, room policy.Room) string {
+	hasBecomeSlow := func(peer *PodState) bool {
 		return peer != s && peer.Verdict.Slowness.IsSlow && peer.Verdict.Slowness.StandsOutSince.After(s.Move.BeganAt)
 	}
 	switch peersWait := p.History.Trials[s.Incarnation].PeersWait; {
@@ -99,7 +99,7 @@ func (p *podPlanner) findHarm(s *ServerState, after policy.Experience, room poli
 	case after.IsSuspiciouslyQuick(peersWait):
 		return "the other pods became so quick that they may be refusing their work" // inside TLS, no status shows that
 	case after.IsQuickerThan(s.Move.Before):
-	case slices.ContainsFunc(p.servers, hasBecomeSlow):
+	case slices.ContainsFunc(p.pods, hasBecomeSlow):
 		return "another pod became slow instead"
 	case after.IsClearlySlower(peersWait) && p.isDueElseRecheck(p.now, s.Move.BeganAt.Add(wire.RequestWindow)):
 		return "the other pods became slower, so clients waited as long as before"
@@ -107,7 +107,7 @@ func (p *podPlanner) findHarm(s *ServerState, after policy.Experience, room poli
 	return ""
 }
 
-func (p *Pauses) after(reason string) *policy.Backoff {
+func (p *BackoffsAfterUndo) after(reason string) *policy.Backoff {
 	switch reason {
 	case ReasonSlow:
 		return &p.Trial
@@ -118,24 +118,24 @@ func (p *Pauses) after(reason string) *policy.Backoff {
 }
 
 // wouldBeUndone reports whether the peers do so badly already that the check would undo a move of a pod at once.
-func (p *podPlanner) wouldBeUndone(s *ServerState) bool {
+func (p *podPlanner) wouldBeUndone(s *PodState) bool {
 	peers := p.clientsOfPeers(s)
 	return !policy.TrustsQuickAnswers && peers.IsWorseThan(peers.Plus(s.Clients), p.roomFor(s), failsRequests(s))
 }
 
 // clientsOfPeers says what clients get from the pods that take those of a pod. If the pod fails requests, a peer that
 // fails them too is left out: the return of one broken pod doesn't make up for another.
-func (f *fleetState) clientsOfPeers(s *ServerState) policy.Experience {
-	return f.sumClients(func(peer *ServerState) bool {
+func (f *fleetState) clientsOfPeers(s *PodState) policy.Experience {
+	return f.sumClients(func(peer *PodState) bool {
 		isBrokenToo := failsRequests(s) && !peer.Verdict.Outlier.StandsOutSince.IsZero()
 		return peer != s && peer.Move.Reason == "" && f.isInService(peer) && !isBrokenToo
 	})
 }
 
 // roomFor describes the pods that would get the clients of a pod. The pods of one round leave each other out.
-func (f *fleetState) roomFor(from *ServerState) (room policy.Room) {
+func (f *fleetState) roomFor(from *PodState) (room policy.Room) {
 	area := f.receivingArea(from)
-	for _, s := range f.servers {
+	for _, s := range f.pods {
 		stays := s.Move.Reason == "" || s.Move.Reason == ReasonSurplus && from.Move.Reason != ReasonSurplus
 		if s != from && area.contains(s) && takesLoad(s) && !s.IsUnready && stays {
 			room.Add(s.Clients, s.HasQueue, s.QueuePercent)
@@ -144,8 +144,8 @@ func (f *fleetState) roomFor(from *ServerState) (room policy.Room) {
 	return room
 }
 
-func (f *fleetState) sumClients(matches func(*ServerState) bool) (sum policy.Experience) {
-	for _, s := range f.servers {
+func (f *fleetState) sumClients(matches func(*PodState) bool) (sum policy.Experience) {
+	for _, s := range f.pods {
 		if matches(s) {
 			sum = sum.Plus(s.Clients)
 		}
@@ -153,15 +153,15 @@ func (f *fleetState) sumClients(matches func(*ServerState) bool) (sum policy.Exp
 	return sum
 }
 
-func failsRequests(s *ServerState) bool { return s.Verdict.Reason == verdict.ReasonRequestsFail }
+func failsRequests(s *PodState) bool { return s.Verdict.Reason == verdict.ReasonRequestsFail }
 
-// stillAnswers reports whether the reports show that a failed server answers, even late or with errors.
+// stillAnswers reports whether the reports show that a failed pod answers, even late or with errors.
 func stillAnswers(v *verdict.Verdict) bool {
 	switch v.Reason {
 	case verdict.ReasonAnswersLate:
 		return v.State == verdict.Overloaded
-	// With these reasons, the server may have stalled, so check StalledSince too. The errors may come from a proxy in
-	// front of the server, and ReasonNotRecovered doesn't say which failure the observers report.
+	// With these reasons, the pod may have stalled, so check StalledSince too. The errors may come from a proxy in
+	// front of the application, and ReasonNotRecovered doesn't say which failure the observers report.
 	case verdict.ReasonAnswersErrors, verdict.ReasonRequestsFail, verdict.ReasonNotRecovered:
 		return v.State == verdict.Overloaded && v.StalledSince.IsZero()
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// movingFleets each have a first server whose clients have just begun to move.
+// movingFleets each have a first pod whose clients have just begun to move.
 var movingFleets = map[string]func(t *testing.T, size int) *slowFleet{
 	"it is slow": newFleetOnTrial,
 	"it has a surplus": func(_ *testing.T, size int) *slowFleet {
@@ -25,7 +25,7 @@ var movingFleets = map[string]func(t *testing.T, size int) *slowFleet{
 
 func newFleetAfterFailure(size int, reason string) *slowFleet {
 	f := newSlowFleet(size)
-	f.servers[0].Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: reason, FailureProven: true}
+	f.pods[0].Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: reason, FailureProven: true}
 	f.carryOut(string(verdict.Overloaded))
 	return f
 }
@@ -37,10 +37,10 @@ func (f *slowFleet) whyUndone() string {
 func TestOneCheckUndoesEachKindOfMove(t *testing.T) {
 	for kind, newFleet := range movingFleets {
 		for harm, change := range map[string]podChange{
-			"fail requests": func(_ *slowFleet, s *ServerState) { s.Clients.Requests.Failed = 30 },
-			"answer late":   func(_ *slowFleet, s *ServerState) { s.Clients.Wait = time.Second },
-			"have a queue":  func(_ *slowFleet, s *ServerState) { s.Clients.Waiting = 20 },
-			"have all failed": func(f *slowFleet, s *ServerState) {
+			"fail requests": func(_ *slowFleet, s *PodState) { s.Clients.Requests.Failed = 30 },
+			"answer late":   func(_ *slowFleet, s *PodState) { s.Clients.Wait = time.Second },
+			"have a queue":  func(_ *slowFleet, s *PodState) { s.Clients.Waiting = 20 },
+			"have all failed": func(f *slowFleet, s *PodState) {
 				isHung(f, s)
 				s.Clients = policy.Experience{}
 			},
@@ -61,7 +61,7 @@ func TestNoiseUndoesNoMoveInALargeService(t *testing.T) {
 	for kind, newFleet := range movingFleets {
 		f := newFleet(t, 100)
 		f.setPeersWait(120 * time.Millisecond)
-		f.servers[1].HasQueue, f.servers[2].Clients.Waiting, f.servers[3].Clients.Requests.Failed = true, 5, 10
+		f.pods[1].HasQueue, f.pods[2].Clients.Waiting, f.pods[3].Clients.Requests.Failed = true, 5, 10
 		if why := f.whyUndone(); why != "" {
 			t.Errorf("%s: the move is undone, because %s", kind, why)
 		}
@@ -71,14 +71,14 @@ func TestNoiseUndoesNoMoveInALargeService(t *testing.T) {
 func TestATrialIsUndoneIfItOnlySeemsToHelp(t *testing.T) {
 	for want, change := range map[string]func(*slowFleet){
 		"another pod became slow instead": func(f *slowFleet) {
-			f.servers[1].Clients, f.servers[1].Verdict.Slowness = answersIn(300*time.Millisecond), policy.Slowness{IsSlow: true, StandsOutSince: f.now.Add(1)}
+			f.pods[1].Clients, f.pods[1].Verdict.Slowness = answersIn(300*time.Millisecond), policy.Slowness{IsSlow: true, StandsOutSince: f.now.Add(1)}
 		},
 		"the other pods became so quick that they may be refusing their work": func(f *slowFleet) { f.setPeersWait(time.Millisecond) },
 	} {
 		f := newFleetOnTrial(t, 3)
 		change(f)
-		if why := f.whyUndone(); why != want || !f.policy.History.Pauses.Trial.Lasts(f.now.Add(15*time.Minute)) {
-			t.Errorf("got %q and %+v, want %q and a long pause", why, f.policy.History.Pauses, want)
+		if why := f.whyUndone(); why != want || !f.policy.History.Backoffs.Trial.Lasts(f.now.Add(15*time.Minute)) {
+			t.Errorf("got %q and %+v, want %q and a long backoff", why, f.policy.History.Backoffs, want)
 		}
 	}
 }
@@ -107,16 +107,16 @@ func TestATrialThatSlowsThePeersMustHelp(t *testing.T) {
 
 func TestAFailedPodStaysLongerAfterEachUndoneMove(t *testing.T) {
 	f := newFleetAfterFailure(3, verdict.ReasonAnswersErrors)
-	for _, pause := range []time.Duration{time.Minute, 2 * time.Minute, 4 * time.Minute} {
+	for _, backoff := range []time.Duration{time.Minute, 2 * time.Minute, 4 * time.Minute} {
 		f.setPeersWait(time.Second)
 		f.whyUndone()
-		until := f.now.Add(pause)
+		until := f.now.Add(backoff)
 		if f.setPeersWait(100 * time.Millisecond); f.whyUndone() == "" {
 			t.Fatal("better counts revive a move before its Failover has ended")
 		}
-		f.servers[0].OutOfService, f.servers[0].Move = false, Move{}
+		f.pods[0].OutOfService, f.pods[0].Move = false, Move{}
 		if d := f.decideAfter(0); len(d.Moves) > 0 || !d.BlockedByCapacity || !d.NextDecisionAt.Equal(until) {
-			t.Fatalf("got %+v, want a pause of %v", d, pause)
+			t.Fatalf("got %+v, want a backoff of %v", d, backoff)
 		}
 		f.expectMove(t, until.Sub(f.now), string(verdict.Overloaded))
 		f.carryOut(string(verdict.Overloaded))
@@ -128,8 +128,8 @@ func TestAnUndoneTrialKeepsNoFailedPodInService(t *testing.T) {
 	f.setPeersWait(time.Second)
 	f.whyUndone()
 	f.setPeersWait(100 * time.Millisecond)
-	f.servers[0].OutOfService, f.servers[0].Move = false, Move{}
-	answersLate(f, &f.servers[0])
+	f.pods[0].OutOfService, f.pods[0].Move = false, Move{}
+	answersLate(f, &f.pods[0])
 	f.expectMove(t, time.Second, string(verdict.Overloaded))
 }
 
@@ -140,7 +140,7 @@ func TestOnlyReportsOfAnswersBringAFailedPodBack(t *testing.T) {
 		{State: verdict.Dead, Reason: verdict.ReasonRefused},
 	} {
 		f := newFleetAfterFailure(3, "")
-		f.servers[0].Verdict = v
+		f.pods[0].Verdict = v
 		if f.setPeersWait(time.Second); f.whyUndone() != "" {
 			t.Errorf("a pod returns with %+v", v)
 		}
@@ -149,10 +149,10 @@ func TestOnlyReportsOfAnswersBringAFailedPodBack(t *testing.T) {
 
 func TestOnlyThePeersInItsZoneHaveRoomForAPod(t *testing.T) {
 	f := newFleetAfterFailure(6, verdict.ReasonAnswersErrors)
-	for i := range f.servers {
-		f.servers[i].RoutingZone = string(rune('a' + i/2))
+	for i := range f.pods {
+		f.pods[i].RoutingZone = string(rune('a' + i/2))
 	}
-	if f.servers[1].HasQueue = true; f.whyUndone() == "" {
+	if f.pods[1].HasQueue = true; f.whyUndone() == "" {
 		t.Error("the move goes on, although the only peer in the zone has a queue")
 	}
 }
@@ -160,8 +160,8 @@ func TestOnlyThePeersInItsZoneHaveRoomForAPod(t *testing.T) {
 func TestBusyPeersGetAFewClientsAtATime(t *testing.T) {
 	for wait, want := range map[time.Duration]int{30 * time.Millisecond: 0, 100 * time.Millisecond: 10} {
 		f := newFleetAfterFailure(3, verdict.ReasonRequestsFail)
-		for i := range f.servers {
-			f.servers[i].Sessions = 100
+		for i := range f.pods {
+			f.pods[i].Sessions = 100
 		}
 		f.setPeersWait(wait)
 		if got := f.decideAfter(0).MoveChecks["web-0"].DrainsPerSecond; got != want {
@@ -172,15 +172,15 @@ func TestBusyPeersGetAFewClientsAtATime(t *testing.T) {
 
 func TestAMoveIsNotComparedUntilItsFailoverHasTheEarlierCounts(t *testing.T) {
 	f := newFleetOnTrial(t, 3)
-	f.servers[0].Move.Before, f.servers[0].Move.IsMeasured = policy.Experience{}, false
-	if f.servers[1].Clients.Waiting = 500; f.whyUndone() != "" {
+	f.pods[0].Move.Before, f.pods[0].Move.IsMeasured = policy.Experience{}, false
+	if f.pods[1].Clients.Waiting = 500; f.whyUndone() != "" {
 		t.Error("long polls have undone the move")
 	}
 }
 
 func TestASecondBrokenPodDoesNotBringTheFirstBack(t *testing.T) {
 	f := newFleetAfterFailure(3, verdict.ReasonRequestsFail)
-	f.servers[1].Clients.Requests.Failed, f.servers[1].Verdict.Outlier.StandsOutSince = 100, f.now
+	f.pods[1].Clients.Requests.Failed, f.pods[1].Verdict.Outlier.StandsOutSince = 100, f.now
 	if why := f.whyUndone(); why != "" {
 		t.Errorf("the move is undone, because %s", why)
 	}

@@ -18,34 +18,34 @@ const (
 	ObstacleSlowAnswers    = "AnswerTimeTooShort"
 )
 
-// Obstacle is why Rollcall wouldn't handle the hang of a server. The zero value means that it would.
+// Obstacle is why Rollcall wouldn't handle the hang of a pod. The zero value means that it would.
 type Obstacle struct {
 	Reason string
 	// Cause is a clause that the caller puts into a sentence. Fix is empty if the usual fix for the reason applies.
 	Cause, Fix string
 }
 
-// Outlook says what would happen in the mode Automatic if a server hung.
+// Outlook says what would happen in the mode Automatic if a pod hung.
 type Outlook struct {
 	Obstacle Obstacle
-	// NeedsRestart is the name of a server that Rollcall can't take out of service, or "". If that server hangs, only
+	// NeedsRestart is the name of a pod that Rollcall can't take out of service, or "". If that pod hangs, only
 	// a restart helps its clients.
 	NeedsRestart string
-	// Hangs is true if the server in NeedsRestart hangs now.
+	// Hangs is true if the pod in NeedsRestart hangs now.
 	Hangs bool
 }
 
 // Forecast returns the Outlook for the pods of a Service. It ignores obstacles that last only as
-// long as a rollout or a failover. It also returns no Obstacle for ServerState.ServiceLacksAcceptingLabel. The caller
+// long as a rollout or a failover. It also returns no Obstacle for PodState.ServiceLacksAcceptingLabel. The caller
 // reports that, because it knows the cause.
-func Forecast(now time.Time, p Policy, servers []ServerState) Outlook {
+func Forecast(now time.Time, p Policy, pods []PodState) Outlook {
 	p = p.withDefaults()
-	f := newFleetState(p, servers, nil)
-	settled := !slices.ContainsFunc(f.servers, func(s *ServerState) bool {
+	f := newFleetState(p, pods, nil)
+	settled := !slices.ContainsFunc(f.pods, func(s *PodState) bool {
 		return s.BeingReplaced || s.Verdict.State.IsFailed() || s.OutOfService && !s.Drained
 	})
-	var hung, others []*ServerState
-	for _, s := range f.servers {
+	var hung, others []*PodState
+	for _, s := range f.pods {
 		switch {
 		case !isManaged(s):
 		case hangs(s) && f.cannotLeaveServiceNow(s):
@@ -67,8 +67,8 @@ func Forecast(now time.Time, p Policy, servers []ServerState) Outlook {
 	return o
 }
 
-// restartObstacle returns why Rollcall wouldn't restart one of the servers that stay in service.
-func (f *fleetState) restartObstacle(now time.Time, p Policy, staying []*ServerState) Obstacle {
+// restartObstacle returns why Rollcall wouldn't restart one of the pods that stay in service.
+func (f *fleetState) restartObstacle(now time.Time, p Policy, staying []*PodState) Obstacle {
 	for _, s := range staying {
 		switch {
 		case p.RestartOverloadedAfter > 0 && s.WhyNotReplaced != "":
@@ -93,13 +93,13 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 			Fix:    "Add pods, or lower servers.failover.minHealthy.",
 		}
 	}
-	if i := slices.IndexFunc(f.servers, func(s *ServerState) bool { return isRunning(s) && s.ExemptFromFailover }); i >= 0 {
-		return Obstacle{Reason: verdict.BrakePaused, Cause: f.servers[i].Name + " is paused", Fix: "Remove the annotation rollcall.dev/paused from the pod, or from its node."}
+	if i := slices.IndexFunc(f.pods, func(s *PodState) bool { return isRunning(s) && s.ExemptFromFailover }); i >= 0 {
+		return Obstacle{Reason: verdict.BrakePaused, Cause: f.pods[i].Name + " is paused", Fix: "Remove the annotation rollcall.dev/paused from the pod, or from its node."}
 	}
-	if !slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && !f.mustStayInService(s) }) {
+	if !slices.ContainsFunc(f.pods, func(s *PodState) bool { return isManaged(s) && !f.mustStayInService(s) }) {
 		return Obstacle{} // the remaining limits apply only to moves
 	}
-	if allowed := p.maxOutOfService(len(f.servers)); p.MaxOutOfService != nil && f.outOfServiceCount >= allowed {
+	if allowed := p.maxOutOfService(len(f.pods)); p.MaxOutOfService != nil && f.outOfServiceCount >= allowed {
 		return Obstacle{
 			Reason: ObstacleNoHeadroom,
 			Cause:  fmt.Sprintf("%d of at most %d servers are out of service already", f.outOfServiceCount, allowed),
@@ -121,9 +121,9 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 	return Obstacle{}
 }
 
-// areAnswersSlow reports whether slow answers could keep the clients of a hung server from moving. That is so if
-// several servers are available, but fewer than two are fast enough to receive clients. One fast server isn't enough,
-// because it may be the server that hangs.
+// areAnswersSlow reports whether slow answers could keep the clients of a hung pod from moving. That is so if
+// several pods are available, but fewer than two are fast enough to receive clients. One fast pod isn't enough,
+// because it may be the pod that hangs.
 func (f *fleetState) areAnswersSlow() bool { return f.receiverCount < 2 && f.count(f.isAvailable) > 1 }
 
 // trackSlowAnswers notes since when the answers are slow, so that Forecast can ignore a slow moment.

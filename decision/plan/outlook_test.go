@@ -14,8 +14,8 @@ import (
 func TestForecastNamesWhatWouldLeaveAHangUnhandled(t *testing.T) {
 	for _, c := range []struct {
 		name       string
-		policy     string   // policy and servers have the words of scenario files
-		servers    []string // one entry for each server
+		policy     string   // policy and pods have the words of scenario files
+		pods       []string // one entry for each pod
 		minHealthy int
 		want       string
 	}{
@@ -46,18 +46,18 @@ func TestForecastNamesWhatWouldLeaveAHangUnhandled(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			j := &scenarioJudge{
-				policy:  plan.Policy{Mode: plan.ModeAutomatic, MinHealthy: func(int) int { return c.minHealthy }},
-				servers: map[string]*plan.ServerState{},
+				policy: plan.Policy{Mode: plan.ModeAutomatic, MinHealthy: func(int) int { return c.minHealthy }},
+				pods:   map[string]*plan.PodState{},
 			}
 			applyWords(t, j, "policy", "", c.policy)
-			var servers []plan.ServerState
-			for i, words := range c.servers {
+			var pods []plan.PodState
+			for i, words := range c.pods {
 				name := fmt.Sprint("server-", i)
 				applyWords(t, j, "server", name, "state="+string(verdict.Alive)+" "+words)
-				servers = append(servers, *j.servers[name])
+				pods = append(pods, *j.pods[name])
 			}
-			j.policy.History = plan.DecideForPods(epoch, j.policy, verdict.Brake{}, servers, nil).History
-			if got := plan.Forecast(epoch.Add(time.Minute), j.policy, servers).Obstacle; got.Reason != c.want || (got.Cause == "") != (c.want == "") {
+			j.policy.History = plan.DecideForPods(epoch, j.policy, verdict.Brake{}, pods, nil).History
+			if got := plan.Forecast(epoch.Add(time.Minute), j.policy, pods).Obstacle; got.Reason != c.want || (got.Cause == "") != (c.want == "") {
 				t.Errorf("got %+v, want the reason %q", got, c.want)
 			}
 		})
@@ -65,13 +65,13 @@ func TestForecastNamesWhatWouldLeaveAHangUnhandled(t *testing.T) {
 }
 
 func TestSlowMomentHidesNoOtherObstacle(t *testing.T) {
-	p, servers := plan.Policy{Mode: plan.ModeAutomatic, MaxLoadPercent: 90}, serversWithConnections([]int{1, 1})
-	for i := range servers {
-		servers[i].AnswerTime, servers[i].Load = 260*time.Millisecond, 60
+	p, pods := plan.Policy{Mode: plan.ModeAutomatic, MaxLoadPercent: 90}, podsWithConnections([]int{1, 1})
+	for i := range pods {
+		pods[i].AnswerTime, pods[i].Load = 260*time.Millisecond, 60
 	}
-	d := plan.DecideForPods(epoch, p, verdict.Brake{}, servers, nil)
+	d := plan.DecideForPods(epoch, p, verdict.Brake{}, pods, nil)
 	p.History = d.History
-	before, after := plan.Forecast(epoch.Add(time.Second), p, servers).Obstacle, plan.Forecast(d.NextDecisionAt, p, servers).Obstacle
+	before, after := plan.Forecast(epoch.Add(time.Second), p, pods).Obstacle, plan.Forecast(d.NextDecisionAt, p, pods).Obstacle
 	if before.Reason != plan.ObstacleNoHeadroom || after.Reason != plan.ObstacleSlowAnswers {
 		t.Errorf("got %q and then %q, want NoHeadroom and then AnswerTimeTooShort", before.Reason, after.Reason)
 	}
@@ -80,12 +80,12 @@ func TestSlowMomentHidesNoOtherObstacle(t *testing.T) {
 func BenchmarkForecast(b *testing.B) {
 	for _, hung := range []int{0, 500} {
 		b.Run(fmt.Sprintf("%d of 1000 servers hang", hung), func(b *testing.B) {
-			p, servers := plan.Policy{Mode: plan.ModeAutomatic}, serversWithConnections(make([]int, 1000))
+			p, pods := plan.Policy{Mode: plan.ModeAutomatic}, podsWithConnections(make([]int, 1000))
 			for i := range hung {
-				servers[i].Verdict = verdict.Verdict{State: verdict.Overloaded, FailureProven: true}
+				pods[i].Verdict = verdict.Verdict{State: verdict.Overloaded, FailureProven: true}
 			}
 			for b.Loop() {
-				plan.Forecast(epoch, p, servers)
+				plan.Forecast(epoch, p, pods)
 			}
 		})
 	}

@@ -20,25 +20,25 @@ const (
 	// MaxPaceFactor is the highest pace, as a multiple of Policy.Rate.
 	MaxPaceFactor = 4
 	// MinPaceChangePercent is the percentage by which a move's rate must change before the new rate is sent
-	// to the server.
+	// to the pod.
 	MinPaceChangePercent = 10
 )
 
-// MovePace is the current rate and the target servers of a move. The initial values come from the directive
+// MovePace is the current rate and the target pods of a move. The initial values come from the directive
 // that started the move.
 type MovePace struct {
-	// Rate is how many clients move per second. Zero: the move pauses.
+	// Rate is how many clients move per second. Zero: the move is held.
 	Rate    float64
 	Targets []MoveTarget
-	// PauseReason is empty unless the move pauses.
-	PauseReason string
+	// HoldReason is empty unless the move is held.
+	HoldReason string
 	// NextAdjustAt is when to call AdjustPace again.
 	NextAdjustAt time.Time
 
 	// The remaining fields of MovePace are inputs of the next call of AdjustPace, so the caller must pass
 	// them back unchanged.
 
-	// DesiredRate is the rate that the move would have if it weren't paused. The move resumes at this rate.
+	// DesiredRate is the rate that the move would have if it weren't held. The move resumes at this rate.
 	DesiredRate float64
 	// AdjustedAt is when the pace was last adjusted. ReceiverWasSlow is true if a receiver was slow at that
 	// time.
@@ -50,26 +50,26 @@ type MovePace struct {
 // progress, including m.
 //
 //   - While all receivers answer fast, the pace grows by PaceStepPercent.
-//   - While a receiver is slow, the move pauses. Then it continues at half its pace.
-//   - It also pauses while the receivers are full and while failover is stopped. But a person can drain
-//     a server even while failover is stopped.
+//   - While a receiver is slow, the move is held. Then it continues at half its pace.
+//   - It is also held while the receivers are full and while failover is stopped. But a person can drain
+//     a pod even while failover is stopped.
 //   - The pace never fills the receivers' free capacity in less than MinFillTime.
 //   - The highest pace is MaxPaceFactor times the policy's rate, or less for moves that only even the load.
 //     All moves share it.
 //   - If a receiver can't take clients any more, the rest of the clients is divided again among the
-//     servers that can.
-//   - A move that only evens the load gets no new receivers, and pauses instead. It also pauses while clients leave
-//     a failed server.
-func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, servers []ServerState, active []ActiveFailover) MovePace {
+//     pods that can.
+//   - A move that only evens the load gets no new receivers, and is held instead. It is also held while clients leave
+//     a failed pod.
+func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, pods []PodState, active []ActiveFailover) MovePace {
 	last := m.Pace
 	if !last.AdjustedAt.IsZero() && now.Before(last.AdjustedAt.Add(PaceAdjustInterval)) {
 		last.NextAdjustAt = last.AdjustedAt.Add(PaceAdjustInterval)
 		return last
 	}
 	p = p.withDefaults()
-	others := slices.DeleteFunc(slices.Clone(active), func(a ActiveFailover) bool { return a.Server == m.Server })
-	f := newFleetState(p, servers, others)
-	f.leavingService[m.Server] = f.leavingService[m.Server] || movesAllClients(m.Reason)
+	others := slices.DeleteFunc(slices.Clone(active), func(a ActiveFailover) bool { return a.Pod == m.Pod })
+	f := newFleetState(p, pods, others)
+	f.leavingService[m.Pod] = f.leavingService[m.Pod] || movesAllClients(m.Reason)
 
 	next := MovePace{Targets: last.Targets, DesiredRate: last.DesiredRate, AdjustedAt: now, NextAdjustAt: now.Add(PaceAdjustInterval)}
 	base, maxRate := rateRange(p, m.Reason)
@@ -81,8 +81,8 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 		next.DesiredRate = base / 2
 	}
 	if !f.targetsAvailable(last.Targets) {
-		if r, pauseReason := f.replacementTargets(m); pauseReason != "" {
-			next.PauseReason = pauseReason
+		if r, holdReason := f.replacementTargets(m); holdReason != "" {
+			next.HoldReason = holdReason
 		} else {
 			next.Targets = r
 		}
@@ -93,28 +93,28 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 		blocker = f.rebalanceBlocker(p, brake)
 	}
 	switch {
-	case IsStopped(brake, m.Server, servers) && m.Reason != ReasonDrain:
-		next.PauseReason = "failover is stopped: " + brake.Reason
+	case IsStopped(brake, m.Pod, pods) && m.Reason != ReasonDrain:
+		next.HoldReason = "failover is stopped: " + brake.Reason
 	case blocker.Reason != "":
-		next.PauseReason = blocker.Message
+		next.HoldReason = blocker.Message
 	case !movesAllClients(m.Reason) && slices.ContainsFunc(others, func(a ActiveFailover) bool { return movesAllClients(a.Reason) && a.Reason != ReasonSlow }):
-		next.PauseReason = "clients of a failed server move first"
-	case next.PauseReason != "":
+		next.HoldReason = "clients of a failed server move first"
+	case next.HoldReason != "":
 	case worst >= f.slowAnswerThreshold:
-		next.PauseReason, next.ReceiverWasSlow = "another server answers later than "+f.slowAnswerThreshold.String(), true
+		next.HoldReason, next.ReceiverWasSlow = "another server answers later than "+f.slowAnswerThreshold.String(), true
 		if !last.ReceiverWasSlow {
 			next.DesiredRate /= 2
 		}
 	case room == 0:
-		next.PauseReason = "the other servers are full"
-	case known && worst < f.slowAnswerThreshold/2 && last.PauseReason == "":
+		next.HoldReason = "the other servers are full"
+	case known && worst < f.slowAnswerThreshold/2 && last.HoldReason == "":
 		next.DesiredRate += base * PaceStepPercent / 100
 	}
 	// DesiredRate keeps its fraction, because one increase may be less than one client per second.
 	next.DesiredRate = max(1, min(next.DesiredRate, maxRate, float64(room)/MinFillTime.Seconds()))
 	rate := roundRateDown(next.DesiredRate)
 	switch change := math.Abs(rate - last.Rate); {
-	case next.PauseReason != "":
+	case next.HoldReason != "":
 	case change*100 > last.Rate*MinPaceChangePercent:
 		next.Rate = rate
 	default:
@@ -148,18 +148,18 @@ func (p Policy) InitialRate(reason string) float64 {
 // slow.
 func (f *fleetState) targetsAvailable(targets []MoveTarget) bool {
 	return len(targets) > 0 && !slices.ContainsFunc(targets, func(t MoveTarget) bool {
-		s := f.serverByName(t.Server)
+		s := f.podByName(t.Pod)
 		return t.Weight > 0 && (s == nil || !f.isAvailable(s))
 	})
 }
 
-// replacementTargets returns new targets for the clients that haven't moved yet, or the reason to pause.
-func (f *fleetState) replacementTargets(m ActiveFailover) (targets []MoveTarget, pauseReason string) {
+// replacementTargets returns new targets for the clients that haven't moved yet, or the reason to hold the move.
+func (f *fleetState) replacementTargets(m ActiveFailover) (targets []MoveTarget, holdReason string) {
 	if !movesAllClients(m.Reason) {
 		return nil, "a receiver can't take clients now"
 	}
-	targets, pauseReason, _ = f.receivers().distribute(m.PendingClients)
-	return targets, pauseReason
+	targets, holdReason, _ = f.receivers().distribute(m.PendingClients)
+	return targets, holdReason
 }
 
 // targetStats returns the answer time of the slowest target, whether the answer times of all targets are
@@ -168,7 +168,7 @@ func (f *fleetState) replacementTargets(m ActiveFailover) (targets []MoveTarget,
 func (f *fleetState) targetStats(targets []MoveTarget) (worst time.Duration, known bool, room int) {
 	known = true
 	for _, t := range targets {
-		s := f.serverByName(t.Server)
+		s := f.podByName(t.Pod)
 		if s == nil || t.Weight <= 0 {
 			continue
 		}

@@ -13,16 +13,16 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// TestPaceUnderRandomLoad adjusts the pace of moves while the servers change at random.
+// TestPaceUnderRandomLoad adjusts the pace of moves while the pods change at random.
 func TestPaceUnderRandomLoad(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := epoch
 		fleet := drawFleet(t)
 		p := plan.Policy{Mode: plan.ModeAutomatic, Rate: float64(rapid.IntRange(1, 1000).Draw(t, "rate"))}
-		m := plan.ActiveFailover{Server: "from", Reason: rapid.SampledFrom([]string{string(verdict.Overloaded), plan.ReasonDrain, plan.ReasonServerReturned, plan.ReasonRebalance}).Draw(t, "reason")}
+		m := plan.ActiveFailover{Pod: "from", Reason: rapid.SampledFrom([]string{string(verdict.Overloaded), plan.ReasonDrain, plan.ReasonServerReturned, plan.ReasonRebalance}).Draw(t, "reason")}
 		for i, s := range fleet {
 			if i < 3 {
-				m.Targets = append(m.Targets, plan.MoveTarget{Server: s.Name, Weight: rapid.IntRange(0, 5).Draw(t, "weight")})
+				m.Targets = append(m.Targets, plan.MoveTarget{Pod: s.Name, Weight: rapid.IntRange(0, 5).Draw(t, "weight")})
 			}
 		}
 		most := map[string]float64{string(verdict.Overloaded): 4 * p.Rate, plan.ReasonDrain: 4 * p.Rate, plan.ReasonServerReturned: p.Rate / 5, plan.ReasonRebalance: min(50, p.Rate)}[m.Reason]
@@ -38,7 +38,7 @@ func TestPaceUnderRandomLoad(t *testing.T) {
 			}
 			active := []plan.ActiveFailover{m}
 			if drawRareBool(t, "another") {
-				active = append(active, plan.ActiveFailover{Server: "s11", Reason: string(verdict.Dead)})
+				active = append(active, plan.ActiveFailover{Pod: "s11", Reason: string(verdict.Dead)})
 			}
 			brake := verdict.Brake{FailoverStopped: drawRareBool(t, "frozen"), Reason: "why"}
 			m.Pace = last
@@ -53,16 +53,16 @@ func TestPaceUnderRandomLoad(t *testing.T) {
 				t.Fatalf("changed for little: %+v, then %+v", last, pace)
 			case pace.Rate > max(1, most/float64(len(active))):
 				t.Fatalf("got %v clients/s, want at most a share of %v/s for one of %d moves", pace.Rate, most, len(active))
-			case (pace.Rate == 0) != (pace.PauseReason != ""), pace.Rate != 0 && pace.Rate < 1:
+			case (pace.Rate == 0) != (pace.HoldReason != ""), pace.Rate != 0 && pace.Rate < 1:
 				t.Fatalf("stands still without a reason, or creeps: %+v", pace)
 			}
 			if !pace.NextAdjustAt.After(now) || pace.NextAdjustAt.Sub(now) > time.Second {
 				t.Fatalf("the next step is at %v, want within a second after now, %v", pace.NextAdjustAt, now)
 			}
-			if now.Sub(last.AdjustedAt) >= time.Second && pace.PauseReason == "" {
+			if now.Sub(last.AdjustedAt) >= time.Second && pace.HoldReason == "" {
 				for _, target := range pace.Targets {
-					s := plan.ServerState{}
-					if i := slices.IndexFunc(fleet, func(s plan.ServerState) bool { return s.Name == target.Server }); i >= 0 {
+					s := plan.PodState{}
+					if i := slices.IndexFunc(fleet, func(s plan.PodState) bool { return s.Name == target.Pod }); i >= 0 {
 						s = fleet[i]
 					}
 					if target.Weight > 0 && (s.Verdict.State != verdict.Alive || s.ExemptFromFailover || s.CannotReceive || max(s.AnswerTime, s.QueueDelay) >= 250*time.Millisecond) {
@@ -89,7 +89,7 @@ func TestPaceConverges(t *testing.T) {
 		t.Run(fmt.Sprint("receivers that bear ", capacity, " clients a second"), func(t *testing.T) {
 			now, pending, queue, slow, n := epoch, 40000.0, 0.0, 0, 0
 			p := plan.Policy{Rate: 500}
-			m := plan.ActiveFailover{Server: "a", Reason: string(verdict.Overloaded), Targets: []plan.MoveTarget{{Server: "b", Weight: 1}}}
+			m := plan.ActiveFailover{Pod: "a", Reason: string(verdict.Overloaded), Targets: []plan.MoveTarget{{Pod: "b", Weight: 1}}}
 			pace := plan.MovePace{Rate: 500, Targets: m.Targets, AdjustedAt: now}
 			for ; pending > 0; n++ {
 				if n > 10*3600 {
@@ -104,7 +104,7 @@ func TestPaceConverges(t *testing.T) {
 					slow++
 				}
 				m.PendingClients, m.Pace = int(pending), pace
-				fleet := []plan.ServerState{{Name: "b", Address: "b:1883", AnswerTime: answer, Verdict: verdict.Verdict{State: verdict.Alive}}}
+				fleet := []plan.PodState{{Name: "b", Address: "b:1883", AnswerTime: answer, Verdict: verdict.Verdict{State: verdict.Alive}}}
 				pace = plan.AdjustPace(now, p, verdict.Brake{}, m, fleet, []plan.ActiveFailover{m})
 			}
 			took, best := float64(n)/10, 40000/min(capacity, plan.MaxPaceFactor*500)
@@ -119,18 +119,18 @@ func TestPaceConverges(t *testing.T) {
 // The steps of a slow pace are smaller than one client per second. They must add up.
 func TestASlowPaceGrows(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	servers := []plan.ServerState{{Name: "back", Address: "back", Capacity: 10000, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}}
+	pods := []plan.PodState{{Name: "back", Address: "back", Capacity: 10000, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}}
 	var active []plan.ActiveFailover
 	for i := range 10 {
 		name := fmt.Sprint("s", i)
-		servers = append(servers, plan.ServerState{Name: name, Address: name, Sessions: 2000, Capacity: 10000, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}})
-		active = append(active, plan.ActiveFailover{Name: name, Server: name, Reason: plan.ReasonServerReturned, PendingClients: 900, Targets: []plan.MoveTarget{{Server: "back", Address: "back", Weight: 900}}})
+		pods = append(pods, plan.PodState{Name: name, Address: name, Sessions: 2000, Capacity: 10000, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}})
+		active = append(active, plan.ActiveFailover{Name: name, Pod: name, Reason: plan.ReasonServerReturned, PendingClients: 900, Targets: []plan.MoveTarget{{Pod: "back", Address: "back", Weight: 900}}})
 	}
 	m := active[0]
 	m.Pace = plan.MovePace{Rate: 2, DesiredRate: 2, Targets: m.Targets}
 	for range 60 {
 		now = now.Add(plan.PaceAdjustInterval)
-		m.Pace = plan.AdjustPace(now, plan.Policy{Mode: plan.ModeAutomatic, Rate: 500}, verdict.Brake{}, m, servers, active)
+		m.Pace = plan.AdjustPace(now, plan.Policy{Mode: plan.ModeAutomatic, Rate: 500}, verdict.Brake{}, m, pods, active)
 	}
 	if m.Pace.Rate != 10 {
 		t.Errorf("after a minute, the pace is %v per second, want 10: a tenth of what all moves share", m.Pace.Rate)

@@ -21,7 +21,7 @@ type PinnedCallers struct {
 
 // stayForPinnedCallers keeps a pod in its Services although it has a Failover. Unlike stayForRepeats, it does so even if
 // the handover fails. The pod leaves only if it would also leave with session affinity.
-func (p *podPlanner) stayForPinnedCallers(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayForPinnedCallers(s *PodState) (Ruling, bool) {
 	if p.isInService(s) || !s.isHeldForCallers() {
 		return Ruling{}, false
 	}
@@ -34,16 +34,16 @@ func (p *podPlanner) stayForPinnedCallers(s *ServerState) (Ruling, bool) {
 }
 
 // isHeldForCallers reports whether a pod's Failover must leave it in its Services for now.
-func (s *ServerState) isHeldForCallers() bool {
+func (s *PodState) isHeldForCallers() bool {
 	return s.PinnedCallers.Exist && !s.Drained && s.Move.Reason != ReasonSlow && (s.OutOfService || s.Verdict.State.IsFailed())
 }
 
 // handsOverInService reports whether the Failover of a pod with pinned callers can help its other clients before the
 // deadline. A pod that still answers reads its requests, so it has none to hand over.
-func (p *podPlanner) handsOverInService(s *ServerState) bool {
+func (p *podPlanner) handsOverInService(s *PodState) bool {
 	return s.PinnedCallers.CanOthersMove && p.policy.Mode == ModeAutomatic && s.Verdict.State == verdict.Overloaded && !stillAnswers(&s.Verdict)
 }
 
-func describeStay(s *ServerState, cause string) string {
+func describeStay(s *PodState, cause string) string {
 	return s.Name + " stays in service until its deadline (servers.failover.sever.after), because " + cause
 }

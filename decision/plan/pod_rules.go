@@ -40,7 +40,7 @@ const (
 // it applies. docs/policy.md lists them in the same order.
 var podRules = [...]struct {
 	name Rule
-	try  func(*podPlanner, *ServerState) (_ Ruling, applies bool)
+	try  func(*podPlanner, *PodState) (_ Ruling, applies bool)
 }{
 	// Pods that are out of service.
 	{RulePutBack, (*podPlanner).returnIfPutBack},
@@ -70,7 +70,7 @@ var podRules = [...]struct {
 }
 
 // rule answers whether a pod should get clients, and why. A failed pod leaves unless a rule says otherwise.
-func (p *podPlanner) rule(s *ServerState) Ruling {
+func (p *podPlanner) rule(s *PodState) Ruling {
 	for _, rule := range &podRules {
 		if r, applies := rule.try(p, s); applies {
 			r.Rule = rule.name
@@ -81,39 +81,39 @@ func (p *podPlanner) rule(s *ServerState) Ruling {
 		}
 	}
 	targets, _, _ := p.remainingReceivers.distribute(s.Sessions) // pods have no known capacity, so all clients fit
-	p.noteTest(s)
+	p.noteExperiment(s)
 	p.Moves = append(p.Moves, p.takeOut(p.policy, s, p.remainingReceivers, targets))
 	return Ruling{Rule: RuleFailed}
 }
 
 // stay returns the ruling that changes nothing.
-func (p *podPlanner) stay(s *ServerState) Ruling { return Ruling{GetsClients: p.isInService(s)} }
+func (p *podPlanner) stay(s *PodState) Ruling { return Ruling{GetsClients: p.isInService(s)} }
 
 // stayForCapacity returns the ruling for a failed pod that the Service can't do without.
-func (p *podPlanner) stayForCapacity(s *ServerState, obstacle string) Ruling {
+func (p *podPlanner) stayForCapacity(s *PodState, obstacle string) Ruling {
 	r := p.stay(s)
 	r.Obstacle, p.lacksCapacity = obstacle, true
 	return r
 }
 
 // returnIfPutBack doesn't wait for a running Failover, which cancels itself.
-func (p *podPlanner) returnIfPutBack(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) returnIfPutBack(s *PodState) (Ruling, bool) {
 	return Ruling{GetsClients: true, Returns: !p.leavingService[s.Name]}, p.policy.putsBack(s)
 }
 
 // returnIfUndone leaves the directive to the Failover, which first records why it ends.
-func (p *podPlanner) returnIfUndone(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) returnIfUndone(s *PodState) (Ruling, bool) {
 	return Ruling{GetsClients: true}, p.MoveChecks[s.Name].WhyUndone != ""
 }
 
 // returnAfterTrial puts a slow pod back. It hasn't failed, so it returns even while failover is stopped.
-func (p *podPlanner) returnAfterTrial(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) returnAfterTrial(s *PodState) (Ruling, bool) {
 	return Ruling{Returns: true}, p.isTrialOver(s)
 }
 
 // returnAfterRecovery puts a recovered pod back, even while too many pods have failed, or too few are healthy. The pods
 // in service can't refuse clients, so they could fail without this one.
-func (p *podPlanner) returnAfterRecovery(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) returnAfterRecovery(s *PodState) (Ruling, bool) {
 	if !p.mayReturn(s) {
 		return Ruling{}, false
 	}
@@ -122,35 +122,35 @@ func (p *podPlanner) returnAfterRecovery(s *ServerState) (Ruling, bool) {
 }
 
 // mayReturn doesn't wait for the whole proof of a recovery if the peers need the pod.
-func (p *podPlanner) mayReturn(s *ServerState) bool {
+func (p *podPlanner) mayReturn(s *PodState) bool {
 	isRecovering := s.Move.Reason != "" && s.Verdict.Reason == verdict.ReasonRecovering && !s.ExemptFromFailover
 	return (isRecovering && p.isNeeded(s) || p.hasRecovered(p.now, s)) && !isSuppressed(p.policy.Mode, s) && !p.isOnTrial(s)
 }
 
 // isNeeded reports whether the peers lack room. If the pod had stopped answering, a doubt is enough, because no check has
 // watched its move.
-func (p *podPlanner) isNeeded(s *ServerState) bool {
+func (p *podPlanner) isNeeded(s *PodState) bool {
 	room := p.roomFor(s)
 	return room.IsUsedUp() || s.Verdict.IsUnresponsive && room.IsDoubtful()
 }
 
 // returnForSharedDependency puts back a pod that has left before its dependency was known to be shared. A running
 // Failover cancels itself instead.
-func (p *podPlanner) returnForSharedDependency(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) returnForSharedDependency(s *PodState) (Ruling, bool) {
 	if !s.IsDependencyShared || !s.OutOfService || s.Drained || s.ExemptFromFailover {
 		return Ruling{}, false
 	}
-	return Ruling{Returns: true}, !slices.ContainsFunc(p.active, func(a ActiveFailover) bool { return a.Server == s.Name })
+	return Ruling{Returns: true}, !slices.ContainsFunc(p.active, func(a ActiveFailover) bool { return a.Pod == s.Name })
 }
 
 // returnOnlyIfNeeded keeps a recovered pod out if it fails too often. One such pod returns if the clients of a failed
 // pod can't move without it, or if no other pod works.
-func (p *podPlanner) returnOnlyIfNeeded(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) returnOnlyIfNeeded(s *PodState) (Ruling, bool) {
 	if !isSuppressed(p.policy.Mode, s) || !p.hasRecovered(p.now, s) || p.brake.FailoverStopped {
 		return Ruling{}, false
 	}
-	returnsAnyway := func(other *ServerState) bool { return p.isTrialOver(other) || p.mayReturn(other) }
-	if s == p.firstSuppressed && (p.lacksCapacity || !p.hasHealthyServer() && !slices.ContainsFunc(p.servers, returnsAnyway)) {
+	returnsAnyway := func(other *PodState) bool { return p.isTrialOver(other) || p.mayReturn(other) }
+	if s == p.firstSuppressed && (p.lacksCapacity || !p.hasHealthyPod() && !slices.ContainsFunc(p.pods, returnsAnyway)) {
 		return Ruling{Returns: true}, true
 	}
 	return Ruling{Obstacle: describeSuppression(s)}, true
@@ -158,7 +158,7 @@ func (p *podPlanner) returnOnlyIfNeeded(s *ServerState) (Ruling, bool) {
 
 // stayOut doesn't apply to a pod that hangs during its trial. Its remaining clients need a Failover that may reset
 // connections, so the rules for failed pods decide.
-func (p *podPlanner) stayOut(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayOut(s *PodState) (Ruling, bool) {
 	var r Ruling
 	if t := p.History.Trials[s.Incarnation]; t.Lasts(p.now) {
 		r.RecheckAt = t.Until
@@ -167,12 +167,12 @@ func (p *podPlanner) stayOut(s *ServerState) (Ruling, bool) {
 }
 
 // stayForReleaseGate keeps the clients on the pods of a bad revision, so that its errors and waits remain visible.
-func (p *podPlanner) stayForReleaseGate(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayForReleaseGate(s *PodState) (Ruling, bool) {
 	return Ruling{GetsClients: true}, s.Verdict.HasBadRevision()
 }
 
 // tryWithoutSlowPod begins a trial for the slowest pod, unless other clients move now.
-func (p *podPlanner) tryWithoutSlowPod(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) tryWithoutSlowPod(s *PodState) (Ruling, bool) {
 	if s != p.slowest {
 		return Ruling{}, false
 	}
@@ -180,38 +180,38 @@ func (p *podPlanner) tryWithoutSlowPod(s *ServerState) (Ruling, bool) {
 	return Ruling{GetsClients: p.ReliefObstacle != "", Obstacle: p.ReliefObstacle}, true
 }
 
-func (p *podPlanner) stayIfWorking(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayIfWorking(s *PodState) (Ruling, bool) {
 	return Ruling{GetsClients: true}, !s.Verdict.State.IsFailed()
 }
 
-func (p *podPlanner) stayUnlessAllowed(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayUnlessAllowed(s *PodState) (Ruling, bool) {
 	cannotLeave := s.ServiceLacksAcceptingLabel && !s.OutOfService
 	return p.stay(s), s.ExemptFromFailover || cannotLeave || !mayStartFailover(p.policy.Mode, s)
 }
 
-func (p *podPlanner) stayUnlessProven(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayUnlessProven(s *PodState) (Ruling, bool) {
 	return p.stay(s), !s.Verdict.FailureProven
 }
 
 // stayForSharedDependency keeps the clients on a pod if they would hang on its peers too.
-func (p *podPlanner) stayForSharedDependency(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayForSharedDependency(s *PodState) (Ruling, bool) {
 	return p.stay(s), s.mayWaitForSharedDependency()
 }
 
 // stayWhilePeersAreSuspect waits until the brake knows whether several failures have a common cause.
-func (p *podPlanner) stayWhilePeersAreSuspect(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayWhilePeersAreSuspect(s *PodState) (Ruling, bool) {
 	p.dependsOnBrake = true
 	r, stopsAll := p.stay(s), p.brake.FailoverStopped && !p.brake.ExemptsUnresponsive
 	r.RecheckAt = p.brake.DelayFailoverUntil
 	return r, p.now.Before(r.RecheckAt) && !stopsAll
 }
 
-func (p *podPlanner) stayWhileStopped(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayWhileStopped(s *PodState) (Ruling, bool) {
 	return p.stay(s), p.brake.Stops(&s.Verdict)
 }
 
 // stayForSessions delays the Failover itself, unless that can help some clients while the pod is in service.
-func (p *podPlanner) stayForSessions(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayForSessions(s *PodState) (Ruling, bool) {
 	r := p.stay(s)
 	r.Obstacle, r.RecheckAt = describeStay(s, "its Service has session affinity"), s.KeepsSessionsUntil
 	if s.PinnedCallers.Exist && !s.HasAffinity {
@@ -220,7 +220,7 @@ func (p *podPlanner) stayForSessions(s *ServerState) (Ruling, bool) {
 	return r, p.now.Before(s.KeepsSessionsUntil) && !p.handsOverInService(s)
 }
 
-func (p *podPlanner) stayIfTooManyAreOut(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayIfTooManyAreOut(s *PodState) (Ruling, bool) {
 	why, fix := p.whyTooManyAreOut(p.policy, s)
 	if why == "" {
 		return Ruling{}, false
@@ -230,7 +230,7 @@ func (p *podPlanner) stayIfTooManyAreOut(s *ServerState) (Ruling, bool) {
 	return r, true
 }
 
-func (p *podPlanner) stayWithoutReceiver(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayWithoutReceiver(s *PodState) (Ruling, bool) {
 	if len(p.remainingReceivers) > 0 {
 		return Ruling{}, false
 	}
@@ -238,7 +238,7 @@ func (p *podPlanner) stayWithoutReceiver(s *ServerState) (Ruling, bool) {
 }
 
 // stayIfPeersAreTooBusy holds a Dead pod only if it refuses connections. It sheds its share of the load that way.
-func (p *podPlanner) stayIfPeersAreTooBusy(s *ServerState) (Ruling, bool) {
+func (p *podPlanner) stayIfPeersAreTooBusy(s *PodState) (Ruling, bool) {
 	if s.Verdict.State == verdict.Dead && (s.Verdict.Reason != verdict.ReasonRefused || !p.wouldOverloadPeers(s)) {
 		return Ruling{}, false
 	}
@@ -250,13 +250,13 @@ func (p *podPlanner) stayIfPeersAreTooBusy(s *ServerState) (Ruling, bool) {
 	return p.stayForCapacity(s, s.Name+" stays in service: "+why), true
 }
 
-func (p *podPlanner) stayAfterUndo(s *ServerState) (Ruling, bool) {
-	pause := p.History.Pauses.Failure
-	if !pause.Lasts(p.now) || !stillAnswers(&s.Verdict) {
+func (p *podPlanner) stayAfterUndo(s *PodState) (Ruling, bool) {
+	backoff := p.History.Backoffs.Failure
+	if !backoff.Lasts(p.now) || !stillAnswers(&s.Verdict) {
 		return Ruling{}, false
 	}
 	p.BlockedByCapacity = true
-	r := p.stayForCapacity(s, s.Name+" stays in service until "+formatClockTime(pause.Until)+", because the last move made clients worse off")
-	r.RecheckAt = pause.Until
+	r := p.stayForCapacity(s, s.Name+" stays in service until "+formatClockTime(backoff.Until)+", because the last move made clients worse off")
+	r.RecheckAt = backoff.Until
 	return r, true
 }

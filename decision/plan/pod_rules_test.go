@@ -19,75 +19,75 @@ func allRules() (names []Rule) {
 }
 
 // A podChange changes the first pod of a slowFleet, or its surroundings.
-type podChange func(f *slowFleet, pod *ServerState)
+type podChange func(f *slowFleet, pod *PodState)
 
-func isHealthy(_ *slowFleet, pod *ServerState) { pod.Verdict = verdict.Verdict{State: verdict.Alive} }
+func isHealthy(_ *slowFleet, pod *PodState) { pod.Verdict = verdict.Verdict{State: verdict.Alive} }
 
-func isOut(f *slowFleet, pod *ServerState) {
+func isOut(f *slowFleet, pod *PodState) {
 	pod.OutOfService, pod.Move = true, Move{Reason: string(verdict.Overloaded), BeganAt: f.now, IsMeasured: true}
 }
 
-func isHung(f *slowFleet, pod *ServerState) {
+func isHung(f *slowFleet, pod *PodState) {
 	pod.Verdict = verdict.Verdict{
 		State: verdict.Overloaded, Reason: verdict.ReasonNotAnswering, FailureProven: true, IsUnresponsive: true, Since: f.now, StalledSince: f.now,
 		FailedAt: f.now,
 	}
 }
 
-func answersLate(_ *slowFleet, pod *ServerState) {
+func answersLate(_ *slowFleet, pod *PodState) {
 	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonAnswersLate, FailureProven: true}
 }
 
-func sharesDependency(_ *slowFleet, pod *ServerState) { pod.IsDependencyShared = true }
+func sharesDependency(_ *slowFleet, pod *PodState) { pod.IsDependencyShared = true }
 
-func failsTooOften(f *slowFleet, pod *ServerState) {
+func failsTooOften(f *slowFleet, pod *PodState) {
 	pod.Verdict.FlapSuppressedUntil = f.now.Add(time.Hour)
 }
 
-func wereWorse(f *slowFleet, _ *ServerState) {
-	f.policy.History.Pauses.Failure = policy.Backoff{Until: f.now.Add(time.Minute)}
+func wereWorse(f *slowFleet, _ *PodState) {
+	f.policy.History.Backoffs.Failure = policy.Backoff{Until: f.now.Add(time.Minute)}
 }
 
-func isPaused(_ *slowFleet, pod *ServerState) { pod.IsPaused, pod.ExemptFromFailover = true, true }
+func isPaused(_ *slowFleet, pod *PodState) { pod.IsPaused, pod.ExemptFromFailover = true, true }
 
-func hasQueue(_ *slowFleet, pod *ServerState) { pod.HasQueue = true }
+func hasQueue(_ *slowFleet, pod *PodState) { pod.HasQueue = true }
 
-func oftenQueues(_ *slowFleet, pod *ServerState) { pod.QueuePercent = 40 }
+func oftenQueues(_ *slowFleet, pod *PodState) { pod.QueuePercent = 40 }
 
-func answersAgain(_ *slowFleet, pod *ServerState) {
+func answersAgain(_ *slowFleet, pod *PodState) {
 	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonRecovering}
 }
 
 func isDead(reason string) podChange {
-	return func(f *slowFleet, pod *ServerState) {
+	return func(f *slowFleet, pod *PodState) {
 		pod.Verdict = verdict.Verdict{State: verdict.Dead, Reason: reason, FailureProven: true, FailedAt: f.now}
 	}
 }
 
 // isBlockedByRequest gives a hung pod a Failover that has run for 5 s.
-func isBlockedByRequest(f *slowFleet, pod *ServerState) {
+func isBlockedByRequest(f *slowFleet, pod *PodState) {
 	isHung(f, pod)
 	isOut(f, pod)
 	pod.Move.BeganAt, pod.BlockingRequest.LeavesAt = f.now.Add(-5*time.Second), f.now.Add(time.Second)
-	f.active = append(f.active, ActiveFailover{Server: pod.Name, Reason: pod.Move.Reason})
+	f.active = append(f.active, ActiveFailover{Pod: pod.Name, Reason: pod.Move.Reason})
 }
 
-func isPicked(f *slowFleet, pod *ServerState) {
+func isPicked(f *slowFleet, pod *PodState) {
 	pod.PinnedCallers, pod.KeepsSessionsUntil = PinnedCallers{Exist: true, CanOthersMove: true}, f.now.Add(time.Second)
 }
 
-func reachesDeadline(f *slowFleet, pod *ServerState) { pod.KeepsSessionsUntil = f.now }
+func reachesDeadline(f *slowFleet, pod *PodState) { pod.KeepsSessionsUntil = f.now }
 
-func starts(f *slowFleet, pod *ServerState) {
+func starts(f *slowFleet, pod *PodState) {
 	pod.Verdict, pod.ExemptFromFailover = verdict.Verdict{State: verdict.Suspect, Since: f.now}, true
 }
 
-func stopsHandover(_ *slowFleet, pod *ServerState) { pod.BlockingRequest.LacksReceiver = true }
+func stopsHandover(_ *slowFleet, pod *PodState) { pod.BlockingRequest.LacksReceiver = true }
 
 func forPeers(change podChange) podChange {
-	return func(f *slowFleet, _ *ServerState) {
-		for i := range f.servers[1:] {
-			change(f, &f.servers[i+1])
+	return func(f *slowFleet, _ *PodState) {
+		for i := range f.pods[1:] {
+			change(f, &f.pods[i+1])
 		}
 	}
 }
@@ -102,66 +102,66 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		rule    Rule
 		result  string
 	}{
-		{"a trial has ended", changes{isHealthy, isOut, func(_ *slowFleet, s *ServerState) { s.Move.Reason = ReasonSlow }}, RuleTrialIsOver, returns},
+		{"a trial has ended", changes{isHealthy, isOut, func(_ *slowFleet, s *PodState) { s.Move.Reason = ReasonSlow }}, RuleTrialIsOver, returns},
 		{"it works again", changes{isHealthy, isOut}, RuleRecovered, returns},
 		{"it has just begun to answer again", changes{answersAgain, isOut}, RuleOutOfService, staysOut},
 		{"the same while its peers have queues", changes{answersAgain, isOut, forPeers(hasQueue)}, RuleRecovered, returns},
 		{"it has left for a shared dependency", changes{isHung, isOut, sharesDependency}, RuleLeftInVain, returns},
-		{"it hangs, and Rollcall is paused", changes{isHung, isOut, func(f *slowFleet, _ *ServerState) { f.policy.IsPaused = true }}, RulePutBack, returns},
+		{"it hangs, and Rollcall is paused", changes{isHung, isOut, func(f *slowFleet, _ *PodState) { f.policy.IsPaused = true }}, RulePutBack, returns},
 		{"it fails too often, and is paused", changes{isHealthy, isOut, failsTooOften, isPaused}, RulePutBack, returns},
-		{"it is paused, and a user has drained it", changes{isHealthy, isOut, isPaused, func(_ *slowFleet, s *ServerState) { s.Drained = true }}, RuleOutOfService, staysOut},
-		{"it has returned while etcd was away", changes{isHung, isOut, func(_ *slowFleet, s *ServerState) { s.WasPutBack = true }}, RulePutBack, returns},
+		{"it is paused, and a user has drained it", changes{isHealthy, isOut, isPaused, func(_ *slowFleet, s *PodState) { s.Drained = true }}, RuleOutOfService, staysOut},
+		{"it has returned while etcd was away", changes{isHung, isOut, func(_ *slowFleet, s *PodState) { s.WasPutBack = true }}, RulePutBack, returns},
 		{"it fails too often", changes{isHealthy, isOut, failsTooOften}, RuleFailsTooOften, staysOut},
 		{"it fails too often, but its peers hang", changes{isHealthy, isOut, failsTooOften, forPeers(isHung)}, RuleFailsTooOften, returns},
 		{"its peers have become worse", changes{answersLate, isOut, forPeers(hasQueue)}, RuleUndone, getsClients},
 		{"worse peers don't bring a hung pod back", changes{isHung, isOut, wereWorse, forPeers(hasQueue)}, RuleOutOfService, staysOut},
 		{"callers have picked it", changes{isBlockedByRequest, isPicked}, RulePinnedCallers, getsClients},
 		{"the same, and the handover fails", changes{isBlockedByRequest, isPicked, stopsHandover, forPeers(hasQueue)}, RulePinnedCallers, getsClients},
-		{"the same, and a user has drained it", changes{isHung, isOut, isPicked, func(_ *slowFleet, s *ServerState) { s.Drained = true }}, RuleOutOfService, staysOut},
+		{"the same, and a user has drained it", changes{isHung, isOut, isPicked, func(_ *slowFleet, s *PodState) { s.Drained = true }}, RuleOutOfService, staysOut},
 		{"the same when its sessions may end", changes{isHung, isOut, isPicked, reachesDeadline}, RuleOutOfService, staysOut},
 		{"the same if it has just woken", changes{answersAgain, isOut, isPicked, reachesDeadline}, RulePinnedCallers, getsClients},
 		{"its Failover begins at once for the other clients", changes{isHung, isPicked}, RuleFailed, leaves},
-		{"but not without handovers", changes{isHung, isPicked, func(_ *slowFleet, s *ServerState) { s.PinnedCallers.CanOthersMove = false }}, RuleSessionAffinity, getsClients},
+		{"but not without handovers", changes{isHung, isPicked, func(_ *slowFleet, s *PodState) { s.PinnedCallers.CanOthersMove = false }}, RuleSessionAffinity, getsClients},
 		{"nor if it still answers", changes{answersLate, isPicked}, RuleSessionAffinity, getsClients},
 		{"it is slow, and callers have picked it", changes{isPicked}, RuleSlow, getsClients},
 		{"a request has blocked it", changes{isBlockedByRequest}, RuleBlockedByRequest, getsClients},
-		{"the same at its deadline", changes{isBlockedByRequest, func(f *slowFleet, s *ServerState) { s.BlockingRequest.LeavesAt = f.now }}, RuleOutOfService, staysOut},
-		{"the same while its clients pile up", changes{isBlockedByRequest, func(_ *slowFleet, s *ServerState) { s.Clients.Waiting = 10 }}, RuleOutOfService, staysOut},
+		{"the same at its deadline", changes{isBlockedByRequest, func(f *slowFleet, s *PodState) { s.BlockingRequest.LeavesAt = f.now }}, RuleOutOfService, staysOut},
+		{"the same while its clients pile up", changes{isBlockedByRequest, func(_ *slowFleet, s *PodState) { s.Clients.Waiting = 10 }}, RuleOutOfService, staysOut},
 		{"the same while the receiver has a queue", changes{isBlockedByRequest, forPeers(hasQueue)}, RuleOutOfService, staysOut},
 		{"the same without a handover", changes{isBlockedByRequest, stopsHandover}, RuleOutOfService, staysOut},
-		{"a repeat has blocked the receiver", changes{isBlockedByRequest, stopsHandover, func(f *slowFleet, _ *ServerState) { f.servers[1].BlockingRequest.HoldsSuspect = true }}, RuleBlockedByRequest, getsClients},
+		{"a repeat has blocked the receiver", changes{isBlockedByRequest, stopsHandover, func(f *slowFleet, _ *PodState) { f.pods[1].BlockingRequest.HoldsSuspect = true }}, RuleBlockedByRequest, getsClients},
 		{"a peer only starts", changes{isBlockedByRequest, stopsHandover, forPeers(starts)}, RuleOutOfService, staysOut},
-		{"its severer hands nothing over", changes{isBlockedByRequest, func(_ *slowFleet, s *ServerState) { s.BlockingRequest.IsSevererIdle = true }}, RuleOutOfService, staysOut},
-		{"its whole revision is slow", changes{func(_ *slowFleet, s *ServerState) { s.Verdict.BadRevision.Description = "of web-b" }}, RuleBadRevision, getsClients},
+		{"its severer hands nothing over", changes{isBlockedByRequest, func(_ *slowFleet, s *PodState) { s.BlockingRequest.IsSevererIdle = true }}, RuleOutOfService, staysOut},
+		{"its whole revision is slow", changes{func(_ *slowFleet, s *PodState) { s.Verdict.BadRevision.Description = "of web-b" }}, RuleBadRevision, getsClients},
 		{"it is slow", nil, RuleSlow, leaves},
-		{"it is slow, and its peers are busy", changes{forPeers(func(_ *slowFleet, s *ServerState) { s.Load = 80 })}, RuleSlow, getsClients},
+		{"it is slow, and its peers are busy", changes{forPeers(func(_ *slowFleet, s *PodState) { s.Load = 80 })}, RuleSlow, getsClients},
 		{"it works", changes{isHealthy}, RuleWorks, getsClients},
-		{"the mode is Off", changes{isHung, func(f *slowFleet, _ *ServerState) { f.policy.Mode = ModeOff }}, RuleNotAllowed, getsClients},
-		{"its reports are old", changes{isHung, func(_ *slowFleet, s *ServerState) { s.Verdict.FailureProven = false }}, RuleUnproven, getsClients},
+		{"the mode is Off", changes{isHung, func(f *slowFleet, _ *PodState) { f.policy.Mode = ModeOff }}, RuleNotAllowed, getsClients},
+		{"its reports are old", changes{isHung, func(_ *slowFleet, s *PodState) { s.Verdict.FailureProven = false }}, RuleUnproven, getsClients},
 		{"it waits for a shared dependency", changes{isHung, sharesDependency}, RuleSharedDependency, getsClients},
-		{"its peers may fail too", changes{isHung, func(f *slowFleet, _ *ServerState) { f.brake.DelayFailoverUntil = f.now.Add(time.Second) }}, RulePeersAreSuspect, getsClients},
-		{"failover is stopped", changes{isHung, func(f *slowFleet, _ *ServerState) { f.brake.FailoverStopped = true }}, RuleFailoverStopped, getsClients},
-		{"it has sessions", changes{isHung, func(f *slowFleet, s *ServerState) { s.KeepsSessionsUntil = f.now.Add(time.Second) }}, RuleSessionAffinity, getsClients},
-		{"a peer is out already", changes{answersLate, func(f *slowFleet, _ *ServerState) { isHung(f, &f.servers[1]); isOut(f, &f.servers[1]) }}, RuleTooManyAreOut, getsClients},
-		{"no Service routes to its peers", changes{isHung, forPeers(func(_ *slowFleet, s *ServerState) { s.CannotReceive = true })}, RuleNoReceiver, getsClients},
-		{"its peers are busy", changes{answersLate, forPeers(func(_ *slowFleet, s *ServerState) { s.Load = 80 })}, RulePeersAreTooBusy, getsClients},
+		{"its peers may fail too", changes{isHung, func(f *slowFleet, _ *PodState) { f.brake.DelayFailoverUntil = f.now.Add(time.Second) }}, RulePeersAreSuspect, getsClients},
+		{"failover is stopped", changes{isHung, func(f *slowFleet, _ *PodState) { f.brake.FailoverStopped = true }}, RuleFailoverStopped, getsClients},
+		{"it has sessions", changes{isHung, func(f *slowFleet, s *PodState) { s.KeepsSessionsUntil = f.now.Add(time.Second) }}, RuleSessionAffinity, getsClients},
+		{"a peer is out already", changes{answersLate, func(f *slowFleet, _ *PodState) { isHung(f, &f.pods[1]); isOut(f, &f.pods[1]) }}, RuleTooManyAreOut, getsClients},
+		{"no Service routes to its peers", changes{isHung, forPeers(func(_ *slowFleet, s *PodState) { s.CannotReceive = true })}, RuleNoReceiver, getsClients},
+		{"its peers are busy", changes{answersLate, forPeers(func(_ *slowFleet, s *PodState) { s.Load = 80 })}, RulePeersAreTooBusy, getsClients},
 		{"its peers have queues", changes{answersLate, forPeers(hasQueue)}, RulePeersAreTooBusy, getsClients},
 		{"its peers would overflow", changes{answersLate, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
 		{"it hangs, and they would overflow", changes{isHung, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
-		{"the same for a minute", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, s *ServerState) { s.Verdict.FailedAt = f.now.Add(-time.Minute) }}, RuleFailed, leaves},
-		{"the same with maxLoad", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, _ *ServerState) { f.policy.MaxLoadPercent = 1000 }}, RuleFailed, leaves},
+		{"the same for a minute", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, s *PodState) { s.Verdict.FailedAt = f.now.Add(-time.Minute) }}, RuleFailed, leaves},
+		{"the same with maxLoad", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, _ *PodState) { f.policy.MaxLoadPercent = 1000 }}, RuleFailed, leaves},
 		{"it refuses connections, and they would overflow", changes{isDead(verdict.ReasonRefused), forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
 		{"it refuses connections, and they have room", changes{isDead(verdict.ReasonRefused)}, RuleFailed, leaves},
 		{"it is unreachable, and they would overflow", changes{isDead(verdict.ReasonUnreachable), forPeers(oftenQueues)}, RuleFailed, leaves},
-		{"it hangs while they give up their surplus", changes{isHung, forPeers(oftenQueues), forPeers(func(_ *slowFleet, s *ServerState) { s.Move.Reason = ReasonSurplus })}, RulePeersAreTooBusy, getsClients},
-		{"they rarely have a queue", changes{isHung, forPeers(func(_ *slowFleet, s *ServerState) { s.QueuePercent = 20 })}, RuleFailed, leaves},
+		{"it hangs while they give up their surplus", changes{isHung, forPeers(oftenQueues), forPeers(func(_ *slowFleet, s *PodState) { s.Move.Reason = ReasonSurplus })}, RulePeersAreTooBusy, getsClients},
+		{"they rarely have a queue", changes{isHung, forPeers(func(_ *slowFleet, s *PodState) { s.QueuePercent = 20 })}, RuleFailed, leaves},
 		{"the last move was undone", changes{answersLate, wereWorse}, RuleLastMoveWasUndone, getsClients},
 		{"a hang doesn't wait for that", changes{isHung, wereWorse, forPeers(hasQueue)}, RuleFailed, leaves},
 		{"it hangs", changes{isHung}, RuleFailed, leaves},
 	} {
 		f := newSlowFleet(3)
 		for _, change := range c.changes {
-			change(f, &f.servers[0])
+			change(f, &f.pods[0])
 		}
 		d := f.decideAfter(0)
 		r, isListed := d.Rulings["web-0"]
@@ -170,9 +170,9 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		}
 		result := staysOut
 		switch {
-		case slices.ContainsFunc(d.Moves, func(m ClientMove) bool { return m.Server == "web-0" }):
+		case slices.ContainsFunc(d.Moves, func(m ClientMove) bool { return m.Pod == "web-0" }):
 			result = leaves
-		case slices.Contains(d.ServersToReadmit, "web-0"):
+		case slices.Contains(d.PodsToReadmit, "web-0"):
 			result = returns
 		case r.GetsClients:
 			result = getsClients
@@ -190,21 +190,21 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 // Clients that open a connection for each request pile up on a hung pod, while its peers have nearly none.
 func TestAHungPodLeavesALargeServiceHoweverManyClientsWait(t *testing.T) {
 	f := newSlowFleet(2 * MaxTargetsPerMove)
-	for i := range f.servers {
-		f.servers[i].Sessions = 0
+	for i := range f.pods {
+		f.pods[i].Sessions = 0
 	}
-	isHung(f, &f.servers[0])
-	f.servers[0].Sessions = 500
+	isHung(f, &f.pods[0])
+	f.pods[0].Sessions = 500
 	f.expectMove(t, 0, string(verdict.Overloaded))
 }
 
 func TestASharedDependencyPreventsARestart(t *testing.T) {
 	for _, isShared := range []bool{false, true} {
 		f := newSlowFleet(1)
-		isHung(f, &f.servers[0])
-		f.servers[0].IsDependencyShared = isShared
-		if d := f.decideAfter(time.Minute); (d.ServerToRestart == "") != isShared {
-			t.Errorf("the dependency is shared: %t, and the pod to restart is %q", isShared, d.ServerToRestart)
+		isHung(f, &f.pods[0])
+		f.pods[0].IsDependencyShared = isShared
+		if d := f.decideAfter(time.Minute); (d.PodToRestart == "") != isShared {
+			t.Errorf("the dependency is shared: %t, and the pod to restart is %q", isShared, d.PodToRestart)
 		}
 	}
 }
@@ -226,7 +226,7 @@ func TestTheManualListsTheRulesInTheirOrder(t *testing.T) {
 func TestAfterAHangAPodReturnsAtOnceToBusyPeers(t *testing.T) {
 	for wait, want := range map[time.Duration]Rule{30 * time.Millisecond: RuleOutOfService, 100 * time.Millisecond: RuleRecovered} {
 		f := newFleetAfterFailure(3, verdict.ReasonRecovering)
-		f.servers[0].Verdict.IsUnresponsive = true
+		f.pods[0].Verdict.IsUnresponsive = true
 		f.setPeersWait(wait)
 		if r := f.decideAfter(0).Rulings["web-0"]; r.Rule != want {
 			t.Errorf("if the peers take %v, got %+v, want the rule %s", wait, r, want)

@@ -36,7 +36,7 @@ type podPlanner struct {
 
 	// firstSuppressed is the pod to put back if one that fails too often is needed, and slowest the pod for the next
 	// trial. Both can be nil.
-	firstSuppressed, slowest *ServerState
+	firstSuppressed, slowest *PodState
 	// remainingReceivers have the capacity that the rulings so far have left.
 	remainingReceivers receiverList
 	// lacksCapacity is true once a failed pod has stayed in service that one more working pod could replace.
@@ -48,14 +48,14 @@ type podPlanner struct {
 // DecideForPods returns what to do now about the pods of a Service. Their clients know nothing of Rollcall, so a pod can
 // only leave its Services or lose connections, and a Service chooses where the clients go. brake combines the brakes of
 // pods and nodes (see verdict.Brake.Combine). active are all Failovers in progress.
-func DecideForPods(now time.Time, policy Policy, brake verdict.Brake, pods []ServerState, active []ActiveFailover) Decision {
+func DecideForPods(now time.Time, policy Policy, brake verdict.Brake, pods []PodState, active []ActiveFailover) Decision {
 	p := &podPlanner{now: now, policy: policy.withDefaults(), brake: brake, active: active}
 	p.fleetState = newFleetState(p.policy, pods, active)
 	p.History = p.nextHistory(now, policy.History, brake, active)
 	p.trackSlowAnswers()
-	p.History.Pauses, p.History.LastRound, p.History.Trials = policy.History.Pauses, policy.History.LastRound, policy.History.Trials
-	p.History.Test = policy.History.Test
-	p.prolongPauseOfTests()
+	p.History.Backoffs, p.History.LastRound, p.History.Trials = policy.History.Backoffs, policy.History.LastRound, policy.History.Trials
+	p.History.Experiment = policy.History.Experiment
+	p.prolongExperimentBackoff()
 	p.checkMoves()
 
 	// Failures come first. They use up the limits, and the other pods keep their connections while clients leave one.
@@ -63,7 +63,7 @@ func DecideForPods(now time.Time, policy Policy, brake verdict.Brake, pods []Ser
 	if len(troubled) > 0 {
 		p.remainingReceivers = p.receivers()
 	}
-	if suppressed := p.suppressedServers(now, policy.Mode); len(suppressed) > 0 {
+	if suppressed := p.suppressedPods(now, policy.Mode); len(suppressed) > 0 {
 		p.firstSuppressed = suppressed[0]
 	}
 	p.ruleOn(troubled)
@@ -76,16 +76,16 @@ func DecideForPods(now time.Time, policy Policy, brake verdict.Brake, pods []Ser
 	p.planHungProcesses()
 
 	p.explainObstacles(troubled)
-	slices.Sort(p.ServersToReadmit)
+	slices.Sort(p.PodsToReadmit)
 	return p.Decision
 }
 
 // splitByUrgency separates the pods that have failed or are out of service from the others. It sorts the first list as
 // the rules need it: the oldest failure gets the limits first, and a pod returns only after all failures have a ruling.
-func (p *podPlanner) splitByUrgency() (troubled, working []*ServerState) {
-	var failed, failedAndOut, out []*ServerState
-	working = make([]*ServerState, 0, len(p.servers))
-	for _, s := range p.servers {
+func (p *podPlanner) splitByUrgency() (troubled, working []*PodState) {
+	var failed, failedAndOut, out []*PodState
+	working = make([]*PodState, 0, len(p.pods))
+	for _, s := range p.pods {
 		switch hasFailed := s.Verdict.State.IsFailed(); {
 		case hasFailed && s.OutOfService:
 			failedAndOut = append(failedAndOut, s)
@@ -103,7 +103,7 @@ func (p *podPlanner) splitByUrgency() (troubled, working []*ServerState) {
 }
 
 // ruleOn adds the rulings on some pods to the decision.
-func (p *podPlanner) ruleOn(pods []*ServerState) {
+func (p *podPlanner) ruleOn(pods []*PodState) {
 	for _, s := range pods {
 		r := p.rule(s)
 		if r.Rule == RuleWorks {
@@ -115,13 +115,13 @@ func (p *podPlanner) ruleOn(pods []*ServerState) {
 		p.Rulings[s.Name] = r
 		p.recheckAt(r.RecheckAt)
 		if r.Returns && !p.leavingService[s.Name] { // a running Failover must end first
-			p.ServersToReadmit = append(p.ServersToReadmit, s.Name)
+			p.PodsToReadmit = append(p.PodsToReadmit, s.Name)
 		}
 	}
 }
 
 // explainObstacles sums up the obstacles of the pods' rulings. A stop of failover comes first.
-func (p *podPlanner) explainObstacles(pods []*ServerState) {
+func (p *podPlanner) explainObstacles(pods []*PodState) {
 	if p.brake.FailoverStopped && p.dependsOnBrake {
 		p.BlockedMessage = describeStop(p.brake)
 	}

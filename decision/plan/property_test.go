@@ -16,10 +16,10 @@ import (
 
 func drawRareBool(t *rapid.T, label string) bool { return rapid.IntRange(0, 9).Draw(t, label) == 0 }
 
-func drawFleet(t *rapid.T) []plan.ServerState {
-	var l []plan.ServerState
+func drawFleet(t *rapid.T) []plan.PodState {
+	var l []plan.PodState
 	for i := range rapid.IntRange(0, 12).Draw(t, "servers") {
-		s := plan.ServerState{
+		s := plan.PodState{
 			Name: fmt.Sprint("s", i), Address: "10.0.0.1:1883", Sessions: rapid.IntRange(0, 2000).Draw(t, "sessions"),
 			Capacity:           rapid.SampledFrom([]int{0, 0, 1500, 3000, 10000}).Draw(t, "capacity"),
 			ExemptFromFailover: drawRareBool(t, "exempt"), Drained: drawRareBool(t, "drained"), FailbackPending: drawRareBool(t, "returned"),
@@ -58,7 +58,7 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 			Rate:            float64(rapid.IntRange(1, 1000).Draw(t, "rate")),
 			MaxOutOfService: func(int) int { return most },
 		}
-		missed := map[string]bool{} // servers that were out of service, and haven't received clients since
+		missed := map[string]bool{} // pods that were out of service, and haven't received clients since
 		for range rapid.IntRange(1, 8).Draw(t, "steps") {
 			now = now.Add(rapid.SampledFrom([]time.Duration{time.Second, time.Minute, 9 * time.Minute}).Draw(t, "later"))
 			if unchanged := rapid.Bool().Draw(t, "peace"); !unchanged {
@@ -78,7 +78,7 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 				t.Fatalf("the order of the servers matters:\n%s", dd)
 			}
 			slices.Reverse(fleet)
-			if brake.FailoverStopped && (len(d.Moves) > 0 || len(d.ServersToReadmit) > 0 && p.Mode == plan.ModeAutomatic) {
+			if brake.FailoverStopped && (len(d.Moves) > 0 || len(d.PodsToReadmit) > 0 && p.Mode == plan.ModeAutomatic) {
 				t.Fatalf("failover is stopped, but the plan is %+v", d)
 			}
 			checkDecision(t, p, fleet, missed, d)
@@ -103,8 +103,8 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 	})
 }
 
-// TestLoadOnlyKeepsOverloadedServersOfServices compares each decision with the one for idle servers.
-func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
+// TestLoadOnlyKeepsOverloadedPodsOfServices compares each decision with the one for idle pods.
+func TestLoadOnlyKeepsOverloadedPodsOfServices(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		arePods := !drawRareBool(t, "heartbeats")
 		decide := plannerFor(arePods)
@@ -116,7 +116,7 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 		for i := range idle {
 			idle[i].Verdict, idle[i].Capacity = drawVerdict(t, epoch), 0
 			idle[i].Verdict.Since = epoch
-			idle[i].RefusingNewClients = false // a server that already refuses new clients would keep refusing while its clients stay
+			idle[i].RefusingNewClients = false // a pod that already refuses new clients would keep refusing while its clients stay
 		}
 		fleet, working, total := slices.Clone(idle), 0.0, 0.0
 		for i := range fleet {
@@ -133,9 +133,9 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 			t.Fatalf("a server refuses new clients because of the load:\n%s", dd)
 		}
 		for _, m := range without.Moves {
-			moves := slices.ContainsFunc(d.Moves, func(o plan.ClientMove) bool { return o.Server == m.Server })
+			moves := slices.ContainsFunc(d.Moves, func(o plan.ClientMove) bool { return o.Pod == m.Pod })
 			if !moves && (m.Reason != string(verdict.Overloaded) || !d.BlockedByCapacity) {
-				t.Fatalf("%s is %s and stays in service: %+v", m.Server, m.Reason, d)
+				t.Fatalf("%s is %s and stays in service: %+v", m.Pod, m.Reason, d)
 			}
 			after := total / working * (working + float64(len(d.Moves))) / working
 			if moves && arePods && m.Reason == string(verdict.Overloaded) && after > float64(p.MaxLoadPercent+1) {
@@ -145,8 +145,8 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 	})
 }
 
-func findServer(fleet []plan.ServerState, name string) *plan.ServerState {
-	i := slices.IndexFunc(fleet, func(s plan.ServerState) bool { return s.Name == name })
+func findPod(fleet []plan.PodState, name string) *plan.PodState {
+	i := slices.IndexFunc(fleet, func(s plan.PodState) bool { return s.Name == name })
 	return &fleet[i]
 }
 
@@ -161,15 +161,15 @@ func clientsPerTarget(m plan.ClientMove) map[string]int {
 	}
 	parts := map[string]int{}
 	for _, t := range m.Targets {
-		parts[t.Server] = int(math.Ceil(float64(n) * float64(t.Weight) / float64(weights)))
+		parts[t.Pod] = int(math.Ceil(float64(n) * float64(t.Weight) / float64(weights)))
 	}
 	return parts
 }
 
-func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed map[string]bool, d plan.Decision) {
+func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.PodState, missed map[string]bool, d plan.Decision) {
 	coming, rates, moved := map[string]int{}, 0.0, 0
 	for _, m := range d.Moves {
-		s := findServer(fleet, m.Server)
+		s := findPod(fleet, m.Pod)
 		switch {
 		case p.Mode == plan.ModeOff, m.AdviseOnly != (p.Mode == plan.ModeAdvise):
 			t.Fatalf("a move in mode %s: %+v", p.Mode, m)
@@ -186,8 +186,8 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 		moved += m.TotalClients
 		for name, n := range clientsPerTarget(m) {
 			coming[name] += n
-			r := findServer(fleet, name)
-			if r.Verdict.State != verdict.Alive || r.ExemptFromFailover || r.OutOfService || r.CannotReceive || r.QueueDelay > 0 || r.Name == m.Server {
+			r := findPod(fleet, name)
+			if r.Verdict.State != verdict.Alive || r.ExemptFromFailover || r.OutOfService || r.CannotReceive || r.QueueDelay > 0 || r.Name == m.Pod {
 				t.Fatalf("%s is a target, but can't receive clients: %+v", name, r)
 			}
 		}
@@ -204,7 +204,7 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 	receivers, held, flapping := 0, 0, false
 	for _, m := range d.Moves {
 		for name := range clientsPerTarget(m) {
-			flapping = flapping || !findServer(fleet, name).Verdict.FlapSuppressedUntil.IsZero()
+			flapping = flapping || !findPod(fleet, name).Verdict.FlapSuppressedUntil.IsZero()
 		}
 	}
 	for _, s := range fleet {
@@ -218,7 +218,7 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 		if n == 0 {
 			continue // a target that gets none of the moved clients is only for new clients
 		}
-		s := findServer(fleet, name)
+		s := findPod(fleet, name)
 		// Because of rounding, each move can add one more client.
 		if load := s.Sessions + n - len(d.Moves); float64(load) > max(plan.MaxLoadRatio*mean, math.Ceil(mean)) {
 			t.Fatalf("%s would have %d sessions, but the mean is %v", name, load, mean)
@@ -229,9 +229,9 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 	}
 }
 
-// checkEveningMove checks a move that evens the load: no server gets below the mean by giving clients, or above
-// it by receiving them. With the reason Returned, clients only move to servers that were out of service.
-func checkEveningMove(t *rapid.T, fleet []plan.ServerState, missed map[string]bool, m plan.ClientMove) {
+// checkEveningMove checks a move that evens the load: no pod gets below the mean by giving clients, or above
+// it by receiving them. With the reason Returned, clients only move to pods that were out of service.
+func checkEveningMove(t *rapid.T, fleet []plan.PodState, missed map[string]bool, m plan.ClientMove) {
 	total, n := 0, 0
 	for _, s := range fleet {
 		if s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService && !s.CannotReceive {
@@ -240,18 +240,18 @@ func checkEveningMove(t *rapid.T, fleet []plan.ServerState, missed map[string]bo
 		}
 	}
 	mean := float64(total) / float64(n)
-	if s := findServer(fleet, m.Server); float64(s.Sessions-m.ClientsToMove) < mean || m.ClientsToMove < 1 {
-		t.Fatalf("%s gives away %d of %d sessions, but the mean is %v", m.Server, m.ClientsToMove, s.Sessions, mean)
+	if s := findPod(fleet, m.Pod); float64(s.Sessions-m.ClientsToMove) < mean || m.ClientsToMove < 1 {
+		t.Fatalf("%s gives away %d of %d sessions, but the mean is %v", m.Pod, m.ClientsToMove, s.Sessions, mean)
 	}
 	for name, part := range clientsPerTarget(m) {
-		if s := findServer(fleet, name); m.Reason == plan.ReasonServerReturned && !s.FailbackPending && !missed[name] || float64(s.Sessions+part-1) > mean {
+		if s := findPod(fleet, name); m.Reason == plan.ReasonServerReturned && !s.FailbackPending && !missed[name] || float64(s.Sessions+part-1) > mean {
 			t.Fatalf("%s gets %d clients more than its %d, but the mean is %v", name, part, s.Sessions, mean)
 		}
 	}
 }
 
 // checkShedsAndReadmits checks the other parts of a decision.
-func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []plan.ServerState, brake verdict.Brake, d plan.Decision) {
+func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []plan.PodState, brake verdict.Brake, d plan.Decision) {
 	rate, stuck, serving := 0.0, false, false
 	for _, m := range d.Moves {
 		if m.Reason == plan.ReasonRebalance {
@@ -266,20 +266,20 @@ func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []pla
 		t.Fatalf("the load is evened at %v/s", rate)
 	}
 	for _, s := range fleet {
-		moves := slices.ContainsFunc(d.Moves, func(m plan.ClientMove) bool { return m.Server == s.Name })
+		moves := slices.ContainsFunc(d.Moves, func(m plan.ClientMove) bool { return m.Pod == s.Name })
 		sheds := slices.ContainsFunc(d.ShedOrders, func(shed plan.ShedOrder) bool { return shed.Server == s.Name })
 		stuck = stuck || s.Verdict.State.IsFailed() && s.Verdict.FailureProven && !s.ExemptFromFailover && !s.OutOfService && !moves
-		serving = serving || s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService || slices.Contains(d.ServersToReadmit, s.Name) && s.Verdict.FlapSuppressedUntil.IsZero()
+		serving = serving || s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService || slices.Contains(d.PodsToReadmit, s.Name) && s.Verdict.FlapSuppressedUntil.IsZero()
 		if sheds && (p.Mode != plan.ModeAutomatic || s.Verdict.State != verdict.Overloaded || s.ExemptFromFailover || s.OutOfService || moves || brake.FailoverStopped && !s.RefusingNewClients) {
 			t.Fatalf("%+v refuses new clients", s)
 		}
 	}
-	for _, name := range d.ServersToReadmit {
-		if s := findServer(fleet, name); p.Mode == plan.ModeAutomatic && !s.Verdict.FlapSuppressedUntil.IsZero() && !stuck && serving {
+	for _, name := range d.PodsToReadmit {
+		if s := findPod(fleet, name); p.Mode == plan.ModeAutomatic && !s.Verdict.FlapSuppressedUntil.IsZero() && !stuck && serving {
 			t.Fatalf("%s is suppressed, but put back in service without need", name)
 		}
 	}
-	if p.Mode == plan.ModeAutomatic && !brake.FailoverStopped && !serving && len(d.ServersToReadmit) == 0 {
+	if p.Mode == plan.ModeAutomatic && !brake.FailoverStopped && !serving && len(d.PodsToReadmit) == 0 {
 		for _, s := range fleet {
 			if s.OutOfService && s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.Drained {
 				t.Fatalf("no server is in service, but %s isn't put back", s.Name)
@@ -289,32 +289,32 @@ func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []pla
 }
 
 // applyDecision carries out a decision at once.
-func applyDecision(fleet []plan.ServerState, d plan.Decision) {
-	for _, name := range d.ServersToReadmit {
-		s := findServer(fleet, name)
+func applyDecision(fleet []plan.PodState, d plan.Decision) {
+	for _, name := range d.PodsToReadmit {
+		s := findPod(fleet, name)
 		s.OutOfService, s.FailbackPending = false, true
 	}
 	for _, m := range d.Moves {
 		if m.AdviseOnly {
-			findServer(fleet, m.Server).HasAdvisoryFailover = true
+			findPod(fleet, m.Pod).HasAdvisoryFailover = true
 			continue
 		}
 		left := 0
 		for name, n := range clientsPerTarget(m) {
-			findServer(fleet, name).Sessions += n
+			findPod(fleet, name).Sessions += n
 			left += n
 		}
-		s := findServer(fleet, m.Server)
+		s := findPod(fleet, m.Pod)
 		s.Sessions = max(0, s.Sessions-left)
 		s.OutOfService = m.ClientsToMove == 0
 	}
 }
 
-// BenchmarkFailovers plans for 1,000 servers, ten of which have failed.
+// BenchmarkFailovers plans for 1,000 pods, ten of which have failed.
 func BenchmarkFailovers(b *testing.B) {
-	var fleet []plan.ServerState
+	var fleet []plan.PodState
 	for i := range 1000 {
-		s := plan.ServerState{Name: fmt.Sprint("im/server-", i), Address: "10.0.0.1:1883", Sessions: 1900 + i%200, Capacity: 10000, Verdict: verdict.Verdict{State: verdict.Alive}}
+		s := plan.PodState{Name: fmt.Sprint("im/server-", i), Address: "10.0.0.1:1883", Sessions: 1900 + i%200, Capacity: 10000, Verdict: verdict.Verdict{State: verdict.Alive}}
 		if i%100 == 0 {
 			s.Verdict = verdict.Verdict{State: verdict.Overloaded, FailureProven: true}
 		}

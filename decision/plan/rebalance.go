@@ -19,22 +19,22 @@ func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict
 		LastRebalanceAt: m.LastRebalanceAt, RebalanceAttempts: m.RebalanceAttempts, LastImbalance: m.LastImbalance, LastFailbackAt: m.LastFailbackAt,
 		UnevenAfterFailure: m.UnevenAfterFailure || brake.FailoverStopped, ReturnedToServiceAt: map[string]time.Time{},
 	}
-	failbackStartedAt := map[string]time.Time{} // start of the latest failback to each server
+	failbackStartedAt := map[string]time.Time{} // start of the latest failback to each pod
 	for _, a := range active {
 		if a.Reason != ReasonServerReturned {
 			continue
 		}
 		next.LastFailbackAt = now
 		for _, t := range a.Targets {
-			failbackStartedAt[t.Server] = timing.Latest(failbackStartedAt[t.Server], a.StartedAt)
+			failbackStartedAt[t.Pod] = timing.Latest(failbackStartedAt[t.Pod], a.StartedAt)
 		}
 	}
-	for _, s := range f.servers {
+	for _, s := range f.pods {
 		at, known := m.ReturnedToServiceAt[s.Name]
 		switch {
 		case f.isFailedOrRemoved(s):
 			next.ReturnedToServiceAt[s.Name], next.UnevenAfterFailure = time.Time{}, true
-		case known && !f.isAvailable(s): // the server may not be back in service yet
+		case known && !f.isAvailable(s): // the pod may not be back in service yet
 			next.ReturnedToServiceAt[s.Name] = time.Time{}
 		case known && at.IsZero():
 			next.ReturnedToServiceAt[s.Name] = now
@@ -53,19 +53,19 @@ func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict
 	return next
 }
 
-// isFailedOrRemoved reports whether a server is known to be out of service or to have failed. An Unknown
-// server doesn't count: all servers are Unknown when the controller starts, and a server that loses its
+// isFailedOrRemoved reports whether a pod is known to be out of service or to have failed. An Unknown
+// pod doesn't count: all pods are Unknown when the controller starts, and a pod that loses its
 // connection to etcd keeps its clients.
-func (f *fleetState) isFailedOrRemoved(s *ServerState) bool {
+func (f *fleetState) isFailedOrRemoved(s *PodState) bool {
 	return s.ExemptFromFailover || !f.isInService(s) || s.Verdict.State.IsFailed()
 }
 
-// planFailback plans moves that give each server that has returned to service its share of the clients. The
-// clients are taken from the servers whose load is at least MinPercentAboveMean percent above the mean.
+// planFailback plans moves that give each pod that has returned to service its share of the clients. The
+// clients are taken from the pods whose load is at least MinPercentAboveMean percent above the mean.
 func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
-	available, mean := f.availableServers()
+	available, mean := f.availablePods()
 	cooldownEnd := d.History.LastFailbackAt.Add(MinFailbackInterval) // when the clients of the last failback may move again
-	var returned []*ServerState
+	var returned []*PodState
 	for _, s := range available {
 		returnedAt, recent := d.History.ReturnedToServiceAt[s.Name]
 		if !s.FailbackPending && !recent || isFlapping(s) || f.isSlow(s) {
@@ -79,15 +79,15 @@ func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 	d.Moves = movesTowardMean(available, returned, mean)
 	if len(d.Moves) == 0 {
 		for _, s := range returned {
-			delete(d.History.ReturnedToServiceAt, s.Name) // the server has its share of clients
+			delete(d.History.ReturnedToServiceAt, s.Name) // the pod has its share of clients
 		}
 	}
 	for i := range d.Moves {
 		m := &d.Moves[i]
 		m.Reason = ReasonServerReturned
 		m.Evidence = fmt.Sprintf("%s is back in service, and gets its share: this server holds %d, the mean is %d",
-			strings.Join(serverNames(m.Targets), ", "), m.TotalClients, int(math.Round(mean)))
-		// Divide the rate among all moves, because they send clients to the same servers.
+			strings.Join(podNames(m.Targets), ", "), m.TotalClients, int(math.Round(mean)))
+		// Divide the rate among all moves, because they send clients to the same pods.
 		begin, _ := rateRange(p, ReasonServerReturned)
 		m.Rate = roundRateDown(begin / float64(len(d.Moves)))
 	}
@@ -95,9 +95,9 @@ func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 
 // planRebalance plans moves that even the load, if it has been uneven for RebalanceDelay.
 func (d *Decision) planRebalance(now time.Time, p Policy, f *fleetState) {
-	available, mean := f.availableServers()
+	available, mean := f.availablePods()
 	most, least := 0, math.MaxInt
-	var to []*ServerState
+	var to []*PodState
 	for _, s := range available {
 		most, least = max(most, s.Sessions), min(least, s.Sessions)
 		if !f.isSlow(s) && !isFlapping(s) {
@@ -160,10 +160,10 @@ func (d *Decision) divideRateAmongMoves(rate float64, maxMoves int) {
 	}
 }
 
-// availableServers returns the healthy servers in service, and their mean load.
-func (f *fleetState) availableServers() (available []*ServerState, mean float64) {
+// availablePods returns the healthy pods in service, and their mean load.
+func (f *fleetState) availablePods() (available []*PodState, mean float64) {
 	total := 0
-	for _, s := range f.servers {
+	for _, s := range f.pods {
 		if f.isAvailable(s) {
 			available = append(available, s)
 			total += s.Sessions
@@ -172,27 +172,27 @@ func (f *fleetState) availableServers() (available []*ServerState, mean float64)
 	return available, float64(total) / float64(max(1, len(available)))
 }
 
-// hasUnhealthyServer reports whether any server in service isn't Alive. Rebalancing waits in that case,
+// hasUnhealthyPod reports whether any pod in service isn't Alive. Rebalancing waits in that case,
 // because the load may change again soon.
-func (f *fleetState) hasUnhealthyServer() bool {
-	return slices.ContainsFunc(f.servers, func(s *ServerState) bool {
+func (f *fleetState) hasUnhealthyPod() bool {
+	return slices.ContainsFunc(f.pods, func(s *PodState) bool {
 		return s.Verdict.State != verdict.Alive && !s.ExemptFromFailover && !s.OutOfService
 	})
 }
 
-// movesTowardMean plans moves from the available servers with more than the mean number of clients to at most
-// MaxTargetsPerMove candidates with fewer. No move takes a server past the mean. The caller must set Reason,
+// movesTowardMean plans moves from the available pods with more than the mean number of clients to at most
+// MaxTargetsPerMove candidates with fewer. No move takes a pod past the mean. The caller must set Reason,
 // Evidence and Rate.
-func movesTowardMean(available, candidates []*ServerState, mean float64) (moves []ClientMove) {
+func movesTowardMean(available, candidates []*PodState, mean float64) (moves []ClientMove) {
 	var targets []MoveTarget
 	lacking := 0
 	for _, s := range candidates {
 		if room := (receiver{s, s.Sessions}).freeCapacityUpTo(mean); room > 0 && len(targets) < MaxTargetsPerMove {
-			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: room})
+			targets = append(targets, MoveTarget{Pod: s.Name, Address: s.Address, Weight: room})
 			lacking += room
 		}
 	}
-	var from []*ServerState
+	var from []*PodState
 	excess := 0.0
 	for _, s := range available {
 		if over := float64(s.Sessions) - mean; over >= 1 && over*100 >= MinPercentAboveMean*mean {
@@ -207,7 +207,7 @@ func movesTowardMean(available, candidates []*ServerState, mean float64) (moves 
 	for _, s := range from {
 		if count := int((float64(s.Sessions) - mean) * part); count > 0 {
 			moves = append(moves, ClientMove{
-				Server: s.Name, Incarnation: s.Incarnation, TotalClients: s.Sessions, ClientsToMove: count,
+				Pod: s.Name, Incarnation: s.Incarnation, TotalClients: s.Sessions, ClientsToMove: count,
 				Targets: slices.Clone(targets), FirstWaveSize: firstWaveSize(count),
 			})
 		}
@@ -215,10 +215,10 @@ func movesTowardMean(available, candidates []*ServerState, mean float64) (moves 
 	return moves
 }
 
-func serverNames(l []MoveTarget) []string {
+func podNames(l []MoveTarget) []string {
 	var n []string
 	for _, t := range l {
-		n = append(n, t.Server)
+		n = append(n, t.Pod)
 	}
 	return n
 }

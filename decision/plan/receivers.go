@@ -10,20 +10,20 @@ import (
 
 const noReceiver = "no other server can receive clients now"
 
-// receiverList holds the servers that can take clients, sorted by name.
+// receiverList holds the pods that can take clients, sorted by name.
 type receiverList []receiver
 
 type receiver struct {
-	*ServerState
-	projectedClients int // the server's current clients plus the clients that are moving to it
+	*PodState
+	projectedClients int // the pod's current clients plus the clients that are moving to it
 }
 
-// receivers returns the servers that can take clients. They are Alive, in service and not slow. Suspect
-// servers receive none, because they may fail next. Servers that fail too often receive clients only if
+// receivers returns the pods that can take clients. They are Alive, in service and not slow. Suspect
+// pods receive none, because they may fail next. Pods that fail too often receive clients only if
 // there are no others.
 func (f *fleetState) receivers() receiverList {
 	var r, flapping receiverList
-	for _, s := range f.servers {
+	for _, s := range f.pods {
 		switch one := (receiver{s, s.Sessions + f.incomingClients[s.Name]}); {
 		case !f.canReceive(s):
 		case isFlapping(s):
@@ -38,17 +38,17 @@ func (f *fleetState) receivers() receiverList {
 	return r
 }
 
-// isAvailable reports whether a server is healthy and in service. It can still be too slow to receive
+// isAvailable reports whether a pod is healthy and in service. It can still be too slow to receive
 // clients.
-func (f *fleetState) isAvailable(s *ServerState) bool {
+func (f *fleetState) isAvailable(s *PodState) bool {
 	return f.isHealthyAndInService(s) && !s.CannotReceive
 }
 
-func (f *fleetState) canReceive(s *ServerState) bool {
+func (f *fleetState) canReceive(s *PodState) bool {
 	return f.isAvailable(s) && (s.AreWaitsMeasured || !f.isSlow(s))
 }
 
-func (f *fleetState) isSlow(s *ServerState) bool {
+func (f *fleetState) isSlow(s *PodState) bool {
 	return max(s.QueueDelay, s.AnswerTime) >= f.slowAnswerThreshold
 }
 
@@ -93,12 +93,12 @@ func (r receiverList) distribute(clients int) (targets []MoveTarget, blocked str
 			level = first
 		}
 		if room := s.freeCapacityUpTo(level); room > 0 {
-			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: room})
+			targets = append(targets, MoveTarget{Pod: s.Name, Address: s.Address, Weight: room})
 		}
 	}
 	if len(targets) == 0 { // there are no clients to move, but new clients still need a target
 		for _, s := range r {
-			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: 1})
+			targets = append(targets, MoveTarget{Pod: s.Name, Address: s.Address, Weight: 1})
 		}
 	}
 	return targets, "", false
@@ -181,7 +181,7 @@ func (r receiverList) minLoadToFit(clients int) float64 {
 // reserveCapacity adds the clients of a planned move to the loads of its targets.
 func (r receiverList) reserveCapacity(targets []MoveTarget) {
 	for _, t := range targets {
-		r.find(t.Server).projectedClients += t.Weight
+		r.find(t.Pod).projectedClients += t.Weight
 	}
 }
 
@@ -189,7 +189,7 @@ func (r receiverList) reserveCapacity(targets []MoveTarget) {
 func (r receiverList) limitRate(rate float64, targets []MoveTarget) float64 {
 	room := 0
 	for _, t := range targets {
-		s := r.find(t.Server)
+		s := r.find(t.Pod)
 		if s.Capacity == 0 {
 			return rate
 		}

@@ -19,7 +19,7 @@ const (
 // a round, the pods with a surplus give it up, and stay in service. In a Trial, a pod leaves its Services.
 type ReliefPolicy struct {
 	IsEnabled bool
-	// CanMoveSurplus is true if the severer drains connections, and their clients may reconnect to any server.
+	// CanMoveSurplus is true if the severer drains connections, and their clients may reconnect to any pod.
 	CanMoveSurplus bool
 }
 
@@ -33,8 +33,8 @@ func (p *podPlanner) planRelief() {
 		p.beginRound(moves)
 		return
 	}
-	var slow []*ServerState
-	for _, s := range p.servers {
+	var slow []*PodState
+	for _, s := range p.pods {
 		switch at := s.Verdict.Slowness.StandsOutSince.Add(minSlowTimeBesideBusyPeers); {
 		case !s.Verdict.Slowness.IsSlow, s.Verdict.HasBadRevision(), s.IsIndispensable, p.isFailedOrRemoved(s):
 		case s.Verdict.Slowness.ArePeersBusy && p.now.Before(at):
@@ -46,33 +46,33 @@ func (p *podPlanner) planRelief() {
 	if len(slow) == 0 {
 		return
 	}
-	slices.SortStableFunc(slow, func(a, b *ServerState) int { return cmp.Compare(b.Verdict.Slowness.Own, a.Verdict.Slowness.Own) })
+	slices.SortStableFunc(slow, func(a, b *PodState) int { return cmp.Compare(b.Verdict.Slowness.Own, a.Verdict.Slowness.Own) })
 	if p.policy.Relief.CanMoveSurplus {
 		p.ReliefObstacle = p.planRound(slow)
 	}
-	if i := slices.IndexFunc(slow, func(s *ServerState) bool { return !s.Verdict.Slowness.AnswersMost }); i >= 0 && len(p.Moves) == 0 {
+	if i := slices.IndexFunc(slow, func(s *PodState) bool { return !s.Verdict.Slowness.AnswersMost }); i >= 0 && len(p.Moves) == 0 {
 		p.slowest = slow[i]
 	}
 }
 
 // planRound moves the surplus of slow pods, or returns why it doesn't.
-func (p *podPlanner) planRound(slow []*ServerState) (obstacle string) {
+func (p *podPlanner) planRound(slow []*PodState) (obstacle string) {
 	moves, h := p.surplusMoves(slow), &p.History
 	switch {
 	case len(moves) == 0:
 		return ""
-	case slices.ContainsFunc(p.servers, p.mayFailNewClients):
+	case slices.ContainsFunc(p.pods, p.mayFailNewClients):
 		return "they could reach a pod that fails its requests, or has recently done so"
 	case p.wouldBeUndone(slow[0]):
 		return peersAreNoBetter
 	case p.wouldOverloadPeers(slow[0]):
 		return peersWouldOverflow
 	}
-	if p.now.Sub(h.LastRound.BeganAt) < roundMemory && !p.sumClients(p.isInService).IsQuickerThan(h.LastRound.Before) && !h.Pauses.Surplus.Lasts(p.now) {
-		h.Pauses.Surplus, h.LastRound = h.Pauses.Surplus.Next(p.now), Move{}
+	if p.now.Sub(h.LastRound.BeganAt) < roundMemory && !p.sumClients(p.isInService).IsQuickerThan(h.LastRound.Before) && !h.Backoffs.Surplus.Lasts(p.now) {
+		h.Backoffs.Surplus, h.LastRound = h.Backoffs.Surplus.Next(p.now), Move{}
 	}
-	if h.Pauses.Surplus.Lasts(p.now) {
-		return p.waitForRelief(h.Pauses.Surplus.Until)
+	if h.Backoffs.Surplus.Lasts(p.now) {
+		return p.waitForRelief(h.Backoffs.Surplus.Until)
 	}
 	p.beginRound(moves)
 	return ""
@@ -85,7 +85,7 @@ func (p *podPlanner) beginRound(moves []ClientMove) {
 
 // mayFailNewClients reports whether a pod in service is known for failing requests. A drained client can reach any pod.
 // One that has returned after its time out of service is idle, so nothing shows that it has recovered.
-func (f *fleetState) mayFailNewClients(s *ServerState) bool {
+func (f *fleetState) mayFailNewClients(s *PodState) bool {
 	v := &s.Verdict
 	isUntested := v.Outlier.Delay > 0 && s.Clients.Requests.Ended == s.Clients.Requests.Failed
 	return f.isInService(s) && !s.IsUnready && (v.State.IsFailed() || v.LooksBrokenSinceMillis != 0 || isUntested)
@@ -94,7 +94,7 @@ func (f *fleetState) mayFailNewClients(s *ServerState) bool {
 // beginRelief adds the first moves of a decision.
 func (p *podPlanner) beginRelief(moves []ClientMove) {
 	p.Moves = moves
-	p.divideRateAmongMoves(p.policy.Rate, MaxServersRebalancedAtOnce)
+	p.divideRateAmongMoves(p.policy.Rate, MaxPodsRebalancedAtOnce)
 }
 
 func (d *Decision) waitForRelief(until time.Time) (obstacle string) {
@@ -102,28 +102,28 @@ func (d *Decision) waitForRelief(until time.Time) (obstacle string) {
 	return "after the last attempt, the next one waits until " + formatClockTime(until)
 }
 
-// surplusMoves plans a move for each slow server with a load above 1. A drained client may reconnect to the same server,
-// so the severer may drain each connection once, until the server has only its share.
-func (f *fleetState) surplusMoves(slow []*ServerState) (moves []ClientMove) {
-	peers := slices.DeleteFunc(slices.Clone(f.servers), func(s *ServerState) bool { return !f.isAvailable(s) || s.Verdict.Slowness.IsSlow })
+// surplusMoves plans a move for each slow pod with a load above 1. A drained client may reconnect to the same pod,
+// so the severer may drain each connection once, until the pod has only its share.
+func (f *fleetState) surplusMoves(slow []*PodState) (moves []ClientMove) {
+	peers := slices.DeleteFunc(slices.Clone(f.pods), func(s *PodState) bool { return !f.isAvailable(s) || s.Verdict.Slowness.IsSlow })
 	for _, s := range slow {
 		keep := max(1, int(math.Round(float64(s.Sessions)/max(1, s.Verdict.Slowness.Load))))
-		if keep < s.Sessions && len(peers) > 0 && len(moves) < MaxServersRebalancedAtOnce {
+		if keep < s.Sessions && len(peers) > 0 && len(moves) < MaxPodsRebalancedAtOnce {
 			moves = append(moves, surplusMove(s, keep, peers))
 		}
 	}
 	return moves
 }
 
-func surplusMove(s *ServerState, keep int, peers []*ServerState) ClientMove {
+func surplusMove(s *PodState, keep int, peers []*PodState) ClientMove {
 	m := reliefMove(s, ReasonSurplus)
 	m.ClientsToMove, m.ConnectionsToKeep, m.Targets = s.Sessions, keep, targetsUpTo(keep, peers)
 	return m
 }
 
-func reliefMove(s *ServerState, reason string) ClientMove {
+func reliefMove(s *PodState, reason string) ClientMove {
 	return ClientMove{
-		Server: s.Name, Incarnation: s.Incarnation, Reason: reason, TotalClients: s.Sessions,
+		Pod: s.Name, Incarnation: s.Incarnation, Reason: reason, TotalClients: s.Sessions,
 		Evidence: s.Verdict.DescribeSlowness(), DetectedAt: s.Verdict.Slowness.StandsOutSince,
 	}
 }

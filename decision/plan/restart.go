@@ -16,29 +16,29 @@ const (
 	DefaultMaxRestarts = 3
 )
 
-// InServiceRestart is the next restart of a hung server that can't be taken out of service. The zero value
+// InServiceRestart is the next restart of a hung pod that can't be taken out of service. The zero value
 // means that there is none.
 type InServiceRestart struct {
-	Server string
-	// DueAt is when the server will have hung for Policy.RestartOverloadedAfter.
+	Pod string
+	// DueAt is when the pod will have hung for Policy.RestartOverloadedAfter.
 	DueAt time.Time
-	// WaitsFor is a server that must finish starting or ending first. Empty: none.
+	// WaitsFor is a pod that must finish starting or ending first. Empty: none.
 	WaitsFor string
 }
 
-// restartTimeFunc says when a hung server may be restarted. delayEnd is when it will have hung for
+// restartTimeFunc says when a hung pod may be restarted. delayEnd is when it will have hung for
 // Policy.RestartOverloadedAfter.
-type restartTimeFunc func(s *ServerState, delayEnd time.Time) (at time.Time, isAllowed bool)
+type restartTimeFunc func(s *PodState, delayEnd time.Time) (at time.Time, isAllowed bool)
 
-// planRestart chooses a hung server to restart. Only one server restarts at a time, so it chooses none while another
+// planRestart chooses a hung pod to restart. Only one pod restarts at a time, so it chooses none while another
 // one is being replaced.
 func (d *Decision) planRestart(now time.Time, p Policy, f *fleetState, restartTime restartTimeFunc) {
 	if p.Mode != ModeAutomatic || p.RestartOverloadedAfter <= 0 {
 		return
 	}
-	mustWait := f.serverBeingReplaced() != ""
+	mustWait := f.podBeingReplaced() != ""
 	var first time.Time
-	for _, s := range f.servers {
+	for _, s := range f.pods {
 		evidence := &s.Verdict.RestartEvidence
 		if !hangs(s) || s.ExemptFromFailover || s.Drained || !evidence.AllowsRestart() {
 			continue
@@ -52,7 +52,7 @@ func (d *Decision) planRestart(now time.Time, p Policy, f *fleetState, restartTi
 		case now.Before(at):
 			d.recheckAt(at)
 		case first.IsZero() || at.Before(first):
-			d.ServerToRestart, first = s.Name, at
+			d.PodToRestart, first = s.Name, at
 		}
 	}
 }
@@ -61,18 +61,18 @@ func (d *Decision) planRestart(now time.Time, p Policy, f *fleetState, restartTi
 // exists to protect the remaining pods, and there are none.
 func (p *podPlanner) planPodRestart() {
 	p.DependsOnRestart = p.policy.RestartOverloadedAfter > 0 &&
-		slices.ContainsFunc(p.servers, func(s *ServerState) bool { return isManaged(s) && p.mustStayInService(s) })
+		slices.ContainsFunc(p.pods, func(s *PodState) bool { return isManaged(s) && p.mustStayInService(s) })
 	if !p.brake.FailoverStopped || p.brake.Reason == verdict.BrakeTooFewHealthy && !p.policy.NodesStopFailover && p.count(isRunning) == 1 {
 		p.planRestart(p.now, p.policy, p.fleetState, p.podRestartTime)
 	}
-	if p.InServiceRestart.Server != "" {
-		p.InServiceRestart.WaitsFor = p.serverBeingReplaced()
+	if p.InServiceRestart.Pod != "" {
+		p.InServiceRestart.WaitsFor = p.podBeingReplaced()
 	}
 }
 
 // podRestartTime allows a restart once failover has done all it can for the clients of a hung pod. The pod is then out
 // of service, or has stalled and can't leave.
-func (p *podPlanner) podRestartTime(s *ServerState, at time.Time) (_ time.Time, isAllowed bool) {
+func (p *podPlanner) podRestartTime(s *PodState, at time.Time) (_ time.Time, isAllowed bool) {
 	v, delay := &s.Verdict, p.policy.RestartOverloadedAfter
 	if p.isOnTrial(s) {
 		// Without clients, only its probes judge a slow pod. They must go unanswered for the whole time.
@@ -91,25 +91,25 @@ func (p *podPlanner) podRestartTime(s *ServerState, at time.Time) (_ time.Time, 
 		return at, false
 	}
 	at = timing.Latest(at, uselessSince.Add(delay), p.brake.DelayFailoverUntil)
-	if next := &p.InServiceRestart; next.Server == "" || at.Before(next.DueAt) {
-		next.Server, next.DueAt = s.Name, at
+	if next := &p.InServiceRestart; next.Pod == "" || at.Before(next.DueAt) {
+		next.Pod, next.DueAt = s.Name, at
 	}
 	return at, true
 }
 
-// serverBeingReplaced returns the name of a server that starts or ends, or "".
-func (f *fleetState) serverBeingReplaced() string {
-	if i := slices.IndexFunc(f.servers, func(s *ServerState) bool { return s.BeingReplaced }); i >= 0 {
-		return f.servers[i].Name
+// podBeingReplaced returns the name of a pod that starts or ends, or "".
+func (f *fleetState) podBeingReplaced() string {
+	if i := slices.IndexFunc(f.pods, func(s *PodState) bool { return s.BeingReplaced }); i >= 0 {
+		return f.pods[i].Name
 	}
 	return ""
 }
 
-// hangs reports whether the evidence proves that a server is Overloaded, or that its process runs but doesn't listen
-// any more. A process that has ended doesn't count, because Kubernetes restarts it. Nor does a server that only fails
+// hangs reports whether the evidence proves that a pod is Overloaded, or that its process runs but doesn't listen
+// any more. A process that has ended doesn't count, because Kubernetes restarts it. Nor does a pod that only fails
 // some requests, or is known to be slow for its clients. A restart would fail the requests that it answers. It
-// also wouldn't help a server that waits for a shared dependency.
-func hangs(s *ServerState) bool {
+// also wouldn't help a pod that waits for a shared dependency.
+func hangs(s *PodState) bool {
 	v := &s.Verdict
 	if s.mayWaitForSharedDependency() || v.Reason == verdict.ReasonRequestsFail || v.Reason == verdict.ReasonAnswersLate && s.HasAnswers {
 		return false
@@ -117,19 +117,19 @@ func hangs(s *ServerState) bool {
 	return v.FailureProven && (v.State == verdict.Overloaded || v.State == verdict.Dead && v.Reason == verdict.ReasonRefused && s.ProcessNotRestarted)
 }
 
-// hasNothingLeftToMove reports whether a server has no running Failover, or only connections that the severer spares.
-func (f *fleetState) hasNothingLeftToMove(s *ServerState) bool {
+// hasNothingLeftToMove reports whether a pod has no running Failover, or only connections that the severer spares.
+func (f *fleetState) hasNothingLeftToMove(s *PodState) bool {
 	return !f.leavingService[s.Name] || slices.Contains(f.withOnlyBegunRequests, s.Name)
 }
 
-// cannotLeaveServiceNow reports whether Rollcall can't take a failed server out of service now. Unlike
-// mustStayInService, it is also true while no other server is able to receive the clients.
-func (f *fleetState) cannotLeaveServiceNow(s *ServerState) bool {
+// cannotLeaveServiceNow reports whether Rollcall can't take a failed pod out of service now. Unlike
+// mustStayInService, it is also true while no other pod is able to receive the clients.
+func (f *fleetState) cannotLeaveServiceNow(s *PodState) bool {
 	return f.mustStayInService(s) || f.isInService(s) && f.receiverCount == 0
 }
 
-// mustStayInService reports whether a server can't be taken out of service, however healthy the others are.
-func (f *fleetState) mustStayInService(s *ServerState) bool {
+// mustStayInService reports whether a pod can't be taken out of service, however healthy the others are.
+func (f *fleetState) mustStayInService(s *PodState) bool {
 	return s.ServiceLacksAcceptingLabel || s.IsLastEndpoint || f.reachableCount == 0 || f.reachableCount == 1 && isPotentialReceiver(s)
 }
 

@@ -26,30 +26,30 @@ import (
 //	                                                    (KEY=false resets it)
 //	active F  server=S reason=REASON pending=N targets=S:WEIGHT,… rate=N waits  | done
 //	          (with a rate its pace is adjusted; without one it only counts)
-//	drain S   plans the move for a server that a person drains
+//	drain S   plans the move for a pod that a person drains
 //
-// The test only prints decisions. To carry them out, a scenario changes the servers and Failovers in its
+// The test only prints decisions. To carry them out, a scenario changes the pods and Failovers in its
 // next lines.
 func TestScenarios(t *testing.T) {
 	scenario.RunAll(t, "testdata/*.txt", func() scenario.Judge {
-		return &scenarioJudge{policy: plan.Policy{Mode: plan.ModeAutomatic}, servers: map[string]*plan.ServerState{}, active: map[string]*plan.ActiveFailover{}, paces: map[string]plan.MovePace{}}
+		return &scenarioJudge{policy: plan.Policy{Mode: plan.ModeAutomatic}, pods: map[string]*plan.PodState{}, active: map[string]*plan.ActiveFailover{}, paces: map[string]plan.MovePace{}}
 	})
 }
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 type scenarioJudge struct {
-	policy        plan.Policy
-	arePods       bool
-	brake         verdict.Brake
-	servers       map[string]*plan.ServerState
-	active        map[string]*plan.ActiveFailover
-	paces         map[string]plan.MovePace
-	serverToDrain string
-	lastBalance   plan.BalanceStatus
+	policy      plan.Policy
+	arePods     bool
+	brake       verdict.Brake
+	pods        map[string]*plan.PodState
+	active      map[string]*plan.ActiveFailover
+	paces       map[string]plan.MovePace
+	podToDrain  string
+	lastBalance plan.BalanceStatus
 }
 
-func plannerFor(arePods bool) func(time.Time, plan.Policy, verdict.Brake, []plan.ServerState, []plan.ActiveFailover) plan.Decision {
+func plannerFor(arePods bool) func(time.Time, plan.Policy, verdict.Brake, []plan.PodState, []plan.ActiveFailover) plan.Decision {
 	if arePods {
 		return plan.DecideForPods
 	}
@@ -57,15 +57,15 @@ func plannerFor(arePods bool) func(time.Time, plan.Policy, verdict.Brake, []plan
 }
 
 func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Duration) {
-	var servers []plan.ServerState
-	for _, s := range b.servers {
-		servers = append(servers, *s)
+	var pods []plan.PodState
+	for _, s := range b.pods {
+		pods = append(pods, *s)
 	}
 	var active []plan.ActiveFailover
 	for _, name := range slices.Sorted(maps.Keys(b.active)) {
 		active = append(active, *b.active[name])
 	}
-	d := plannerFor(b.arePods)(epoch.Add(at), b.policy, b.brake, servers, active)
+	d := plannerFor(b.arePods)(epoch.Add(at), b.policy, b.brake, pods, active)
 	b.policy.History = d.History
 	for _, m := range d.Moves {
 		lines = append(lines, formatMove(m))
@@ -81,31 +81,31 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		last := b.paces[name]
 		m := *b.active[name]
 		m.Pace = last
-		now := plan.AdjustPace(epoch.Add(at), b.policy, b.brake, m, servers, active)
+		now := plan.AdjustPace(epoch.Add(at), b.policy, b.brake, m, pods, active)
 		b.paces[name] = now
-		if now.Rate != last.Rate || now.PauseReason != last.PauseReason || !slices.Equal(now.Targets, last.Targets) {
-			lines = append(lines, fmt.Sprintf("%s goes on at %v/s to %s %s", name, now.Rate, formatTargets(now.Targets), now.PauseReason))
+		if now.Rate != last.Rate || now.HoldReason != last.HoldReason || !slices.Equal(now.Targets, last.Targets) {
+			lines = append(lines, fmt.Sprintf("%s goes on at %v/s to %s %s", name, now.Rate, formatTargets(now.Targets), now.HoldReason))
 		}
 		d.NextDecisionAt = timing.Earliest(d.NextDecisionAt, now.NextAdjustAt)
 	}
-	if b.serverToDrain != "" {
-		m, blocked := plan.DrainMove(b.policy, b.serverToDrain, servers, active)
+	if b.podToDrain != "" {
+		m, blocked := plan.DrainMove(b.policy, b.podToDrain, pods, active)
 		if blocked == "" {
 			blocked = formatMove(m)
 		}
-		lines, b.serverToDrain = append(lines, blocked), ""
+		lines, b.podToDrain = append(lines, blocked), ""
 	}
-	if len(d.ServersToReadmit) > 0 {
-		lines = append(lines, "readmit "+strings.Join(d.ServersToReadmit, " "))
+	if len(d.PodsToReadmit) > 0 {
+		lines = append(lines, "readmit "+strings.Join(d.PodsToReadmit, " "))
 	}
 	switch next := d.InServiceRestart; {
 	case next.WaitsFor != "":
-		lines = append(lines, next.Server+" waits for "+next.WaitsFor)
-	case d.ServerToRestart == "":
-	case d.ServerToRestart == next.Server:
-		lines = append(lines, "restart "+d.ServerToRestart+" in service")
+		lines = append(lines, next.Pod+" waits for "+next.WaitsFor)
+	case d.PodToRestart == "":
+	case d.PodToRestart == next.Pod:
+		lines = append(lines, "restart "+d.PodToRestart+" in service")
 	default:
-		lines = append(lines, "restart "+d.ServerToRestart)
+		lines = append(lines, "restart "+d.PodToRestart)
 	}
 	if d.BlockedByCapacity {
 		lines = append(lines, "no headroom")
@@ -137,13 +137,13 @@ func formatMove(m plan.ClientMove) string {
 		what += fmt.Sprintf(", until %d are left,", m.ConnectionsToKeep)
 	}
 	return fmt.Sprintf("%s %s of %d from %s (%s) to %s, %d at once, then %v/s: %s",
-		verb, what, m.TotalClients, m.Server, m.Reason, formatTargets(m.Targets), m.FirstWaveSize, m.Rate, m.Evidence)
+		verb, what, m.TotalClients, m.Pod, m.Reason, formatTargets(m.Targets), m.FirstWaveSize, m.Rate, m.Evidence)
 }
 
 func formatTargets(l []plan.MoveTarget) string {
 	var to []string
 	for _, t := range l {
-		to = append(to, fmt.Sprintf("%s:%d", t.Server, t.Weight))
+		to = append(to, fmt.Sprintf("%s:%d", t.Pod, t.Weight))
 	}
 	return strings.Join(to, " ")
 }
@@ -162,14 +162,14 @@ func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 		b.brake.DelayFailoverUntil = now.Add(d)
 		return err
 	case "drain":
-		b.serverToDrain = l.Subject
+		b.podToDrain = l.Subject
 		return nil
 	}
-	s := b.servers[l.Subject]
+	s := b.pods[l.Subject]
 	if l.Verb == "server" && s == nil {
-		s = &plan.ServerState{Name: l.Subject, Incarnation: "1", Address: l.Subject + ":1883",
+		s = &plan.PodState{Name: l.Subject, Incarnation: "1", Address: l.Subject + ":1883",
 			Verdict: verdict.Verdict{State: verdict.Alive, Since: now.Add(-time.Hour), Message: "answers"}}
-		b.servers[l.Subject] = s
+		b.pods[l.Subject] = s
 	}
 	a := b.active[l.Subject]
 	if l.Verb == "active" && a == nil {
@@ -243,7 +243,7 @@ func parseBlocker(reason string) plan.BalanceStatus {
 	return plan.BalanceStatus{Reason: reason, Message: "the cluster's words"}
 }
 
-func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err error) {
+func applyServerArg(now time.Time, s *plan.PodState, a scenario.Arg) (err error) {
 	on := a.Value == "true"
 	switch a.Key {
 	case "state":
@@ -319,7 +319,7 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 func (b *scenarioJudge) applyActiveArg(now time.Time, f *plan.ActiveFailover, a scenario.Arg) (err error) {
 	switch a.Key {
 	case "server":
-		f.Server = a.Value
+		f.Pod = a.Value
 	case "reason":
 		f.Reason = a.Value
 	case "pending":
@@ -331,7 +331,7 @@ func (b *scenarioJudge) applyActiveArg(now time.Time, f *plan.ActiveFailover, a 
 			if err != nil {
 				return err
 			}
-			f.Targets = append(f.Targets, plan.MoveTarget{Server: name, Address: name + ":1883", Weight: n})
+			f.Targets = append(f.Targets, plan.MoveTarget{Pod: name, Address: name + ":1883", Weight: n})
 		}
 	case "rate":
 		var rate float64

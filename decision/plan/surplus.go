@@ -14,14 +14,14 @@ import (
 // ConnectionRebalancePolicy configures rebalancing for the pods of a Service. The severer on a busy pod's node
 // closes the excess connections, and the clients reconnect through their Service.
 //
-// A Service picks a server at random, so some clients return to a busy server. Rollcall therefore closes more
+// A Service picks a pod at random, so some clients return to a busy pod. Rollcall therefore closes more
 // connections than the excess, but disconnects each client at most once. Few connections are the
 // exception: see MaxRebalanceRounds.
 type ConnectionRebalancePolicy struct {
 	// Mode selects whether Rollcall closes connections (ModeAutomatic) or only reports what it would do
 	// (ModeAdvise). ModeOff or empty: neither.
 	Mode FailoverMode
-	// Rate is how many connections are closed per second, on all servers together. Each busy server
+	// Rate is how many connections are closed per second, on all pods together. Each busy pod
 	// loses at least one per second.
 	Rate float64
 	// PermanentBlocker says why connections can never be closed in this cluster, and TemporaryBlocker why
@@ -30,7 +30,7 @@ type ConnectionRebalancePolicy struct {
 	TemporaryBlocker BalanceStatus
 }
 
-// BalanceStatus describes whether connections are spread evenly over the servers, or why Rollcall doesn't
+// BalanceStatus describes whether connections are spread evenly over the pods, or why Rollcall doesn't
 // rebalance them.
 type BalanceStatus struct {
 	Reason  string // reason of the condition Balanced in the API
@@ -51,18 +51,18 @@ const (
 )
 
 const (
-	// SurplusKeepRatio is the load that a busy server keeps when Rollcall closes its surplus connections, as
+	// SurplusKeepRatio is the load that a busy pod keeps when Rollcall closes its surplus connections, as
 	// a multiple of the mean load.
 	SurplusKeepRatio = 1.07
-	// SurplusStdDevs is the number of standard deviations by which a server's connections may exceed the
-	// mean. Some variation is normal, because a Service picks servers at random. With a mean of 100
-	// connections, a server may have 130.
+	// SurplusStdDevs is the number of standard deviations by which a pod's connections may exceed the
+	// mean. Some variation is normal, because a Service picks pods at random. With a mean of 100
+	// connections, a pod may have 130.
 	SurplusStdDevs = 3
-	// maxUnreportedShare is the fraction by which a server can have more connections than its severer has reported. The
+	// maxUnreportedShare is the fraction by which a pod can have more connections than its severer has reported. The
 	// severer reports a larger change within seconds.
 	maxUnreportedShare = 1.0 / wire.LargeCountChangeDivisor
-	// MaxServersRebalancedAtOnce is how many servers lose surplus connections at the same time, at most.
-	MaxServersRebalancedAtOnce = 100
+	// MaxPodsRebalancedAtOnce is how many pods lose surplus connections at the same time, at most.
+	MaxPodsRebalancedAtOnce = 100
 	// MaxImbalanceAfterRebalance is the largest fraction of the original imbalance that may remain for a
 	// rebalance to count as successful.
 	MaxImbalanceAfterRebalance = 0.8
@@ -86,8 +86,8 @@ func (p *podPlanner) planRebalanceByClosing() BalanceStatus {
 		return settings.PermanentBlocker
 	}
 	inProgress := slices.ContainsFunc(p.active, func(a ActiveFailover) bool { return a.Reason == ReasonRebalance })
-	available, mean := p.availableServers()
-	busiest := &ServerState{}
+	available, mean := p.availablePods()
+	busiest := &PodState{}
 	for _, s := range available {
 		if s.Sessions > busiest.Sessions {
 			busiest = s
@@ -129,7 +129,7 @@ func (p *podPlanner) planRebalanceByClosing() BalanceStatus {
 	case inProgress:
 		return closing
 	case len(p.active) > 0:
-		return BalanceStatus{ReasonFailoverInProgress, fmt.Sprintf("%s Rollcall closes none now: the clients of %s are moving.", load, p.active[0].Server)}
+		return BalanceStatus{ReasonFailoverInProgress, fmt.Sprintf("%s Rollcall closes none now: the clients of %s are moving.", load, p.active[0].Pod)}
 	case h.Rounds.Count > 0:
 		p.startRound(busy, busy.moves())
 		return closing
@@ -171,7 +171,7 @@ func (p *podPlanner) planRebalanceByClosing() BalanceStatus {
 
 func (p *podPlanner) startRound(busy busyConnSpread, moves []ClientMove) {
 	p.Moves = moves
-	p.divideRateAmongMoves(p.policy.ConnectionRebalance.Rate, MaxServersRebalancedAtOnce)
+	p.divideRateAmongMoves(p.policy.ConnectionRebalance.Rate, MaxPodsRebalancedAtOnce)
 	p.History.LoadUnevenSince, p.History.LastRebalanceAt, p.History.Rounds = time.Time{}, p.now, p.History.Rounds.afterRound(busy, p.Moves)
 }
 
@@ -182,7 +182,7 @@ func clientsToMove(moves []ClientMove) (n int) {
 	return n
 }
 
-// balancedMessage says why Rollcall closes no connections. most is the number that the fullest server has.
+// balancedMessage says why Rollcall closes no connections. most is the number that the fullest pod has.
 func balancedMessage(most int, mean float64, busy busyConnSpread) string {
 	switch {
 	case float64(most) <= max(math.Ceil(mean), MaxLoadRatioAfterFailure*mean):
@@ -195,7 +195,7 @@ func balancedMessage(most int, mean float64, busy busyConnSpread) string {
 
 func formatClockTime(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
 
-// allowedClientsAboveMean returns by how many clients a server may exceed the mean before the load counts as
+// allowedClientsAboveMean returns by how many clients a pod may exceed the mean before the load counts as
 // uneven.
 func allowedClientsAboveMean(mean float64) float64 {
 	return max(MinClientsAboveMean, (MaxLoadRatioAfterFailure-1)*mean, SurplusStdDevs*math.Sqrt(mean))
@@ -207,7 +207,7 @@ func (f *fleetState) rebalanceBlocker(p Policy, brake verdict.Brake) BalanceStat
 	if brake.FailoverStopped {
 		return BalanceStatus{ReasonFailoverStopped, "failover is stopped (" + brake.Reason + ")"}
 	}
-	for _, s := range f.servers {
+	for _, s := range f.pods {
 		if s.Verdict.State != verdict.Alive && !s.ExemptFromFailover {
 			return BalanceStatus{ReasonServerNotAlive, fmt.Sprintf("%s is %s", s.Name, cmp.Or(s.Verdict.State, verdict.Unknown))}
 		}
@@ -215,31 +215,31 @@ func (f *fleetState) rebalanceBlocker(p Policy, brake verdict.Brake) BalanceStat
 	return p.ConnectionRebalance.TemporaryBlocker
 }
 
-// excessConnectionMoves plans a move for each server that has more than SurplusKeepRatio times the mean load,
+// excessConnectionMoves plans a move for each pod that has more than SurplusKeepRatio times the mean load,
 // or will have once the disconnected clients reconnect.
 //
-// A disconnected client reconnects to any of the n servers. So if the k busiest servers close c connections
-// in total, every server gains c/n. c is chosen so that those k servers end up at SurplusKeepRatio times the
+// A disconnected client reconnects to any of the n pods. So if the k busiest pods close c connections
+// in total, every pod gains c/n. c is chosen so that those k pods end up at SurplusKeepRatio times the
 // mean.
-func excessConnectionMoves(available []*ServerState, mean float64) (moves []ClientMove) {
+func excessConnectionMoves(available []*PodState, mean float64) (moves []ClientMove) {
 	keep := max(math.Ceil(SurplusKeepRatio*mean), mean+1)
 	available = slices.Clone(available)
-	slices.SortStableFunc(available, func(a, b *ServerState) int { return b.Sessions - a.Sessions })
-	// excess is the total surplus of the k busiest servers. returning is how many clients reconnect to each server.
+	slices.SortStableFunc(available, func(a, b *PodState) int { return b.Sessions - a.Sessions })
+	// excess is the total surplus of the k busiest pods. returning is how many clients reconnect to each pod.
 	k, excess, returning := 0, 0.0, 0.0
 	for ; k < len(available) && float64(available[k].Sessions)+returning > keep; k++ {
 		excess += float64(available[k].Sessions) - keep
 		returning = excess / float64(len(available)-k-1)
 	}
 	targets := targetsUpTo(int(keep), available[k:])
-	// A severer stops once its server is down to keep, so count is only an upper limit and can be generous. It includes
-	// a margin for two random numbers: how many clients return to this server, and how many must reconnect until the
-	// other servers are full.
+	// A severer stops once its pod is down to keep, so count is only an upper limit and can be generous. It includes
+	// a margin for two random numbers: how many clients return to this pod, and how many must reconnect until the
+	// other pods are full.
 	stdDev := math.Sqrt(returning + returning/float64(len(available)-k))
 	for _, s := range available[:k] {
 		count := (1+maxUnreportedShare)*float64(s.Sessions) + returning - keep + SurplusStdDevs*stdDev
 		moves = append(moves, ClientMove{
-			Server: s.Name, Incarnation: s.Incarnation, Reason: ReasonRebalance, TotalClients: s.Sessions,
+			Pod: s.Name, Incarnation: s.Incarnation, Reason: ReasonRebalance, TotalClients: s.Sessions,
 			ClientsToMove: min(s.Sessions, int(math.Ceil(count))), ConnectionsToKeep: int(keep), Targets: slices.Clone(targets),
 			Evidence: fmt.Sprintf("The connections have been uneven for %v: this server has %d, and the mean is %.0f", RebalanceDelay, s.Sessions, mean),
 		})
@@ -248,9 +248,9 @@ func excessConnectionMoves(available []*ServerState, mean float64) (moves []Clie
 }
 
 // targetsUpTo returns the targets of a surplus. The weight of each is how many connections it lacks to have keep.
-func targetsUpTo(keep int, servers []*ServerState) (targets []MoveTarget) {
-	for _, s := range servers[:min(len(servers), MaxTargetsPerMove)] {
-		targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: max(1, keep-s.Sessions)})
+func targetsUpTo(keep int, pods []*PodState) (targets []MoveTarget) {
+	for _, s := range pods[:min(len(pods), MaxTargetsPerMove)] {
+		targets = append(targets, MoveTarget{Pod: s.Name, Address: s.Address, Weight: max(1, keep-s.Sessions)})
 	}
 	return targets
 }

@@ -19,26 +19,26 @@ type Trial struct {
 
 // isOnTrial reports whether a trial decides when a pod returns. That also holds if the pod has failed meanwhile, so that
 // another Failover keeps it out of service.
-func (p *podPlanner) isOnTrial(s *ServerState) bool {
-	lasts := p.History.Trials[s.Incarnation].Lasts(p.now) && !p.History.Pauses.Trial.Lasts(p.now)
+func (p *podPlanner) isOnTrial(s *PodState) bool {
+	lasts := p.History.Trials[s.Incarnation].Lasts(p.now) && !p.History.Backoffs.Trial.Lasts(p.now)
 	return s.Move.Reason == ReasonSlow || lasts && s.OutOfService && s.Move.Reason != ""
 }
 
 // planTrial takes a slow pod out of service, or returns why it doesn't.
-func (p *podPlanner) planTrial(s *ServerState) (obstacle string) {
+func (p *podPlanner) planTrial(s *PodState) (obstacle string) {
 	peers := slices.DeleteFunc(p.receivers(), func(r receiver) bool { return r.Name == s.Name })
 	targets, blocked, _ := peers.distribute(s.Sessions)
 	blocked = cmp.Or(blocked, p.whyPeersAreTooBusy(s))
-	switch allowedAt := timing.Latest(p.History.Pauses.Trial.Until, p.History.Trials[s.Incarnation].Until); {
+	switch allowedAt := timing.Latest(p.History.Backoffs.Trial.Until, p.History.Trials[s.Incarnation].Until); {
 	case s.ServiceLacksAcceptingLabel:
 		return "the pod can't leave its Services (see the condition Diverted)"
 	case s.PinnedCallers.Exist:
 		return "the pod must stay in its Services without servers.interchangeable, because " + pinnedCallersCause
-	case !s.Verdict.Slowness.CanPeersTakeAll && s.Verdict.Slowness.NeedsTest:
+	case !s.Verdict.Slowness.CanPeersTakeAll && s.Verdict.Slowness.NeedsExperiment:
 		return "only moving its clients could show whether their requests are the cause, and that isn't possible"
 	case !s.Verdict.Slowness.CanPeersTakeAll:
 		return "nothing shows that the other pods could serve all its clients"
-	case p.countLost() >= p.policy.maxOutOfService(len(p.servers)):
+	case p.countLost() >= p.policy.maxOutOfService(len(p.pods)):
 		return "as many pods as servers.failover.maxServers allows have failed or are out of service"
 	case blocked != "":
 		return blocked
@@ -49,7 +49,7 @@ func (p *podPlanner) planTrial(s *ServerState) (obstacle string) {
 	maps.Copy(trials, p.History.Trials)
 	maps.DeleteFunc(trials, func(_ string, t Trial) bool { return t.IsForgotten(p.now) })
 	trials[s.Incarnation] = Trial{trials[s.Incarnation].Next(p.now), expectedWait(&s.Verdict.Slowness)}
-	p.noteTest(s)
+	p.noteExperiment(s)
 	m := reliefMove(s, ReasonSlow)
 	m.Targets, p.History.Trials = targets, trials
 	p.beginRelief([]ClientMove{m})
@@ -58,23 +58,23 @@ func (p *podPlanner) planTrial(s *ServerState) (obstacle string) {
 
 // isTrialOver reports whether a pod on trial must return. After its time, it stays out while its remaining clients or
 // its probes show that it hasn't recovered.
-func (p *podPlanner) isTrialOver(s *ServerState) bool {
+func (p *podPlanner) isTrialOver(s *PodState) bool {
 	if !p.isOnTrial(s) || s.Verdict.State.IsFailed() {
 		return false
 	}
-	isNeeded := s.IsIndispensable || p.countLost() > p.policy.maxOutOfService(len(p.servers)) || p.brake.FailoverStopped && !p.brake.IsStoppedByLimit()
+	isNeeded := s.IsIndispensable || p.countLost() > p.policy.maxOutOfService(len(p.pods)) || p.brake.FailoverStopped && !p.brake.IsStoppedByLimit()
 	return isNeeded || !p.policy.Relief.IsEnabled || !p.History.Trials[s.Incarnation].Lasts(p.now) && !s.Verdict.Slowness.IsSlow
 }
 
 // hangsOnTrial reports whether a pod has stopped answering during its trial, and has had no Failover for that.
-func (p *podPlanner) hangsOnTrial(s *ServerState) bool {
+func (p *podPlanner) hangsOnTrial(s *PodState) bool {
 	return s.Move.Reason == ReasonSlow && s.Verdict.HasStoppedAnswering() && p.policy.Mode == ModeAutomatic && !p.leavingService[s.Name]
 }
 
-// countLost counts the servers that have failed, are unready or are out of service. Slow servers get only the part of
-// Policy.MaxOutOfService that the others leave, so they never keep a failed server in service.
+// countLost counts the pods that have failed, are unready or are out of service. Slow pods get only the part of
+// Policy.MaxOutOfService that the others leave, so they never keep a failed pod in service.
 func (f *fleetState) countLost() int {
-	return f.count(func(s *ServerState) bool {
+	return f.count(func(s *PodState) bool {
 		return isRunning(s) && (s.Verdict.State.IsFailed() || !f.isInService(s) || s.IsUnready && !s.Verdict.Slowness.IsSlow)
 	})
 }

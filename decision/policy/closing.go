@@ -5,11 +5,11 @@ import "time"
 const (
 	// BlindTime is how far back the severer trusts the kernel's timestamps when it begins a watch. A watch is an
 	// unbroken series of scans of a pod's sockets. The kernel has timestamps only for open connections, so they miss
-	// the answers on connections that have ended. The severer therefore assumes that the server still worked BlindTime
+	// the answers on connections that have ended. The severer therefore assumes that the application still worked BlindTime
 	// before the watch began.
 	BlindTime = 4 * time.Second
 	// minWatchDivisor sets how long a watch must last before the severer may close a connection, if the severer doesn't
-	// know what the server did earlier (see Stall.HasHistory). That time is the deadline or BlindTime, whichever is
+	// know what the application did earlier (see Stall.HasHistory). That time is the deadline or BlindTime, whichever is
 	// shorter, divided by minWatchDivisor.
 	minWatchDivisor = 3
 	// MinWatchTime is how long the severer's own scans must have shown a stall, however old the kernel's timestamps say
@@ -25,14 +25,14 @@ const (
 	Close Fate = iota
 	// NoClient means that the connection may be a probe of the kubelet.
 	NoClient
-	// Served means that the server works for clients.
+	// Served means that the application works for clients.
 	Served
 	// TooEarly means that the stall hasn't lasted for Limits.Deadline.
 	TooEarly
-	// Begun means that the server has read the request, and that the stall hasn't lasted for Limits.Running.
+	// Begun means that the application has read the request, and that the stall hasn't lasted for Limits.Running.
 	Begun
-	// MayStillWrite means that the stall has lasted for Limits.Running, but a reset wouldn't stop the request. The server
-	// could run it after its client has gone on, and so overwrite newer data.
+	// MayStillWrite means that the stall has lasted for Limits.Running, but a reset wouldn't stop the request. The
+	// application could run it after its client has gone on, and so overwrite newer data.
 	MayStillWrite
 )
 
@@ -42,17 +42,17 @@ func (f Fate) IsDue() bool { return f == Close || f == Begun || f == MayStillWri
 // Stall is what the severer has measured on one port of a pod that has stalled, and is out of service.
 type Stall struct {
 	// WatchedFor is how long the severer has scanned the port without a break. HasHistory is true if it also knows
-	// what the server did before.
+	// what the application did before.
 	WatchedFor time.Duration
 	HasHistory bool
-	// SinceWork is the time since the server last worked for a client, also on a stream.
+	// SinceWork is the time since the application last worked for a client, also on a stream.
 	SinceWork time.Duration
-	// MaxLength is the longest that the stall can have lasted. SinceWork alone would overstate the stall of a server
+	// MaxLength is the longest that the stall can have lasted. SinceWork alone would overstate the stall of an application
 	// with little traffic. Its last answer, and the request that it runs, can both be much older than the stall.
 	MaxLength time.Duration
-	// QueueStuckFor is how long the server has left its accept queue alone.
+	// QueueStuckFor is how long the application has left its accept queue alone.
 	QueueStuckFor time.Duration
-	// Silence is how long the server has answered no request. It is zero unless at least MinUnanswered requests have
+	// Silence is how long the application has answered no request. It is zero unless at least MinUnanswered requests have
 	// waited in that time.
 	Silence time.Duration
 }
@@ -61,7 +61,7 @@ type Stall struct {
 type Conn struct {
 	// IsClient is false for a probe. IsQueued is true in the accept queue.
 	IsClient, IsQueued bool
-	// IsBegun is true if the server has read a request, and hasn't finished its answer. It is also true for an unread
+	// IsBegun is true if the application has read a request, and hasn't finished its answer. It is also true for an unread
 	// request that the severer can't discard.
 	IsBegun bool
 	// OnlyReads is true if each open request is known to be a GET or a HEAD.
@@ -86,11 +86,11 @@ func (s Stall) FateOf(c Conn, l Limits) Fate {
 	case !s.isWatchedLongEnough(l):
 		return TooEarly
 	case c.IsQueued && s.QueueStuckFor >= deadline:
-		// The server may still serve its open connections, but it accepts no new ones.
+		// The application may still serve its open connections, but it accepts no new ones.
 		return l.FateAfter(s.QueueStuckFor, c)
 	case s.ShowsWork(l) && min(c.Wait, s.Silence, s.MaxLength) > l.limitForReadRequest():
-		// The server still sends on streams, but answers no request. That may be a deadlock. But this request may also
-		// wait for a stream to end, so it gets as much time as a request that the server has read.
+		// The application still sends on streams, but answers no request. That may be a deadlock. But this request may also
+		// wait for a stream to end, so it gets as much time as a request that the application has read.
 		return l.FateAfter(min(c.Wait, s.Silence, s.MaxLength), c)
 	case s.ShowsWork(l):
 		return Served
@@ -100,7 +100,7 @@ func (s Stall) FateOf(c Conn, l Limits) Fate {
 	return l.FateAfter(min(s.SinceWork, s.MaxLength), c)
 }
 
-// FateAfter decides whether the severer may close a connection whose server has stalled beyond its deadline.
+// FateAfter decides whether the severer may close a connection whose application has stalled beyond its deadline.
 func (l Limits) FateAfter(stalledFor time.Duration, c Conn) Fate {
 	switch {
 	case !c.IsBegun:
@@ -123,8 +123,8 @@ func (s Stall) FateBeside(mainPort Stall, c Conn, l Limits) Fate {
 	return s.FateOf(c, l)
 }
 
-// ShowsWork reports whether the server has worked for a client within the deadline. Work from before the watch doesn't
-// count, because the severer may only have assumed it (see BlindTime).
+// ShowsWork reports whether the application has worked for a client within the deadline. Work from before the watch
+// doesn't count, because the severer may only have assumed it (see BlindTime).
 func (s Stall) ShowsWork(l Limits) bool {
 	return s.SinceWork < min(s.WatchedFor, max(l.Deadline, MinWait))
 }

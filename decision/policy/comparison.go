@@ -12,8 +12,8 @@ type Comparison struct {
 	CanPeersHelp bool
 	// DoPeersReject is true if half of the peers reject nearly all requests. For a cache, that can be normal.
 	DoPeersReject bool
-	// NeedsTest is true if the pod stands out, but its requests may be the cause: see ClientTest.
-	NeedsTest bool
+	// NeedsExperiment is true if the pod stands out, but its requests may be the cause: see few_clients.go.
+	NeedsExperiment bool
 }
 
 // CompareRequests compares a pod with its peers. Errors and rejections count against the pod only with countsErrors.
@@ -26,7 +26,7 @@ func (s *Service) CompareRequests(p Pod, countsErrors bool) Comparison {
 		return s.compare(p, withoutErrors(own))
 	}
 	certain := s.compare(p, withoutRejections(own))
-	if certain.NeedsTest || certain.failsMoreClients() || !rejectsMostClients(own) {
+	if certain.NeedsExperiment || certain.failsMoreClients() || !rejectsMostClients(own) {
 		return certain
 	}
 	own.LastFailureMillis = max(own.LastFailureMillis, own.Rejections.LastMillis)
@@ -39,7 +39,7 @@ func (s *Service) compare(p Pod, own wire.RequestCounts) Comparison {
 		Own: own, Peers: peers.countedLike(own).requests,
 		CanPeersHelp: s.obstacleFor(p, own) == NoObstacle, DoPeersReject: peers.withRejections.areHalfBroken(),
 	}
-	c.NeedsTest = s.mayTest(&p) && c.isWorthATest() && !c.failsMoreClients()
+	c.NeedsExperiment = s.mayExperiment(&p) && c.isWorthAnExperiment() && !c.failsMoreClients()
 	return c
 }
 
@@ -61,7 +61,9 @@ func (c Comparison) failsMoreClients() bool {
 }
 
 // standsOut reports whether the pod's clients would be better off with its peers.
-func (c Comparison) standsOut() bool { return c.CanPeersHelp && (c.NeedsTest || c.failsMoreClients()) }
+func (c Comparison) standsOut() bool {
+	return c.CanPeersHelp && (c.NeedsExperiment || c.failsMoreClients())
+}
 
 // peerRequests sums up the requests of some peers. A peer that fails nearly all of them is broken. Like a hung pod, it
 // says nothing about the others, so its requests are left out.

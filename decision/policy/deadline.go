@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A server that stalls may hang, or only pause. The two look the same until the pause ends, so Rollcall doesn't guess.
+// A stall may be short, or a hang. The two look the same until the stall ends, so Rollcall doesn't guess.
 // Every action that can make a request fail, such as closing a connection, waits for a deadline that the user knows.
 const (
 	// DefaultDeadline is the default of failover.sever.after.
@@ -16,7 +16,7 @@ const (
 	MeasurementError = 400 * time.Millisecond
 )
 
-// ResetTrackingTime is how long a node's kernel tracks a connection that its server has reset
+// ResetTrackingTime is how long a node's kernel tracks a connection that its application has reset
 // (nf_conntrack_tcp_timeout_close). Meanwhile, a new connection from the same client port reaches the same pod, even if
 // the Service no longer routes to it.
 const ResetTrackingTime = 10 * time.Second
@@ -75,14 +75,14 @@ func (l Limits) OnFailedNode(isKnownToRun bool) RequestDeadlines {
 type Limits struct {
 	// Deadline applies to all connections.
 	Deadline time.Duration
-	// Running is a second limit for a connection with a request that the server has read. The stall must have lasted
+	// Running is a second limit for a connection with a request that the application has read. The stall must have lasted
 	// for both Deadline and Running before such a connection closes.
 	Running time.Duration
 	// ResetsWrites is true if Running applies to all requests. Otherwise it applies only to a GET or a HEAD.
 	ResetsWrites bool
 }
 
-// limitForReadRequest returns how long a stall must last before Rollcall may fail a request that the server has read.
+// limitForReadRequest returns how long a stall must last before Rollcall may fail a request that the application has read.
 func (l Limits) limitForReadRequest() time.Duration { return max(l.Deadline, l.Running) }
 
 // FailedPod is what the controller knows about a pod that has failed. Its methods say when Rollcall may take an action

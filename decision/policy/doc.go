@@ -9,13 +9,13 @@
 //   - obstacle.go says why such a pod stays in service.
 //   - revision.go keeps the pods of a bad new revision in service, so that a release gate sees their errors.
 //   - slow.go finds a pod that makes its clients wait clearly longer, and surplus.go whether its load is the cause.
-//   - few_clients.go judges a pod with one client, or with idle peers, by moving its clients as a test.
+//   - few_clients.go judges a pod with one client, or with idle peers, by moving its clients as an experiment.
 //   - wait_history.go remembers how long clients used to wait.
 //   - experience.go says whether a move has made clients worse off, and backoff.go how long the next one then waits.
 //   - room.go estimates whether the peers could serve more clients.
 //   - tally.go has the statistics for these comparisons.
 //   - deadline.go says how long Rollcall waits before it does what can fail a request.
-//   - repeated_stalls.go keeps the pods of a Service in service if they pause all the time.
+//   - repeated_stalls.go keeps the pods of a Service in service if they stall all the time.
 //   - closing.go chooses the connections to close, and process.go does so for one hung process.
 //   - handover.go chooses the pod that receives the unread requests of hung pods.
 //   - dependency.go keeps the clients on a pod that waits for a dependency that its peers use too.
@@ -27,7 +27,7 @@
 // The callers collect the evidence, and keep the safeguards:
 //
 //   - Package verdict decides when the agents' probes prove a failure or a recovery, as it does for heartbeat
-//     servers. It also has the brake.
+//     pods. It also has the brake.
 //   - Packages assess and plan apply the settings and limits of a Presence, and choose the pod to restart.
 //   - Package hungprocess finds out which connections wait for which process, and whether another could serve them.
 package policy

@@ -7,24 +7,25 @@ import (
 )
 
 // A comparison can't tell a bad pod from bad requests if the pod has only one client, or if its peers have none. Only a
-// move can. So Rollcall moves the clients as a test. If the trouble follows them, the pod wasn't the cause.
+// move can. So Rollcall moves the clients as an experiment. If the trouble follows them, the pod wasn't the cause.
 
 const (
-	// MaxTestTime is how long a test takes at most: the clients must move, and their new pods must report on them.
-	MaxTestTime = 3 * wire.RequestWindow
+	// MaxExperimentTime is how long an experiment takes at most: the clients must move, and their new pods must report on
+	// them.
+	MaxExperimentTime = 3 * wire.RequestWindow
 	// The trouble has followed once the peers have 1/followedDivisor of it. Their window needs time to fill.
 	followedDivisor = 4
 )
 
-// ClientTest has what clients got before a move that is a test.
-type ClientTest struct {
+// ExperimentBaseline has what clients got before a move that is an experiment.
+type ExperimentBaseline struct {
 	Own, Peers Experience
 	// IsForWaits is true for a slow pod, and false for one that fails requests.
 	IsForWaits bool
 }
 
 // HasTroubleFollowed reports whether the peers now have a good part of the pod's failed or late answers.
-func (t ClientTest) HasTroubleFollowed(peers Experience) bool {
+func (t ExperimentBaseline) HasTroubleFollowed(peers Experience) bool {
 	own, before, after := t.troubleOf(t.Own), t.troubleOf(t.Peers), t.troubleOf(peers)
 	added := after.Failed - after.Ended*before.Failed/max(1, before.Ended)
 	mayBeChance := before.Ended >= minComparableAnswers && after.Contrast(before) < minLikelyContrast
@@ -32,7 +33,7 @@ func (t ClientTest) HasTroubleFollowed(peers Experience) bool {
 }
 
 // troubleOf counts failed requests, or the answers that are as late as many of the slow pod's were.
-func (t ClientTest) troubleOf(e Experience) Tally {
+func (t ExperimentBaseline) troubleOf(e Experience) Tally {
 	if !t.IsForWaits {
 		return e.Requests
 	}
@@ -43,14 +44,15 @@ func (t ClientTest) troubleOf(e Experience) Tally {
 	return e.lateTally(limit)
 }
 
-// AllowTests lets a pod stand out on evidence that only a test can confirm, if its clients can be moved.
-func (s *Service) AllowTests() { s.allowsTests = true }
+// AllowExperiments lets a pod stand out on evidence that only an experiment can confirm, if its clients can be moved.
+func (s *Service) AllowExperiments() { s.allowsExperiments = true }
 
-func (s *Service) mayTest(p *Pod) bool { return s.allowsTests && p.AreClientsMovable }
+func (s *Service) mayExperiment(p *Pod) bool { return s.allowsExperiments && p.AreClientsMovable }
 
-// isWorthATest reports whether a pod fails its only client, or fails nearly all requests while its peers are idle. A 4xx
-// is no reason, because that is what a scanner gets from an idle Service. Nor are some 503s, which may be a rate limit.
-func (c Comparison) isWorthATest() bool {
+// isWorthAnExperiment reports whether a pod fails its only client, or fails nearly all requests while its peers are
+// idle. A 4xx is no reason, because that is what a scanner gets from an idle Service. Nor are some 503s, which may be a
+// rate limit.
+func (c Comparison) isWorthAnExperiment() bool {
 	own := tallyOf(c.Own)
 	switch {
 	case c.Own.Rejections.Count > c.Own.Failed():

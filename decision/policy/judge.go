@@ -6,7 +6,7 @@ const (
 	// KernelConfirmationTime is how long the kernel must show a hang before a pod without probes has failed. It
 	// takes the place of the agents' wait for an answer.
 	KernelConfirmationTime = 1500 * time.Millisecond
-	// kernelReportDelay is how long a server has already been stalled when its severer first reports the hang.
+	// kernelReportDelay is how long a pod has already been stalled when its severer first reports the hang.
 	kernelReportDelay = 2 * time.Second
 	// minCutOffTime is how long the agents must fail to reach a pod, while they reach its peers, until it is CutOff.
 	minCutOffTime = 4 * time.Second
@@ -27,11 +27,11 @@ type Evidence struct {
 type Kernel struct {
 	// IsCurrent is false if the severer is offline, has just started, or was held up.
 	IsCurrent bool
-	// ShowsHang is true if a current report shows that the server doesn't accept or read.
+	// ShowsHang is true if a current report shows that the application doesn't accept or read.
 	ShowsHang bool
 	// Since is when the controller first saw the report's current result.
 	Since time.Time
-	// ShowsBacklog is true if the server answers clients, while probes or new connections wait for their turn.
+	// ShowsBacklog is true if the pod answers clients, while probes or new connections wait for their turn.
 	ShowsBacklog bool
 	// ShowsHungProcess is true if one process of the pod hangs, while another works.
 	ShowsHungProcess bool
@@ -74,7 +74,7 @@ func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 	case !e.IsMeasured:
 		// The other rules need a severer that measures how long clients wait.
 	case e.IsBehindProxy && e.HasFailed && !e.hasOwnRule():
-		// Once out of service, the pod stays there until its server reads, whatever its peers do.
+		// Once out of service, the pod stays there until its application reads, whatever its peers do.
 		return NotReading, time.Time{}
 	case e.IsBehindProxy && e.Kernel.ShowsHang && !e.hasOwnRule() && s.doPeersRead(e.Pod):
 		return NotReading, e.Kernel.Since.Add(KernelConfirmationTime)
@@ -90,7 +90,7 @@ func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 
 // doesSilenceCount reports whether the pod may be judged by its silence: the time in which it has answered no client.
 func (e *Evidence) doesSilenceCount() bool {
-	// A new silence needs a current report. If the severer was held up, the server may have been paused with it.
+	// A new silence needs a current report. If the severer was held up, the pod may have stalled with it.
 	return !e.hasOwnRule() && (e.WasSilent || e.Kernel.IsCurrent)
 }
 
@@ -124,8 +124,8 @@ func (s *Service) ExcusesLostProbes(e *Evidence) bool {
 // such cases:
 //
 //   - The pod isSilent. It answers its probes, but no client.
-//   - The pod answersErrors while its kernel shows a hang. The errors can come from a proxy in front of a hung server.
-//   - The server behind the pod's proxy doesn't read. The proxy may answer the probes itself.
+//   - The pod answersErrors while its kernel shows a hang. The errors can come from a proxy in front of a hung pod.
+//   - The application behind the pod's proxy doesn't read. The proxy may answer the probes itself.
 //
 // Any other pod that answers its probes hasn't stalled, and keeps its connections.
 func (e *Evidence) HiddenStall(now time.Time, isSilent, answersErrors bool) (since time.Time, hasStalled bool) {

@@ -31,7 +31,7 @@ const (
 	// JustReturned means that the pod is excused: see Outlier.ExcusedUntil.
 	JustReturned
 	// TooLittleEvidence means that the pod has only one client, or that its peers have too few requests, and that
-	// no ClientTest is possible.
+	// no experiment is possible.
 	TooLittleEvidence
 )
 
@@ -77,7 +77,7 @@ func (s *Service) ExplainHoldingBack(sinceMillis int64, o Outlier, p Pod, counts
 		return HeldBack{}
 	}
 	c := s.CompareRequests(p, true)
-	if !c.failsMoreClients() && !c.isWorthATest() && !doMostRequestsFail(withoutRejections(c.Own)) {
+	if !c.failsMoreClients() && !c.isWorthAnExperiment() && !doMostRequestsFail(withoutRejections(c.Own)) {
 		return HeldBack{}
 	}
 	h := HeldBack{SinceMillis: cmp.Or(sinceMillis, c.Own.LastFailureMillis)}

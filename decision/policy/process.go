@@ -11,10 +11,10 @@ import (
 // the waiting requests, and they can be older than the hang.
 const maxUnwatchedHang = 1500 * time.Millisecond
 
-// Process tracks whether one worker process of a server hangs, over a series of checks. The caller sets the exported
+// Process tracks whether one worker process of an application hangs, over a series of checks. The caller sets the exported
 // fields at the first check, and calls Follow after each.
 //
-// Unread data alone proves nothing, because a server may postpone reading an upload or a pipelined query. A
+// Unread data alone proves nothing, because an application may postpone reading an upload or a pipelined query. A
 // process is a suspect only if all of this is true:
 //
 //   - Data waits unread on two of its connections. If a signal has stopped the process, one request is enough,

@@ -6,12 +6,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// RestartEvidence is what speaks for or against the restart of a failed server. It is zero for other servers.
+// RestartEvidence is what speaks for or against the restart of a failed pod. It is zero for other pods.
 type RestartEvidence struct {
 	// IsDatabaseRecovering is true while an agent gets an error that means that a database loads its data or
 	// waits for its primary. A restart would make it begin again.
 	IsDatabaseRecovering bool
-	// MayBeIdle is true while only gauges that may be stale show a stall, and all connections of the server may
+	// MayBeIdle is true while only gauges that may be stale show a stall, and all connections of the pod may
 	// come from monitoring.
 	MayBeIdle bool
 	// DoubtEndedAt is when IsDatabaseRecovering or MayBeIdle last became false. The delay before a restart begins again
@@ -66,7 +66,7 @@ func (r RestartEvidence) DelayStartsAt(failedSince time.Time) time.Time {
 // UselessSince returns since when a pod has done nothing for any client, or zero. A pod that can't leave its
 // Service is restarted only if this time is set.
 //
-// A server that answers, even late or with errors, is still of some use. It may also wait for a dependency or load
+// A pod that answers, even late or with errors, is still of some use. It may also wait for a dependency or load
 // its data, and a restart would only make that take longer. An endless script is the exception.
 func (r RestartEvidence) UselessSince(stalledSince time.Time) time.Time {
 	if r.MayBeIdle {

@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// MinBacklogWait is how long a probe or a new connection must wait for its turn, for a server to have a backlog.
+// MinBacklogWait is how long a probe or a new connection must wait for its turn, for a pod to have a backlog.
 const MinBacklogWait = 400 * time.Millisecond
 
 // fullLoad is what Room.WouldOverflow estimates for a pod that is just full, if its requests are equally long.

@@ -10,8 +10,8 @@ import (
 const (
 	// A client counts as waiting once it has waited for MinWait. After MaxWait, it probably expects no answer.
 	MinWait, MaxWait = time.Second, 5 * time.Minute
-	// StallMemory is how long a server still counts as stalled after its waiting clients have left. Without clients, a
-	// hung server looks like an idle one, and only new clients can tell the two apart.
+	// StallMemory is how long a pod still counts as stalled after its waiting clients have left. Without clients, a
+	// hung pod looks like an idle one, and only new clients can tell the two apart.
 	StallMemory = time.Minute
 	// MinUnreadRequests is how many requests a running process must leave unread before it counts as hung. A single
 	// connection may have a problem of its own.
@@ -45,9 +45,9 @@ type Pod struct {
 	IsReachable bool
 	// Waiting is the number of clients that have waited for MinWait.
 	Waiting int
-	// PauseEndedAt is when the pod last recovered from a failure that was only a short pause (see WasOnlyPause), or
+	// ShortStallEndedAt is when the pod last recovered from a failure that was only a short pause (see WasShortStall), or
 	// zero.
-	PauseEndedAt time.Time
+	ShortStallEndedAt time.Time
 	wire.ClientWaits
 	Requests wire.RequestCounts
 }
@@ -60,7 +60,7 @@ type Service struct {
 	traffic, withRoom Traffic
 	// These are the highest and the latest values of any pod, even if it isn't a peer.
 	usualSilence, usualWait, longestTypicalWait time.Duration
-	pauseEndedAt                                time.Time
+	shortStallEndedAt                           time.Time
 	// These three cover all pods, too. FollowRollout sets waitBeforeRollout.
 	pods                              int
 	hasTerminatingPod, hasDivertedPod bool
@@ -71,8 +71,8 @@ type Service struct {
 	// suddenlyQuick counts the answers of those of them that have become far quicker than earlierWaits.
 	suddenlyQuick int
 	// longRequests has an entry for each peer with such requests.
-	longRequests []wire.LongRequests
-	allowsTests  bool
+	longRequests      []wire.LongRequests
+	allowsExperiments bool
 }
 
 // peerCounts has the sums over the pods with Pod.IsPeer.
@@ -126,7 +126,7 @@ func (s *Service) Add(p Pod) {
 	s.pods, s.hasTerminatingPod = s.pods+1, s.hasTerminatingPod || p.IsTerminating
 	s.hasDivertedPod = s.hasDivertedPod || !p.IsInService && !p.IsTerminating
 	s.usualWait = max(s.usualWait, p.Requests.UsualWait)
-	s.pauseEndedAt = timing.Latest(s.pauseEndedAt, p.PauseEndedAt)
+	s.shortStallEndedAt = timing.Latest(s.shortStallEndedAt, p.ShortStallEndedAt)
 	s.longestTypicalWait = max(s.longestTypicalWait, p.Requests.Times.Typical)
 	if p.sharesLoad() {
 		s.traffic, s.waits = s.traffic.plus(&p, 1), s.waits.with(&p.Requests.Times)

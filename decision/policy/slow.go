@@ -13,7 +13,7 @@ const (
 	// slowWaitFactor is how many times as long as on its peers the typical client of a slow pod waits.
 	slowWaitFactor = 2
 	// A pod must stand out for at least minSlowTime before it counts as slow. In that time, its peers report whether
-	// they have become slow too, and its own reports show whether it has only paused.
+	// they have become slow too, and its own reports show whether it has only stalled briefly.
 	minSlowTime, maxSlowTime = 5 * time.Second, time.Minute
 	// chanceQueueWaits is how many of its peers' waits a pod must stand out for, if it is just slowWaitFactor times
 	// as slow. The simulator's worlds without a fault need that many.
@@ -109,8 +109,8 @@ type WaitComparison struct {
 	AnswersMost bool
 	// CanPeersTakeAll is true if the pod has become slower, and its peers can serve its clients.
 	CanPeersTakeAll bool
-	// NeedsTest is true if the pod's requests may be the cause: see ClientTest.
-	NeedsTest bool
+	// NeedsExperiment is true if the pod's requests may be the cause: see few_clients.go.
+	NeedsExperiment bool
 }
 
 // confirmationTime returns how long the pod must stand out. In a nearly full Service, chance gives one pod after another
@@ -138,7 +138,7 @@ func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitCompa
 		s.peers.plus(*p, -1).requests.wouldFailManyOf(tallyOf(p.Requests)) {
 		return WaitComparison{}
 	}
-	c := WaitComparison{Own: a.Typical, Peers: s.withRoom.wait(), NeedsTest: p.Requests.HasOneClient}
+	c := WaitComparison{Own: a.Typical, Peers: s.withRoom.wait(), NeedsExperiment: p.Requests.HasOneClient}
 	if p.sharesLoad() {
 		c.Load, c.AnswersMost = s.traffic.surplusOf(p, peers)
 	}
@@ -150,14 +150,14 @@ func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitCompa
 	}
 	switch {
 	case peers.isQuickerThan(a) && (hasSlowedDown || isOverloaded(peers)):
-		c.Peers, c.CanPeersTakeAll = peers.wait(), hasSlowedDown && s.canPeersTakeAll(p, c.NeedsTest)
+		c.Peers, c.CanPeersTakeAll = peers.wait(), hasSlowedDown && s.canPeersTakeAll(p, c.NeedsExperiment)
 		c.ArePeersBusy = Room{pods: peers.pods, waited: peers.waited}.IsDoubtful()
 		mayLoadExplain := peers.wouldBeBusyWith(a.Count) && (!p.Requests.HasOneClient || s.areUsedPeersEmptier(a, peers))
 		if hasSlowedDown && !mayLoadExplain && (c.CanPeersTakeAll || p.Requests.HasOneClient) {
 			c.Load, c.AnswersMost = 0, false
 		}
-	case peers.isUnused() && past.showsSlowdown(a, peers) && !past.traffic().wouldBeBusyWith(a.Count) && (p.AreClientsMovable || c.NeedsTest):
-		return WaitComparison{Own: a.Typical, ArePeersIdle: true, CanPeersTakeAll: s.canPeersTakeAll(p, true), NeedsTest: true}
+	case peers.isUnused() && past.showsSlowdown(a, peers) && !past.traffic().wouldBeBusyWith(a.Count) && (p.AreClientsMovable || c.NeedsExperiment):
+		return WaitComparison{Own: a.Typical, ArePeersIdle: true, CanPeersTakeAll: s.canPeersTakeAll(p, true), NeedsExperiment: true}
 	case c.AnswersMost && s.withRoom.isQuickerThan(a) && (hasSlowedDown || isOverloaded(s.withRoom)):
 	case c.AnswersMost && s.withRoom.isIdleBeside(a) && a.Typical >= slowWaitFactor*s.waitBeforeRollout && mayPeersHaveRoom &&
 		!s.areEmptierPeersAsSlow(a, peers):
@@ -171,9 +171,9 @@ func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitCompa
 	return c
 }
 
-func (s *Service) canPeersTakeAll(p *Pod, needsTest bool) bool {
+func (s *Service) canPeersTakeAll(p *Pod, needsExperiment bool) bool {
 	requests := s.compare(*p, wire.RequestCounts{})
-	return requests.CanPeersHelp && !requests.DoPeersReject && (!needsTest || s.mayTest(p))
+	return requests.CanPeersHelp && !requests.DoPeersReject && (!needsExperiment || s.mayExperiment(p))
 }
 
 // areEmptierPeersAsSlow reports whether the peers that have clients are as slow as a pod, with clearly less load. The cause

@@ -128,7 +128,7 @@ func (h WaitHistory) isFarSlower(wait time.Duration) bool {
 }
 
 // HasSlowedDown reports whether a pod with these answers has become far slower, together with all its peers. No move helps
-// then, but users want to know. The slowdown must outlast a window, which a single pause can fill.
+// then, but users want to know. The slowdown must outlast a window, which a single stall can fill.
 func (h WaitHistory) HasSlowedDown(now time.Time, a wire.AnswerTimes) bool {
 	return !h.SlowerSince.IsZero() && now.Sub(h.SlowerSince) > wire.RequestWindow && a.Count >= minFailedRequests && !a.IsEasing &&
 		now.Sub(h.SlowerSince) < maxWaitMemory

@@ -30,7 +30,7 @@ func TestBalancedConditionHasReasonOfPlan(t *testing.T) {
 		v1alpha1.ReasonSessionAffinity:    {v1alpha1.ReasonSessionAffinity, "False", v1alpha1.ReasonSessionAffinity},
 		v1alpha1.ReasonConnectionsUnknown: {v1alpha1.ReasonConnectionsUnknown, "False", v1alpha1.ReasonConnectionsUnknown},
 	} {
-		p := serverGroup(verdict.Alive, verdict.Alive)
+		p := podGroup(verdict.Alive, verdict.Alive)
 		p.PlanDecision.Balance = plan.BalanceStatus{Reason: reason, Message: "Why."}
 		s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
 		c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionBalanced)

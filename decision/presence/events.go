@@ -13,10 +13,10 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// maxEvidenceBytes is the maximum length of the explanation of a server's state in a Kubernetes Event.
+// maxEvidenceBytes is the maximum length of the explanation of a pod's state in a Kubernetes Event.
 const maxEvidenceBytes = 900
 
-// stateChanges compares a Presence's servers with the last result. It returns an effect for each server that has
+// stateChanges compares a Presence's pods with the last result. It returns an effect for each pod that has
 // changed its state or become slow.
 func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effects []effect.Effect) {
 	if group.MemberKind != v1alpha1.SubjectServers {
@@ -38,7 +38,7 @@ func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effe
 		}
 		e := effect.StateChanged{
 			Presence: group.Key().String(),
-			Server:   name,
+			Pod:      name,
 			OldState: string(previous.State),
 			NewState: string(v.State),
 			Reason:   v.Reason,
@@ -52,7 +52,7 @@ func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effe
 	return effects
 }
 
-// stateChangeEvent returns a Kubernetes Event if a server has become Overloaded or Dead, or has recovered.
+// stateChangeEvent returns a Kubernetes Event if a pod has become Overloaded or Dead, or has recovered.
 // For other state changes it returns nil.
 func stateChangeEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, previous, v verdict.Verdict) *effect.Event {
 	e := effect.Event{Regarding: effect.RefOf("Presence", presence), Related: pod, Type: corev1.EventTypeWarning, Action: "Judge"}
@@ -79,7 +79,7 @@ func stateChangeEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, previou
 // rollout is idle at first. Nor is it one if the pod's only client may be the cause.
 func slowAnswersEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, v verdict.Verdict) effect.Event {
 	eventType, finding := corev1.EventTypeWarning, " is slow: "
-	if v.Slowness.ArePeersIdle || v.Slowness.NeedsTest {
+	if v.Slowness.ArePeersIdle || v.Slowness.NeedsExperiment {
 		eventType, finding = corev1.EventTypeNormal, " may be slow: "
 	}
 	return effect.Event{

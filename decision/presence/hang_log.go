@@ -15,15 +15,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// This file keeps status.hangs of a Presence: which servers hung, for how long, how many clients waited,
-// why, and what Rollcall did. It only takes notes, and no decision depends on them.
+// The hang log is status.hangs of a Presence: which pods hung, for how long, how many clients waited, why, and what
+// Rollcall did. No decision depends on it. hung_pod.go collects the evidence, and hang_outcome.go finds the outcome.
 //
-// A hang begins when a server is Overloaded, or when connections wait for one of its processes. It ends when
-// the server answers again, restarts or is deleted. The list changes only if the evidence does, so it needs no
+// A hang begins when a pod is Overloaded, or when connections wait for one of its processes. It ends when
+// the pod answers again, restarts or is deleted. The list changes only if the evidence does, so it needs no
 // timer.
 
-// maxGapWithinHang is how soon a server must hang again for the new hang to continue its last entry. If each hang
-// got its own entry, a server that answers now and then would push all other hangs out of the list.
+// maxGapWithinHang is how soon a pod must hang again for the new hang to continue its last entry. If each hang
+// got its own entry, a pod that answers now and then would push all other hangs out of the list.
 const maxGapWithinHang = verdict.DefaultRecoveryPeriod
 
 // hangLog is the list of hangs of one Presence. It can be newer than status.hangs, because not every change is written
@@ -46,7 +46,7 @@ type podRun struct {
 	restarts int32
 }
 
-// hangInput holds the arguments of hangLog.Update.
+// hangInput holds the arguments of hangLog.update.
 type hangInput struct {
 	Result *assess.Result
 	Group  *assess.MemberGroup
@@ -57,15 +57,15 @@ type hangInput struct {
 	Conditions []metav1.Condition
 }
 
-// Update returns status.hangs for the present evidence. The caller must not change the result.
-func (l *hangLog) Update(in hangInput) []v1alpha1.Hang {
+// update returns status.hangs for the present evidence. The caller must not change the result.
+func (l *hangLog) update(in hangInput) []v1alpha1.Hang {
 	if l.presenceUID != in.Presence.UID || l.leaderTerm != in.LeaderTerm {
 		*l = hangLog{hangs: in.Presence.Status.Hangs, presenceUID: in.Presence.UID, leaderTerm: in.LeaderTerm}
 	}
 	if c := in.Result.Controller; !c.WarmedUp || c.StoreUnavailableFor >= verdict.StoreOutageLimit {
 		return l.hangs // the controller has no current evidence
 	}
-	hung := hungServers(in)
+	hung := hungPods(in)
 	if len(hung) == 0 && !slices.ContainsFunc(l.hangs, isHangOpen) {
 		return l.hangs
 	}
@@ -100,10 +100,10 @@ func (l *hangLog) lastHangOf(pod string) *v1alpha1.Hang {
 	return nil
 }
 
-// endIfOver ends an open hang if its server answers again, has restarted or is gone.
+// endIfOver ends an open hang if its pod answers again, has restarted or is gone.
 func (l *hangLog) endIfOver(in hangInput, h *v1alpha1.Hang) {
 	now := in.Result.Controller.Now
-	s, exists := findServer(in, h.Server)
+	s, exists := findPod(in, h.Server)
 	run, isKnown := l.runs[h.Server]
 	// If the run isn't known, an earlier leader began the entry. Assume that the hang belongs to the present run,
 	// unless the pod is younger than the hang.
@@ -130,10 +130,10 @@ func endHang(in hangInput, h *v1alpha1.Hang, at time.Time) {
 	h.Outcome = finalOutcome(in, h)
 }
 
-// entryFor returns the open entry of a server that hangs. If there is none, it reopens the server's last entry or
+// entryFor returns the open entry of a pod that hangs. If there is none, it reopens the pod's last entry or
 // adds one. The last entry must be of the same run, and have ended less than maxGapWithinHang ago. entryFor returns
 // nil instead if the list is full of other open entries, or if no client waits for a hung process.
-func (l *hangLog) entryFor(s hungServer) *v1alpha1.Hang {
+func (l *hangLog) entryFor(s hungPod) *v1alpha1.Hang {
 	last, start := l.lastHangOf(s.podName()), s.hangsSince()
 	switch {
 	case last != nil && isHangOpen(*last):
@@ -161,7 +161,7 @@ func (l *hangLog) entryFor(s hungServer) *v1alpha1.Hang {
 
 // hangsNeedWrite reports whether a change of the list must be written at once: a pod has begun to hang, its cause
 // has been found, or Rollcall has acted. The end of a hang, an obstacle and the number of clients can wait for
-// the next write, which follows at the latest when the server has recovered.
+// the next write, which follows at the latest when the pod has recovered.
 func hangsNeedWrite(written, current []v1alpha1.Hang) bool {
 	for _, h := range current {
 		i := slices.IndexFunc(written, func(w v1alpha1.Hang) bool { return w.Server == h.Server && w.StartedAt.Equal(&h.StartedAt) })

@@ -67,23 +67,23 @@ func heartbeatServer(v verdict.Verdict, listed ...v1alpha1.Hang) hangInput {
 	}
 	return hangInput{Presence: p, LeaderTerm: 1, Result: &assess.Result{Inventory: &cluster.Inventory{}, Controller: verdict.ControllerState{Now: hangTime.Time, WarmedUp: true}}, Group: &assess.MemberGroup{
 		PresenceSelection: cluster.PresenceSelection{Presence: p, Pods: []cluster.Pod{{Name: "im/server-0", UID: "pod"}}},
-		PlanServerStates:  []plan.ServerState{{Name: "im/server-0", Verdict: v, Sessions: 300}},
+		PlanPodStates:     []plan.PodState{{Name: "im/server-0", Verdict: v, Sessions: 300}},
 		Judgement:         verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/server-0": v}},
-		Evidence:          map[string]verdict.ServerEvidence{"im/server-0": {SessionsWhenLastHealthy: 900}},
+		Evidence:          map[string]verdict.PodEvidence{"im/server-0": {SessionsWhenLastHealthy: 900}},
 	}}
 }
 
 var overloaded = verdict.Verdict{State: verdict.Overloaded, FailureProven: true, Since: hangTime.Time, DetectedAt: hangTime.Time}
 
 func TestAllClientsOfAHeartbeatServerWait(t *testing.T) {
-	if all := new(hangLog).Update(heartbeatServer(overloaded)); len(all) != 1 || *all[0].WaitingClients != 900 {
+	if all := new(hangLog).update(heartbeatServer(overloaded)); len(all) != 1 || *all[0].WaitingClients != 900 {
 		t.Errorf("got %+v", all)
 	}
 }
 
 func TestTheFirstKnownCauseStaysAndTheStatusIsNotChanged(t *testing.T) {
 	in := heartbeatServer(overloaded, v1alpha1.Hang{Server: "server-0", StartedAt: hangTime, Cause: &v1alpha1.HangCause{Reason: v1alpha1.CauseBurnsCPU}})
-	all := new(hangLog).Update(in)
+	all := new(hangLog).update(in)
 	if len(all) != 1 || all[0].Cause.Reason != v1alpha1.CauseBurnsCPU || in.Presence.Status.Hangs[0].WaitingClients != nil {
 		t.Errorf("got %+v, and the status %+v", all, in.Presence.Status.Hangs)
 	}
@@ -94,16 +94,16 @@ func TestAHangStaysOpenWithoutEvidence(t *testing.T) {
 	unobserved, storeDown := heartbeatServer(verdict.Verdict{State: verdict.Unknown, Reason: verdict.ReasonNoUsableReports}, open), heartbeatServer(verdict.Verdict{State: verdict.Alive}, open)
 	storeDown.Result.Controller.StoreUnavailableFor = time.Minute
 	for name, in := range map[string]hangInput{"no observer reports": unobserved, "etcd is down": storeDown} {
-		if all := new(hangLog).Update(in); len(all) != 1 || all[0].EndedAt != nil {
+		if all := new(hangLog).update(in); len(all) != 1 || all[0].EndedAt != nil {
 			t.Errorf("%s: got %+v", name, all)
 		}
 	}
 }
 
-func TestHealthyServersCostNoMemory(t *testing.T) {
+func TestHealthyPodsCostNoMemory(t *testing.T) {
 	var l hangLog
 	in := heartbeatServer(verdict.Verdict{State: verdict.Alive}, v1alpha1.Hang{Server: "server-0", StartedAt: hangTime, EndedAt: &hangTime})
-	if n := testing.AllocsPerRun(10, func() { l.Update(in) }); n > 0 {
+	if n := testing.AllocsPerRun(10, func() { l.update(in) }); n > 0 {
 		t.Errorf("an update allocates %v times", n)
 	}
 }

@@ -104,8 +104,8 @@ func wereRequestsHandedOver(in hangInput, h *v1alpha1.Hang) bool {
 	})
 }
 
-// outcome returns what Rollcall does now about a server that hangs, or why it does nothing.
-func (s hungServer) outcome(h *v1alpha1.Hang) string {
+// outcome returns what Rollcall does now about a pod that hangs, or why it does nothing.
+func (s hungPod) outcome(h *v1alpha1.Hang) string {
 	switch {
 	case wasLastMoveUndone(s.hangInput, h):
 		return v1alpha1.ReasonUndone
@@ -121,13 +121,13 @@ func (s hungServer) outcome(h *v1alpha1.Hang) string {
 	return s.overloadOutcome(h)
 }
 
-// overloadOutcome returns the outcome for a server that hangs as a whole. If both a lasting obstacle and the brake
+// overloadOutcome returns the outcome for a pod that hangs as a whole. If both a lasting obstacle and the brake
 // apply, it returns the obstacle. For example, a hang of a Service's only pod always sets off the brake, but the
 // user needs to know that a second pod is missing.
-func (s hungServer) overloadOutcome(h *v1alpha1.Hang) string {
+func (s hungPod) overloadOutcome(h *v1alpha1.Hang) string {
 	g := s.Group
-	isPlanned := slices.ContainsFunc(g.PlanDecision.Moves, func(m plan.ClientMove) bool { return m.Server == s.pod.Name })
-	hasFailover := slices.ContainsFunc(g.ActiveFailovers, func(a plan.ActiveFailover) bool { return a.Server == s.pod.Name })
+	isPlanned := slices.ContainsFunc(g.PlanDecision.Moves, func(m plan.ClientMove) bool { return m.Pod == s.pod.Name })
+	hasFailover := slices.ContainsFunc(g.ActiveFailovers, func(a plan.ActiveFailover) bool { return a.Pod == s.pod.Name })
 	diverted := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionDiverted)
 	switch {
 	case g.IsOutOfService(s.state), s.state.OutOfService && wereRequestsHandedOver(s.hangInput, h):
@@ -138,7 +138,7 @@ func (s hungServer) overloadOutcome(h *v1alpha1.Hang) string {
 		return v1alpha1.ReasonAdvised
 	case isPlanned:
 		return v1alpha1.ReasonPending
-	case s.isOnlyServer():
+	case s.isOnlyPod():
 		return v1alpha1.ReasonOnlyServer
 	case s.state.ServiceLacksAcceptingLabel && diverted != nil:
 		return diverted.Reason
@@ -149,15 +149,15 @@ func (s hungServer) overloadOutcome(h *v1alpha1.Hang) string {
 	case s.Result.Controller.Now.Before(s.state.KeepsSessionsUntil):
 		return v1alpha1.ReasonPending
 	case !hasFailover && g.PlanDecision.BlockedMessage != "":
-		return v1alpha1.ReasonNoHeadroom // too many servers are out of service, or no other server can take the clients
+		return v1alpha1.ReasonNoHeadroom // too many pods are out of service, or no other pod can take the clients
 	}
 	return v1alpha1.ReasonPending
 }
 
-// stuckOutcome returns the outcome for a server in which one process hangs. It derives the outcome from the
+// stuckOutcome returns the outcome for a pod in which one process hangs. It derives the outcome from the
 // settings and not from the planned moves. In the mode Advise, a move is planned only once in ten minutes for each
 // pod, so most hangs have none.
-func (s hungServer) stuckOutcome(h *v1alpha1.Hang) string {
+func (s hungPod) stuckOutcome(h *v1alpha1.Hang) string {
 	g := s.Group
 	switch brake := g.FailoverBrake(s.Result); {
 	case wereStuckConnectionsClosed(s.hangInput, h):
@@ -183,17 +183,17 @@ func (s hungServer) stuckOutcome(h *v1alpha1.Hang) string {
 	return v1alpha1.ReasonPending
 }
 
-func (s hungServer) mode() v1alpha1.FailoverMode { return s.Group.Presence.Spec.Servers.Failover.Mode }
+func (s hungPod) mode() v1alpha1.FailoverMode { return s.Group.Presence.Spec.Servers.Failover.Mode }
 
-func (s hungServer) waitsForSharedDependency() bool {
+func (s hungPod) waitsForSharedDependency() bool {
 	cause := s.Result.HangCause(s.pod.Name)
 	return cause != nil && cause.Reason == v1alpha1.CauseWaitsForPeer && s.frozenReason() == v1alpha1.ReasonSharedPeer
 }
 
-// isOnlyServer reports whether no other pod of the Presence runs.
-func (s hungServer) isOnlyServer() bool {
-	for i := range s.Group.PlanServerStates {
-		if other := &s.Group.PlanServerStates[i]; other != s.state && isRunning(other) {
+// isOnlyPod reports whether no other pod of the Presence runs.
+func (s hungPod) isOnlyPod() bool {
+	for i := range s.Group.PlanPodStates {
+		if other := &s.Group.PlanPodStates[i]; other != s.state && isRunning(other) {
 			return false
 		}
 	}
@@ -201,7 +201,7 @@ func (s hungServer) isOnlyServer() bool {
 }
 
 // frozenReason returns why failover is stopped, or "".
-func (s hungServer) frozenReason() string {
+func (s hungPod) frozenReason() string {
 	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue {
 		return c.Reason
 	}

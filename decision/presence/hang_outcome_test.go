@@ -12,9 +12,9 @@ import (
 
 func TestAHangShowsThatItsMoveWasUndone(t *testing.T) {
 	const moved, undone = v1alpha1.ReasonMoved, v1alpha1.ReasonUndone
-	ended := func(server, reason string, ago time.Duration) *v1alpha1.Failover {
+	ended := func(pod, reason string, ago time.Duration) *v1alpha1.Failover {
 		return &v1alpha1.Failover{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "im"}, Spec: v1alpha1.FailoverSpec{Server: server},
+			ObjectMeta: metav1.ObjectMeta{Namespace: "im"}, Spec: v1alpha1.FailoverSpec{Server: pod},
 			Status: v1alpha1.FailoverStatus{
 				CompletedAt: new(metav1.NewMicroTime(hangTime.Add(-ago))),
 				Conditions:  []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionFalse, Reason: reason}},
@@ -40,8 +40,8 @@ func TestAHangShowsThatItsMoveWasUndone(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			in := heartbeatServer(c.verdict, v1alpha1.Hang{Server: "server-0", StartedAt: metav1.NewMicroTime(hangTime.Add(-time.Minute)), Outcome: c.last})
-			in.Result.Failovers, in.Group.PlanServerStates[0].OutOfService = c.failovers, c.isOutOfService
-			if all := new(hangLog).Update(in); len(all) != 1 || all[0].Outcome != c.want {
+			in.Result.Failovers, in.Group.PlanPodStates[0].OutOfService = c.failovers, c.isOutOfService
+			if all := new(hangLog).update(in); len(all) != 1 || all[0].Outcome != c.want {
 				t.Errorf("got %+v, want the outcome %s", all, c.want)
 			}
 		})

@@ -96,14 +96,14 @@ func (s statusEditor) setHealth(group *assess.MemberGroup) {
 	s.setHealthyCondition(group, countByState, exampleByState)
 }
 
-// setHealthyCondition sets the condition Healthy for nodes or servers. The counts and NotAlive must be set.
+// setHealthyCondition sets the condition Healthy for nodes or pods. The counts and NotAlive must be set.
 func (s statusEditor) setHealthyCondition(group *assess.MemberGroup, countByState map[verdict.State]int, exampleByState map[verdict.State]string) {
 	if s.Counts.Members == 0 {
 		s.report(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, noMembersProblem(group))
 		return
 	}
 	waiting, areClientsServed := group.CalleeProblem()
-	if len(group.StuckServers) > 0 && !waiting.Exists() && countByState[verdict.Dead]+countByState[verdict.Overloaded] == 0 {
+	if len(group.StuckPods) > 0 && !waiting.Exists() && countByState[verdict.Dead]+countByState[verdict.Overloaded] == 0 {
 		s.report(v1alpha1.ConditionHealthy, metav1.ConditionFalse, stuckProblem(group))
 		return
 	}

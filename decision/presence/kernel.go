@@ -16,7 +16,7 @@ import (
 )
 
 // setKernelAskedCondition sets the number of connections, and the KernelAsked condition, which shows whether
-// the severers can inspect the servers' sockets. A Presence of heartbeat servers has neither.
+// the severers can inspect the pods' sockets. A Presence of heartbeat servers has neither.
 func (s statusEditor) setKernelAskedCondition(group *assess.MemberGroup) {
 	reports := group.KernelReports()
 	if len(reports) == 0 {
@@ -59,13 +59,13 @@ func originsProblem(group *assess.MemberGroup, reports map[string]verdict.Kernel
 }
 
 // dropJoiningAndLeaving removes the entries of the pods that a rollout adds or removes.
-func dropJoiningAndLeaving[V any](group *assess.MemberGroup, byServer map[string]V) {
-	maps.DeleteFunc(byServer, func(name string, _ V) bool { return group.IsJoiningOrLeaving(name) })
+func dropJoiningAndLeaving[V any](group *assess.MemberGroup, byPod map[string]V) {
+	maps.DeleteFunc(byPod, func(name string, _ V) bool { return group.IsJoiningOrLeaving(name) })
 }
 
 func isReported(k *verdict.KernelObservation) bool { return k.ObserverOnline && k.Result != "" }
 
-// countConnections returns the connections of all servers, or nil if no severer counts any.
+// countConnections returns the connections of all pods, or nil if no severer counts any.
 func countConnections(reports map[string]verdict.KernelObservation) *int32 {
 	isCounted, connections := false, 0
 	for _, k := range reports {
@@ -105,26 +105,26 @@ func severersProblem(reports map[string]verdict.KernelObservation, hasProbes boo
 	if !hasProbes {
 		consequence = "Rollcall sends them no probes, so it can't tell whether they hang."
 	}
-	switch servers := len(reports); {
+	switch pods := len(reports); {
 	case len(unreadable) > 0:
 		return metav1.ConditionFalse, problem.Newf(v1alpha1.ReasonKernelBlind,
 			"The severer can't read the connections of %d of %d servers. %s For example %s: %s.",
-			len(unreadable), servers, consequence, unreadable[0], reports[unreadable[0]].Detail)
+			len(unreadable), pods, consequence, unreadable[0], reports[unreadable[0]].Detail)
 	case len(unreported) > 0:
 		return metav1.ConditionFalse, problem.Newf(v1alpha1.ReasonNoSeverer,
-			"No severer is reporting for %d of %d servers, for example %s. %s", len(unreported), servers, unreported[0], consequence)
+			"No severer is reporting for %d of %d servers, for example %s. %s", len(unreported), pods, unreported[0], consequence)
 	case len(cannotClose) > 0:
 		detail := cmp.Or(reports[cannotClose[0]].CannotCloseDetail, "Its node's kernel lacks CONFIG_INET_DIAG_DESTROY")
 		return metav1.ConditionFalse, problem.Newf(v1alpha1.ReasonCannotClose,
 			"The severer can't close the connections of %d of %d servers, for example %s, so their clients would wait for their own timeout. %s.",
-			len(cannotClose), servers, cannotClose[0], detail)
+			len(cannotClose), pods, cannotClose[0], detail)
 	case len(portClosed) > 0:
 		return metav1.ConditionTrue, problem.Newf(v1alpha1.ReasonPortClosed,
-			"Nothing listens on servers.port of %d of %d servers, for example %s.", len(portClosed), servers, portClosed[0])
+			"Nothing listens on servers.port of %d of %d servers, for example %s.", len(portClosed), pods, portClosed[0])
 	case len(cannotHandOver) > 0:
 		return metav1.ConditionFalse, problem.Newf(v1alpha1.ReasonCannotHandOver,
 			"The requests of %d of %d servers can't be handed over, so their clients would get resets. The cause for %s: %s.",
-			len(cannotHandOver), servers, cannotHandOver[0], reports[cannotHandOver[0]].CannotHandOver)
+			len(cannotHandOver), pods, cannotHandOver[0], reports[cannotHandOver[0]].CannotHandOver)
 	}
 	return metav1.ConditionTrue, problem.Problem{}
 }

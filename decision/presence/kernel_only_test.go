@@ -11,8 +11,8 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-func TestStatusSaysWhatServersWithoutProbesMiss(t *testing.T) {
-	group := serverGroup(verdict.Alive)
+func TestStatusSaysWhatPodsWithoutProbesMiss(t *testing.T) {
+	group := podGroup(verdict.Alive)
 	p := group.Presence
 	p.Spec.Servers.Service = "db"
 	p.Status.FromService = &v1alpha1.ServiceSettings{

@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
+func TestKernelAskedConditionNamesPodsWithProblem(t *testing.T) {
 	kernelReport := func(result wire.ProbeResult, connections int) verdict.KernelObservation {
 		return verdict.KernelObservation{Result: string(result), ObserverOnline: true, Connections: connections, Detail: "why it is so"}
 	}

@@ -24,22 +24,22 @@ func (s statusEditor) setObserversCondition(group *assess.MemberGroup, coverage 
 }
 
 func observersProblem(group *assess.MemberGroup, c assess.ObserverCoverage) problem.Problem {
-	lacking, few, servers := c.ServersLackingEvidence, c.ServersWithTooFewAgents, len(group.Members)
+	lacking, few, pods := c.PodsLackingEvidence, c.PodsWithTooFewAgents, len(group.Members)
 	switch {
 	case isKernelOnly(group.Presence):
-	case len(lacking) > 0 && c.AgentsOnExampleServer == 0:
+	case len(lacking) > 0 && c.AgentsOnExamplePod == 0:
 		return problem.Newf(v1alpha1.ReasonOneSource, "No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang.",
-			len(lacking), servers, lacking[0]).WithFix(problem.UsualFix(v1alpha1.ReasonFewNodes))
+			len(lacking), pods, lacking[0]).WithFix(problem.UsualFix(v1alpha1.ReasonFewNodes))
 	case len(lacking) > 0:
 		return problem.Newf(v1alpha1.ReasonOneSource, "Only one agent observes %d of %d servers, for example %s. "+
-			"Rollcall needs a second source of evidence before it moves clients.", len(lacking), servers, lacking[0])
-	case len(few) > 0 && c.WantedObservers > c.NodeCount && c.AgentsOnExampleServer >= c.NodeCount-1:
+			"Rollcall needs a second source of evidence before it moves clients.", len(lacking), pods, lacking[0])
+	case len(few) > 0 && c.WantedObservers > c.NodeCount && c.AgentsOnExamplePod >= c.NodeCount-1:
 		fix := fmt.Sprintf("Set servers.overload.observers to %d, or add nodes.", c.NodeCount)
 		return problem.Newf(v1alpha1.ReasonFewNodes, "%d of %d wanted agents can observe %s: the cluster has %d nodes. That is enough for failover.",
-			c.AgentsOnExampleServer, c.WantedObservers, few[0], c.NodeCount).WithFix(fix)
+			c.AgentsOnExamplePod, c.WantedObservers, few[0], c.NodeCount).WithFix(fix)
 	case len(few) > 0:
 		return problem.Newf(v1alpha1.ReasonFewNodes, "%d of %d wanted agents can observe %s, though the cluster has %d nodes. This affects %d of %d servers.",
-			c.AgentsOnExampleServer, c.WantedObservers, few[0], c.NodeCount, len(few), servers)
+			c.AgentsOnExamplePod, c.WantedObservers, few[0], c.NodeCount, len(few), pods)
 	}
 	return problem.Problem{}
 }

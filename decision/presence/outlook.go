@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// addOutlook adds to the status what Rollcall would do if one of an application's pods hung, or why it could do
+// addOutlook adds to the status what Rollcall would do if one of a Service's pods hung, or why it could do
 // nothing. It changes the message of the condition Frozen and, if there is an obstacle, status.reason.
 func (s statusEditor) addOutlook(in Input, group *assess.MemberGroup) {
 	frozen := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen)
@@ -39,10 +39,10 @@ func (s statusEditor) addOutlook(in Input, group *assess.MemberGroup) {
 		s.Reason = summaryReason(group.Presence, s.Conditions, o)
 	case restart.WaitsFor != "":
 		s.explain(frozen, problem.Newf(v1alpha1.ReasonRestartDue,
-			"Rollcall restarts %s once %s has started or ended. It can't take the pod out of service.", restart.Server, restart.WaitsFor))
-	case restart.Server != "":
+			"Rollcall restarts %s once %s has started or ended. It can't take the pod out of service.", restart.Pod, restart.WaitsFor))
+	case restart.Pod != "":
 		s.explain(frozen, problem.Newf(v1alpha1.ReasonRestartDue,
-			"Rollcall restarts %s at %s if it still hangs. It can't take the pod out of service.", restart.Server, restart.DueAt.UTC().Format("15:04:05 MST")))
+			"Rollcall restarts %s at %s if it still hangs. It can't take the pod out of service.", restart.Pod, restart.DueAt.UTC().Format("15:04:05 MST")))
 	case o.NeedsRestart == "" || frozen.Status == metav1.ConditionTrue || policy.Mode != v1alpha1.ModeAutomatic:
 	case group.PlanDecision.BlockedFix != "": // the message reports a present problem, which matters more
 	case policy.Restart == nil:
@@ -55,7 +55,7 @@ func (s statusEditor) addOutlook(in Input, group *assess.MemberGroup) {
 
 // stopsRestarts reports whether a stop of failover with the given reason also stops restarts.
 func stopsRestarts(reason string, r *assess.Result, group *assess.MemberGroup) bool {
-	if d := &group.PlanDecision; d.ServerToRestart != "" || d.InServiceRestart.Server != "" {
+	if d := &group.PlanDecision; d.PodToRestart != "" || d.InServiceRestart.Pod != "" {
 		return false
 	}
 	return reason != v1alpha1.ReasonTooFewHealthy || group.Diversion.PodCount > 1 || r.NodeJudgement.Brake.FailoverStopped
@@ -68,7 +68,7 @@ func evictionObstacle(in Input, group *assess.MemberGroup, o plan.Outlook) plan.
 	case group.Presence.Spec.Servers.Failover.Restart == nil || o.Obstacle.Reason == plan.ObstacleNotRestartable:
 	case o.NeedsRestart != "" && in.EvictionPermissionDenied:
 		return plan.Obstacle{Reason: v1alpha1.ReasonMayNotEvict, Cause: "only a restart could help, but the controller isn't allowed to evict pods"}
-	case refusal != "" && (o.NeedsRestart != "" || group.PlanDecision.ServerToRestart != ""):
+	case refusal != "" && (o.NeedsRestart != "" || group.PlanDecision.PodToRestart != ""):
 		return plan.Obstacle{
 			Reason: v1alpha1.ReasonNotRestartable,
 			Cause:  fmt.Sprintf("the API server refuses to evict the pod (%.500s)", refusal),

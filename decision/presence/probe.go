@@ -18,13 +18,13 @@ import (
 // maxListedReasons is the maximum number of distinct probe errors that a condition message lists.
 const maxListedReasons = 3
 
-// probeProblems holds what keeps the agents from probing the servers of one Presence.
+// probeProblems holds what keeps the agents from probing the pods of one Presence.
 type probeProblems struct {
 	presence types.NamespacedName
-	members  int // the total number of servers
-	// blocked are the running servers that the agents can't connect to.
+	members  int // the total number of pods
+	// blocked are the running pods that the agents can't connect to.
 	blocked []string
-	// refusals maps servers to the error with which they reject the probe, and unmeasured maps servers to the
+	// refusals maps pods to the error with which they reject the probe, and unmeasured maps pods to the
 	// error in reading their metrics.
 	refusals, unmeasured map[string]string
 	// areMetricsRefused is true if connections for metrics are refused, which a NetworkPolicy may cause.
@@ -33,7 +33,7 @@ type probeProblems struct {
 
 func probeProblemsOf(group *assess.MemberGroup) probeProblems {
 	p := probeProblems{
-		presence: group.Key(), members: len(group.Members), blocked: group.BlockedServers(),
+		presence: group.Key(), members: len(group.Members), blocked: group.BlockedPods(),
 		refusals: group.ProbeRefusals(), unmeasured: group.ProgressMetricErrors(), areMetricsRefused: group.AreMetricsRefused(),
 	}
 	dropJoiningAndLeaving(group, p.refusals)
@@ -41,7 +41,7 @@ func probeProblemsOf(group *assess.MemberGroup) probeProblems {
 	return p
 }
 
-// setProbeCondition sets the ProbeAccepted condition. A Presence of an application's pods has this condition. A
+// setProbeCondition sets the ProbeAccepted condition. A Presence of a Service's pods has this condition. A
 // Presence with the probe mqtt has it only to report that its pods aren't heartbeat servers.
 func (s statusEditor) setProbeCondition(group *assess.MemberGroup) {
 	const kind = v1alpha1.ConditionProbeAccepted
@@ -87,7 +87,7 @@ func (p probeProblems) worst() problem.Problem {
 	return worst
 }
 
-// formatExamples lists the first distinct reasons, each with one server as an example.
+// formatExamples lists the first distinct reasons, each with one pod as an example.
 func formatExamples(reasons map[string]string) string {
 	var sentences, listed []string
 	for _, name := range slices.Sorted(maps.Keys(reasons)) {

@@ -38,24 +38,24 @@ func TestProbeAcceptedConditionExplainsRefusedProbe(t *testing.T) {
 	}
 }
 
-func TestStatusNamesWhyServersCannotBeProbed(t *testing.T) {
+func TestStatusNamesWhyPodsCannotBeProbed(t *testing.T) {
 	const command = "kubectl presence network-policy web -n shop"
 	now := time.Unix(10_000, 0)
 	http, blockedSince := v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, now.Add(-verdict.BlockedAfter)
-	metricsRefused := verdict.ServerEvidence{Observations: []verdict.Observation{{ObserverOnline: true, Progress: wire.WorkProgress{Detail: "nothing listens on 10.0.0.1:9090 for metrics"}}}}
+	metricsRefused := verdict.PodEvidence{Observations: []verdict.Observation{{ObserverOnline: true, Progress: wire.WorkProgress{Detail: "nothing listens on 10.0.0.1:9090 for metrics"}}}}
 	for _, tt := range []struct {
 		name                    string
 		probe                   v1alpha1.ProbeSpec
-		evidence                verdict.ServerEvidence
+		evidence                verdict.PodEvidence
 		verdict                 verdict.Verdict
 		wantReason, wantMessage string
 	}{
-		{"a blocked probe wins over Suspect", http, verdict.ServerEvidence{}, verdict.Verdict{State: verdict.Suspect, BlockedSince: blockedSince}, v1alpha1.ReasonProbeBlocked, command},
-		{"only the metrics are blocked", http, verdict.ServerEvidence{}, verdict.Verdict{State: verdict.Alive, BlockedSince: blockedSince}, v1alpha1.ReasonProbeBlocked, "1 of 2 running servers"},
-		{"a failed server wins over a blocked probe", http, verdict.ServerEvidence{}, verdict.Verdict{State: verdict.Overloaded, BlockedSince: blockedSince}, v1alpha1.ReasonOverloaded, command},
-		{"it is too early to blame a policy", http, verdict.ServerEvidence{}, verdict.Verdict{State: verdict.Suspect, BlockedSince: now}, v1alpha1.ReasonSuspect, "No server refuses"},
+		{"a blocked probe wins over Suspect", http, verdict.PodEvidence{}, verdict.Verdict{State: verdict.Suspect, BlockedSince: blockedSince}, v1alpha1.ReasonProbeBlocked, command},
+		{"only the metrics are blocked", http, verdict.PodEvidence{}, verdict.Verdict{State: verdict.Alive, BlockedSince: blockedSince}, v1alpha1.ReasonProbeBlocked, "1 of 2 running servers"},
+		{"a failed server wins over a blocked probe", http, verdict.PodEvidence{}, verdict.Verdict{State: verdict.Overloaded, BlockedSince: blockedSince}, v1alpha1.ReasonOverloaded, command},
+		{"it is too early to blame a policy", http, verdict.PodEvidence{}, verdict.Verdict{State: verdict.Suspect, BlockedSince: now}, v1alpha1.ReasonSuspect, "No server refuses"},
 		{"refused metrics have two possible causes", http, metricsRefused, verdict.Verdict{State: verdict.Alive}, v1alpha1.ReasonProgressUnknown, command},
-		{"a tenant has left out the probe", v1alpha1.ProbeSpec{}, verdict.ServerEvidence{LacksProbe: true}, verdict.Verdict{State: verdict.Unknown}, v1alpha1.ReasonProbeRefused, "Set servers.probe"},
+		{"a tenant has left out the probe", v1alpha1.ProbeSpec{}, verdict.PodEvidence{LacksProbe: true}, verdict.Verdict{State: verdict.Unknown}, v1alpha1.ReasonProbeRefused, "Set servers.probe"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &v1alpha1.Presence{
@@ -65,7 +65,7 @@ func TestStatusNamesWhyServersCannotBeProbed(t *testing.T) {
 			group := &assess.MemberGroup{
 				PresenceSelection: cluster.PresenceSelection{Presence: p, MemberKind: v1alpha1.SubjectServers},
 				Members:           []string{"shop/a", "shop/b"}, ControllerState: verdict.ControllerState{Now: now},
-				Evidence:  map[string]verdict.ServerEvidence{"shop/a": tt.evidence},
+				Evidence:  map[string]verdict.PodEvidence{"shop/a": tt.evidence},
 				Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"shop/a": tt.verdict, "shop/b": {State: verdict.Alive}}},
 			}
 			s := readyStatus()

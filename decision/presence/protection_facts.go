@@ -26,7 +26,7 @@ func protectionFacts(in Input, group *assess.MemberGroup, conditions []metav1.Co
 		HasAffinity: d.AffinityService != "" || len(d.SessionAffinityServices) > 0,
 	}
 	f.Settings, f.OnlyWith = automaticSettings(group.Presence, in.LabelSettings)
-	if len(group.BlockedServers()) > 0 {
+	if len(group.BlockedPods()) > 0 {
 		f.ProbeProblem = probeProblemsOf(group).worst()
 	}
 	if canDivert, p := d.DivertedCondition(); !canDivert {

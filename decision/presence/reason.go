@@ -29,7 +29,7 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 	}
 	diverted := find(v1alpha1.ConditionDiverted)
 	stuck := diverted != nil && diverted.Status != metav1.ConditionTrue && !restartsInstead(p, diverted.Reason)
-	if stuck && isAutomaticMode(p) && !affectsSomeServers(diverted.Reason) {
+	if stuck && isAutomaticMode(p) && !affectsSomePods(diverted.Reason) {
 		return diverted.Reason
 	}
 	if c := find(v1alpha1.ConditionFewObservers); c != nil && c.Reason == v1alpha1.ReasonOneSource && isModeEnabled(p) {
@@ -44,13 +44,13 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 		return obstacle // it keeps Rollcall from handling a hang right now
 	}
 	if probe != nil && probe.Reason == v1alpha1.ReasonProbeBlocked && healthy != nil && healthy.Reason == v1alpha1.ReasonSuspect {
-		return probe.Reason // the blocked probe is why the servers are Suspect
+		return probe.Reason // the blocked probe is why the pods are Suspect
 	}
 	if healthy != nil && healthy.Status == metav1.ConditionFalse {
 		return healthy.Reason
 	}
 	if probe != nil && probe.Status != metav1.ConditionTrue && isModeEnabled(p) {
-		return probe.Reason // a refused probe may be why the servers' state isn't known
+		return probe.Reason // a refused probe may be why the pods' state isn't known
 	}
 	if healthy != nil && healthy.Status != metav1.ConditionTrue && healthy.Reason != v1alpha1.ReasonCannotAct {
 		return cmp.Or(missingKernelReason(p, conditions), healthy.Reason)
@@ -123,9 +123,9 @@ func inactiveModeReason(p *v1alpha1.Presence) string {
 	return v1alpha1.ReasonModeAdvise
 }
 
-// affectsSomeServers reports whether a reason of the Diverted condition describes a problem with individual
+// affectsSomePods reports whether a reason of the Diverted condition describes a problem with individual
 // pods, rather than with all pods of the Presence.
-func affectsSomeServers(reason string) bool {
+func affectsSomePods(reason string) bool {
 	switch reason {
 	case v1alpha1.ReasonNotLabelled, v1alpha1.ReasonNotGated, v1alpha1.ReasonLabelInSelector:
 		return true

@@ -89,16 +89,16 @@ func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
 	}{
 		{"every server has all observers", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 9}, metav1.ConditionFalse},
 		{"three nodes, with two observers per server", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 3, LimitedByClusterSize: true}, metav1.ConditionFalse},
-		{"an agent is missing", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 5, ServersWithTooFewAgents: []string{"im/server-1"}, AgentsOnExampleServer: 2}, metav1.ConditionTrue},
-		{"more observers are set than there are nodes", assess.ObserverCoverage{WantedObservers: 9, NodeCount: 4, ServersWithTooFewAgents: []string{"im/server-1"}, AgentsOnExampleServer: 3}, metav1.ConditionTrue},
+		{"an agent is missing", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 5, PodsWithTooFewAgents: []string{"im/server-1"}, AgentsOnExamplePod: 2}, metav1.ConditionTrue},
+		{"more observers are set than there are nodes", assess.ObserverCoverage{WantedObservers: 9, NodeCount: 4, PodsWithTooFewAgents: []string{"im/server-1"}, AgentsOnExamplePod: 3}, metav1.ConditionTrue},
 		{"two nodes, with a stand-in", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 2, LimitedByClusterSize: true, FallbacksReplaceAllMissing: true}, metav1.ConditionFalse},
 		{"one node, with a second source", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, LimitedByClusterSize: true}, metav1.ConditionFalse},
-		{"one node, with one source", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}, AgentsOnExampleServer: 1}, metav1.ConditionTrue},
-		{"one node without an agent", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}}, metav1.ConditionTrue},
+		{"one node, with one source", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, PodsLackingEvidence: []string{"im/server-1"}, AgentsOnExamplePod: 1}, metav1.ConditionTrue},
+		{"one node without an agent", assess.ObserverCoverage{WantedObservers: 3, NodeCount: 1, PodsLackingEvidence: []string{"im/server-1"}}, metav1.ConditionTrue},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := readyStatus()
-			s.setObserversCondition(serverGroup(), c.coverage)
+			s.setObserversCondition(podGroup(), c.coverage)
 			if got := s.condition(v1alpha1.ConditionFewObservers); got.Status != c.wantStatus || got.Message == "" {
 				t.Errorf("got %+v, want %s", got, c.wantStatus)
 			}

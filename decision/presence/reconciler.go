@@ -1,6 +1,8 @@
 // Package presence computes the status of each Presence, and decides when to write it. A status is written at
 // once if a state or a condition changes, or if another program has overwritten it. Changes of counts are
 // delayed.
+//
+// The status includes a log of recent hangs: see hang_log.go.
 package presence
 
 import (
@@ -174,7 +176,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 		last = object.Status
 	}
 	status := sw.desiredStatus(in, key, last, group)
-	status.Hangs = sw.hangLog.Update(hangInput{Result: in.Result, Group: group, Presence: object, LeaderTerm: in.LeaderTerm, Conditions: status.Conditions})
+	status.Hangs = sw.hangLog.update(hangInput{Result: in.Result, Group: group, Presence: object, LeaderTerm: in.LeaderTerm, Conditions: status.Conditions})
 	after, unchanged := writeDelay(last, status)
 	sw.recordOutdated(now, group, !unchanged)
 	if sw.inflightStatus != nil {

@@ -35,7 +35,7 @@ func TestStatusRepairsSlowDownIfOverwrittenRepeatedly(t *testing.T) {
 }
 
 func TestOverwrittenStatusIsDetected(t *testing.T) {
-	written := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), serverGroup(verdict.Alive, verdict.Overloaded))
+	written := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), podGroup(verdict.Alive, verdict.Overloaded))
 	written.NotAlive[0].Since = metav1.NewMicroTime(now.Add(123456789)) // finer than the API's times
 	w := lastStatusWrite{uid: "u", resourceVersion: "100", status: written}
 	for _, c := range []struct {

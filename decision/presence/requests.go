@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
-// requestsProblem returns a problem if a server's requests fail and Rollcall ignores these errors, or if the
-// severer can't count the requests of some servers. The problem only informs the user, and doesn't stop failover.
+// requestsProblem returns a problem if a pod's requests fail and Rollcall ignores these errors, or if the
+// severer can't count the requests of some pods. The problem only informs the user, and doesn't stop failover.
 func requestsProblem(group *assess.MemberGroup) problem.Problem {
 	var uncounted []string
 	for _, name := range slices.Sorted(slices.Values(group.Members)) {
@@ -36,8 +36,8 @@ func requestsProblem(group *assess.MemberGroup) problem.Problem {
 // brokenPodProblem names the first pod that stays in service although it fails its clients, and says why.
 func brokenPodProblem(group *assess.MemberGroup) (p problem.Problem) {
 	broken := 0
-	for i := range group.PlanServerStates {
-		if s := &group.PlanServerStates[i]; s.Verdict.LooksBroken() && !s.OutOfService {
+	for i := range group.PlanPodStates {
+		if s := &group.PlanPodStates[i]; s.Verdict.LooksBroken() && !s.OutOfService {
 			broken++
 			if broken == 1 {
 				p = problem.Newf(v1alpha1.ReasonRequestsFail, "The pod %s fails its clients. %s.", s.Name, s.Verdict.Message)
@@ -52,8 +52,8 @@ func brokenPodProblem(group *assess.MemberGroup) (p problem.Problem) {
 
 // badRevisionProblem names the first pod that keeps its clients, because its revision may be the cause of its trouble.
 func badRevisionProblem(group *assess.MemberGroup) problem.Problem {
-	for i := range group.PlanServerStates {
-		if s := &group.PlanServerStates[i]; s.Verdict.HasBadRevision() {
+	for i := range group.PlanPodStates {
+		if s := &group.PlanPodStates[i]; s.Verdict.HasBadRevision() {
 			symptom := "are slow"
 			if s.Verdict.LooksBroken() {
 				symptom = "fail requests"

@@ -90,7 +90,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *assess.Result, group *assess.M
 		}
 		s.setBalancedCondition(group.PlanDecision.Balance)
 	}
-	if p := group.Diversion.NoEndpointsProblem(); p.Exists() { // the servers may be alive, but no client reaches them
+	if p := group.Diversion.NoEndpointsProblem(); p.Exists() { // the pods may be alive, but no client reaches them
 		s.report(v1alpha1.ConditionHealthy, metav1.ConditionFalse, p)
 	}
 	s.Reason = SummaryReason(group.Presence, s.Conditions)
@@ -111,7 +111,7 @@ func arePodsOfServices(group *assess.MemberGroup) bool {
 	return group.MemberKind == v1alpha1.SubjectServers && !group.Presence.Spec.Servers.Probe.Heartbeats()
 }
 
-// severStatus returns status.sever, which shows how long a server may stall before Rollcall closes its
+// severStatus returns status.sever, which shows how long a pod may stall before Rollcall closes its
 // connections. It returns nil if no such delay applies to the Presence.
 func severStatus(group *assess.MemberGroup) *v1alpha1.SeverStatus {
 	if spec := group.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
@@ -148,7 +148,7 @@ func (s statusEditor) setFrozenCondition(group *assess.MemberGroup, brake verdic
 		s.set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. "+
 			"The Presence of their servers says whether clients are moved.")
 	case shared.Exists() && (!brake.FailoverStopped || brake.IsStoppedByLimit()):
-		shared.Cause = strings.TrimSpace(brake.Message + " " + shared.Cause) // the dependency explains why many servers have failed
+		shared.Cause = strings.TrimSpace(brake.Message + " " + shared.Cause) // the dependency explains why many pods have failed
 		s.report(v1alpha1.ConditionFrozen, metav1.ConditionTrue, shared.WithFirstFix(brake.Fix))
 	case brake.FailoverStopped:
 		stopped := problem.New(brake.Reason, "Failover is stopped. "+brake.Message)
@@ -165,7 +165,7 @@ func (s statusEditor) setFrozenCondition(group *assess.MemberGroup, brake verdic
 	}
 }
 
-// setCalibratingCondition sets the condition Calibrating. Servers without a health check don't have it.
+// setCalibratingCondition sets the condition Calibrating. Pods without a health check don't have it.
 func (s statusEditor) setCalibratingCondition(group *assess.MemberGroup) {
 	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.OnlyProgress() || isKernelOnly(group.Presence) {
 		s.remove(v1alpha1.ConditionCalibrating)

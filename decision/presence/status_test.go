@@ -24,8 +24,8 @@ func resultIn(controller verdict.ControllerState) *assess.Result {
 	return &assess.Result{Controller: controller, Inventory: &cluster.Inventory{}}
 }
 
-// serverGroup returns a member group of servers in the given states.
-func serverGroup(states ...verdict.State) *assess.MemberGroup {
+// podGroup returns a member group of pods in the given states.
+func podGroup(states ...verdict.State) *assess.MemberGroup {
 	p := &assess.MemberGroup{
 		PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers", Generation: 3},
@@ -41,13 +41,13 @@ func serverGroup(states ...verdict.State) *assess.MemberGroup {
 	return p
 }
 
-// serviceGroup is serverGroup for the pods of a Service, with a severer's report on each.
+// serviceGroup is podGroup for the pods of a Service, with a severer's report on each.
 func serviceGroup(reports map[string]verdict.KernelObservation) *assess.MemberGroup {
-	g := serverGroup()
+	g := podGroup()
 	g.Presence.Spec.Servers.Probe.HTTP = &v1alpha1.HTTPProbe{}
-	g.Evidence = map[string]verdict.ServerEvidence{}
+	g.Evidence = map[string]verdict.PodEvidence{}
 	for name, k := range reports {
-		g.Evidence[name] = verdict.ServerEvidence{Kernel: k}
+		g.Evidence[name] = verdict.PodEvidence{Kernel: k}
 	}
 	return g
 }
@@ -73,26 +73,26 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 		dead, overloaded             int32
 		suspect                      int32
 	}{
-		{name: "all servers are alive", group: serverGroup(verdict.Alive, verdict.Alive),
+		{name: "all servers are alive", group: podGroup(verdict.Alive, verdict.Alive),
 			healthy: "True", reason: v1alpha1.ReasonAllAlive, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
 			summaryReason: v1alpha1.ReasonModeAdvise},
 		{name: "the worst state gives the reason",
-			group:   serverGroup(verdict.Suspect, verdict.Overloaded, verdict.Dead, verdict.Unknown),
+			group:   podGroup(verdict.Suspect, verdict.Overloaded, verdict.Dead, verdict.Unknown),
 			healthy: "False", reason: v1alpha1.ReasonDead, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
 			summaryReason: v1alpha1.ReasonDead, dead: 1, overloaded: 1, suspect: 2},
-		{name: "Unknown is not a fault", group: serverGroup(verdict.Alive, verdict.Unknown),
+		{name: "Unknown is not a fault", group: podGroup(verdict.Alive, verdict.Unknown),
 			healthy: "Unknown", reason: v1alpha1.ReasonUnknown, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
 			summaryReason: v1alpha1.ReasonUnknown, suspect: 1},
-		{name: "no server is selected", group: serverGroup(),
+		{name: "no server is selected", group: podGroup(),
 			healthy: "Unknown", reason: v1alpha1.ReasonNoMembers, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNotFrozen,
 			summaryReason: v1alpha1.ReasonNoMembers},
-		{name: "failover is stopped without free capacity", group: serverGroup(verdict.Overloaded),
+		{name: "failover is stopped without free capacity", group: podGroup(verdict.Overloaded),
 			change: func(p *assess.MemberGroup, _ *verdict.ControllerState) {
 				p.PlanDecision = plan.Decision{BlockedByCapacity: true, BlockedMessage: "full"}
 			},
 			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
 			summaryReason: v1alpha1.ReasonOverloaded, overloaded: 1},
-		{name: "etcd is away", group: serverGroup(verdict.Alive),
+		{name: "etcd is away", group: podGroup(verdict.Alive),
 			change: func(p *assess.MemberGroup, w *verdict.ControllerState) {
 				w.StoreUnavailableFor = verdict.StoreOutageLimit
 				p.Judgement.Brake = verdict.Brake{FailoverStopped: true, Reason: v1alpha1.ReasonStoreAway}
@@ -131,17 +131,17 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 func TestServersAreFrozenIfNodesAreFrozen(t *testing.T) {
 	r := resultIn(warmWorld())
 	r.NodeJudgement.Brake = verdict.Brake{FailoverStopped: true, Reason: v1alpha1.ReasonTooManyLost}
-	s := BuildStatus(v1alpha1.PresenceStatus{}, r, serverGroup(verdict.Alive, verdict.Dead))
+	s := BuildStatus(v1alpha1.PresenceStatus{}, r, podGroup(verdict.Alive, verdict.Dead))
 	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c.Reason != v1alpha1.ReasonTooManyLost {
 		t.Errorf("got condition Frozen %+v, want the reason TooManyLost", c)
 	}
 }
 
 func TestStatusKeepsLastStatesDuringWarmUp(t *testing.T) {
-	known := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), serverGroup(verdict.Alive, verdict.Dead))
+	known := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), podGroup(verdict.Alive, verdict.Dead))
 	w := warmWorld()
 	w.WarmedUp = false
-	s := BuildStatus(known, resultIn(w), serverGroup(verdict.Unknown, verdict.Unknown))
+	s := BuildStatus(known, resultIn(w), podGroup(verdict.Unknown, verdict.Unknown))
 	if s.Counts.Dead != 1 || s.NotAlive[0].State != string(verdict.Dead) || s.Reason != v1alpha1.ReasonWarmingUp {
 		t.Errorf("after the start: got %+v, want the last counts", s)
 	}
@@ -153,7 +153,7 @@ func TestNotAliveListIsLimitedAndStartsWithWorst(t *testing.T) {
 		states[i] = verdict.Suspect
 	}
 	states[49] = verdict.Dead
-	s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), serverGroup(states...))
+	s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), podGroup(states...))
 	if len(s.NotAlive) != v1alpha1.MaxNotAlive || s.NotAlive[0].Name != "server-49" || s.Counts.Suspect != 49 {
 		t.Errorf("%d members are listed, the first is %s; want MaxNotAlive, and the dead one first", len(s.NotAlive), s.NotAlive[0].Name)
 	}
@@ -201,7 +201,7 @@ func TestCalibratingConditionComparesAnswerTime(t *testing.T) {
 		{3 * time.Millisecond, "False", v1alpha1.ReasonCalibrated},
 		{400 * time.Millisecond, "True", v1alpha1.ReasonAnswerTimeTooShort},
 	} {
-		p := serverGroup(verdict.Alive)
+		p := podGroup(verdict.Alive)
 		p.Presence.Spec.Servers.Overload.AnswerTime.Duration = 500 * time.Millisecond
 		p.AnswerTimeBaseline.UsualAnswerTime = c.usual
 		s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)

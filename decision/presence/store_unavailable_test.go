@@ -13,7 +13,7 @@ import (
 )
 
 func TestStatusReportsEtcdOutageOnce(t *testing.T) {
-	p := serverGroup(verdict.Alive, verdict.Dead)
+	p := podGroup(verdict.Alive, verdict.Dead)
 	known := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
 	w := warmWorld()
 	if _, changed := storeUnavailableStatus(known, w, p); changed {
@@ -38,7 +38,7 @@ func TestStatusReportsEtcdOutageOnce(t *testing.T) {
 		"a refused Presence":          func(p *assess.MemberGroup, _ *v1alpha1.PresenceStatus) { p.RejectReason = v1alpha1.ReasonForeign },
 		"a Presence without a status": func(_ *assess.MemberGroup, s *v1alpha1.PresenceStatus) { s.Conditions = nil },
 	} {
-		p, last := serverGroup(verdict.Alive), *known.DeepCopy()
+		p, last := podGroup(verdict.Alive), *known.DeepCopy()
 		change(p, &last)
 		if _, changed := storeUnavailableStatus(last, w, p); changed {
 			t.Error("the status is written for " + name)

@@ -9,11 +9,11 @@ import (
 
 // stuckProblem says which connections wait for a hung process, and what Rollcall does about them.
 func stuckProblem(group *assess.MemberGroup) problem.Problem {
-	server, policy := group.StuckServers[0], group.Presence.Spec.Servers.Failover
-	stuck := problem.New(v1alpha1.ReasonStuckConnections, server.Describe())
+	pod, policy := group.StuckPods[0], group.Presence.Spec.Servers.Failover
+	stuck := problem.New(v1alpha1.ReasonStuckConnections, pod.Describe())
 	switch {
-	case server.Count == 0:
-	case group.Hangs[server.Name].IsDependencyShared:
+	case pod.Count == 0:
+	case group.Hangs[pod.Name].IsDependencyShared:
 		shared := group.SharedDependencyProblem()
 		stuck.Cause += " Rollcall doesn't close them. " + shared.Cause
 		stuck.Fix = shared.Fix
@@ -27,9 +27,9 @@ func stuckProblem(group *assess.MemberGroup) problem.Problem {
 		stuck.Fix = "To have them closed, set servers.failover.mode to Automatic, and don't set its sever.mode to Off."
 	case group.StuckBlockedReason != "":
 		stuck.Cause += " Rollcall doesn't close them. " + group.StuckBlockedReason
-	case group.Evidence[server.Name].Kernel.CannotCloseConnections:
+	case group.Evidence[pod.Name].Kernel.CannotCloseConnections:
 		stuck.Cause += " The severer can't close them. The condition KernelAsked says why."
-	case !server.CanClose:
+	case !pod.CanClose:
 		stuck.Cause += " It has read their requests and may still answer, so Rollcall doesn't close them."
 	default:
 		stuck.Cause += " Rollcall closes only these connections. The pod stays in service."

@@ -10,7 +10,7 @@ import (
 )
 
 func TestNewInstallationReplacesStatusOfOldOne(t *testing.T) {
-	p := serverGroup(verdict.Alive, verdict.Alive)
+	p := podGroup(verdict.Alive, verdict.Alive)
 	p.Presence.Status = BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
 	left := UninstalledStatus(p.Presence, now)
 	if left.Reason != v1alpha1.ReasonNotRunning || left.Counts.Members != 2 || meta.IsStatusConditionTrue(left.Conditions, v1alpha1.ConditionHealthy) {

@@ -67,7 +67,7 @@ func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 			return true
 		}
 	}
-	// Write every change in the number of nodes or servers at once, because there are few of them, unlike
+	// Write every change in the number of nodes or pods at once, because there are few of them, unlike
 	// clients.
 	return updated.Subject != v1alpha1.SubjectClients && old.Counts.Members != updated.Counts.Members
 }

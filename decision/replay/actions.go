@@ -39,19 +39,19 @@ func describeEffect(e effect.Effect) (ControllerAction, bool) {
 		return ControllerAction{Subject: failoverSubject(fo), Description: description, Reason: fo.Spec.Evidence, identity: "creates " + string(fo.Spec.Reason)}, true
 	case effect.PutDirective:
 		if e.Directive.RefuseNewClients {
-			return ControllerAction{Subject: e.Server, Description: "has it refuse new clients"}, true
+			return ControllerAction{Subject: e.Pod, Description: "has it refuse new clients"}, true
 		}
-		return ControllerAction{Subject: e.Server, Description: describeDirective(e.Directive), Reason: fmt.Sprintf("%.0f per second at first", e.Directive.ClientsPerSecond)}, true
+		return ControllerAction{Subject: e.Pod, Description: describeDirective(e.Directive), Reason: fmt.Sprintf("%.0f per second at first", e.Directive.ClientsPerSecond)}, true
 	case effect.DeleteDirective:
-		return ControllerAction{Subject: e.Server, Description: "ends the order to move clients", Reason: e.Reason}, true
+		return ControllerAction{Subject: e.Pod, Description: "ends the order to move clients", Reason: e.Reason}, true
 	case effect.SetAcceptingLabel:
-		return serviceMembershipAction(e.Server, e.Value != "false"), true
+		return serviceMembershipAction(e.Pod, e.Value != "false"), true
 	case effect.SetReadinessGate:
-		return serviceMembershipAction(e.Server, e.Status != corev1.ConditionFalse), true
+		return serviceMembershipAction(e.Pod, e.Status != corev1.ConditionFalse), true
 	case effect.SetOutOfService: // addEndpointActions describes this effect when it starts, so this case is only reached if it fails
 		return ControllerAction{Subject: e.Slice.String(), Description: "changes the EndpointSlice"}, true
 	case effect.EvictPod:
-		return ControllerAction{Subject: e.Server, Description: "evicts the pod", Reason: "it hung for failover.restart.after"}, true
+		return ControllerAction{Subject: e.Pod, Description: "evicts the pod", Reason: "it hung for failover.restart.after"}, true
 	case effect.UpdateTaint:
 		if e.Op == effect.TaintAdd {
 			return ControllerAction{Subject: e.Node, Description: "taints the node", Reason: e.Verdict.Message}, true
@@ -97,9 +97,9 @@ func changedPodUID(e effect.Effect) types.UID {
 	return ""
 }
 
-func serviceMembershipAction(server string, inService bool) ControllerAction {
+func serviceMembershipAction(pod string, inService bool) ControllerAction {
 	if inService {
-		return ControllerAction{Subject: server, Description: "puts the pod back into its Services"}
+		return ControllerAction{Subject: pod, Description: "puts the pod back into its Services"}
 	}
-	return ControllerAction{Subject: server, Description: "takes the pod out of its Services"}
+	return ControllerAction{Subject: pod, Description: "takes the pod out of its Services"}
 }

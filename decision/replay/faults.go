@@ -11,23 +11,23 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// falseAlarmWindow is how soon after its detection a failed server must answer again for the failure to count
+// falseAlarmWindow is how soon after its detection a failed pod must answer again for the failure to count
 // as a false alarm.
 const falseAlarmWindow = 5 * time.Second
 
-// faultSubject is a server or a node.
+// faultSubject is a pod or a node.
 type faultSubject struct {
 	name   string
 	isNode bool
 }
 
-// faultTracker collects all detected failures of servers and nodes. The indexes are those of faults.
+// faultTracker collects all detected failures of pods and nodes. The indexes are those of faults.
 type faultTracker struct {
 	startedAt                  time.Time // the start of the timeline; Failovers that ended before aren't its faults
 	faults                     []Fault
 	ongoingFaultIndexBySubject map[faultSubject]int
 	faultIndexByFailover       map[string]int
-	// earlyFailovers has the last Failover of each server that had no fault at the time. A standby can see a
+	// earlyFailovers has the last Failover of each pod that had no fault at the time. A standby can see a
 	// Failover before the status that shows its fault.
 	earlyFailovers map[string]earlyFailover
 }
@@ -37,7 +37,7 @@ type earlyFailover struct {
 	seenAt   time.Time
 }
 
-// observeVerdict starts, updates or ends the Fault of a server or a node, according to its latest verdict.
+// observeVerdict starts, updates or ends the Fault of a pod or a node, according to its latest verdict.
 func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v memberVerdict) {
 	i, open := f.ongoingFaultIndexBySubject[subj]
 	switch {
@@ -61,8 +61,8 @@ func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v member
 	}
 }
 
-// checkFalseAlarm marks the fault as a false alarm if the same server process answers again within
-// falseAlarmWindow. It doesn't do so for a slow server whose clients were moved, because moving them may be
+// checkFalseAlarm marks the fault as a false alarm if the same pod process answers again within
+// falseAlarmWindow. It doesn't do so for a slow pod whose clients were moved, because moving them may be
 // the reason why it recovered.
 func (f *Fault) checkFalseAlarm(v verdict.Verdict) {
 	took := v.RecoveringSince.Sub(f.DetectedAt)
@@ -71,7 +71,7 @@ func (f *Fault) checkFalseAlarm(v verdict.Verdict) {
 	}
 }
 
-// endFault notes that a server or a node has recovered, or is gone.
+// endFault notes that a pod or a node has recovered, or is gone.
 func (f *faultTracker) endFault(subj faultSubject, now time.Time) {
 	if i, open := f.ongoingFaultIndexBySubject[subj]; open {
 		f.faults[i].EndedAt = now
@@ -80,7 +80,7 @@ func (f *faultTracker) endFault(subj faultSubject, now time.Time) {
 }
 
 // observeStuckConnections starts or ends the Fault of a hung process. Only its Failover shows such a fault,
-// because the server stays Alive.
+// because the pod stays Alive.
 func (f *faultTracker) observeStuckConnections(now time.Time, fo *v1alpha1.Failover) {
 	name := fo.Namespace + "/" + fo.Name
 	i, known := f.faultIndexByFailover[name]
@@ -119,17 +119,17 @@ func (f *faultTracker) countMovedClients(now time.Time, fo, before FailoverProgr
 	f.faults[i].clientsWereMoved = f.faults[i].clientsWereMoved || fo.DepartedClients > 0
 }
 
-// backdateFaultStart moves the start of a server's ongoing fault back to the given time, because a failure
+// backdateFaultStart moves the start of a pod's ongoing fault back to the given time, because a failure
 // begins before it is first reported.
-func (f *faultTracker) backdateFaultStart(server string, at time.Time) {
-	if i, open := f.ongoingFaultIndexBySubject[faultSubject{server, false}]; open && !at.IsZero() && at.Before(f.faults[i].BeganAt) {
+func (f *faultTracker) backdateFaultStart(pod string, at time.Time) {
+	if i, open := f.ongoingFaultIndexBySubject[faultSubject{pod, false}]; open && !at.IsZero() && at.Before(f.faults[i].BeganAt) {
 		f.faults[i].BeganAt = at
 	}
 }
 
-// estimateFailureStart returns when a server began to fail, according to its observers. They report a server that is silent or
+// estimateFailureStart returns when a pod began to fail, according to its observers. They report a pod that is silent or
 // slow only after some time.
-func estimateFailureStart(e *verdict.ServerEvidence, limits v1alpha1.OverloadSpec) (first time.Time) {
+func estimateFailureStart(e *verdict.PodEvidence, limits v1alpha1.OverloadSpec) (first time.Time) {
 	for i := range e.Observations {
 		o := &e.Observations[i]
 		at := o.FirstSeenAt

@@ -78,8 +78,8 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 	observe := func(first bool, second wire.ProbeResult) {
 		put := map[record.ObservationKey]record.Observation{}
 		for n := range podCount {
-			server, by := fmt.Sprint("shop/web-", n), wire.KernelObserverName(fmt.Sprint("node-", n))
-			put[record.ObservationKey{Pod: server, Observer: by}] = record.Observation{
+			pod, by := fmt.Sprint("shop/web-", n), wire.KernelObserverName(fmt.Sprint("node-", n))
+			put[record.ObservationKey{Pod: pod, Observer: by}] = record.Observation{
 				Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connectionsPerPod)}, Node: by, ObserverBootTime: 1,
 			}
 			for o := range podCount + 2 {
@@ -87,7 +87,7 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 				if n == 1 {
 					result = second
 				}
-				put[record.ObservationKey{Pod: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, PodHasAnswered: true}, Node: node, Zone: node, ObserverBootTime: 1}
+				put[record.ObservationKey{Pod: pod, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, PodHasAnswered: true}, Node: node, Zone: node, ObserverBootTime: 1}
 			}
 		}
 		take(core.ObservationUpdate{Reset: first, Put: put})

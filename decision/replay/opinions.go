@@ -17,7 +17,7 @@ const sameDecisionTolerance = 2 * time.Second
 type Opinion struct {
 	At   time.Time   `json:"at"`
 	Kind OpinionKind `json:"kind"`
-	// Subject is the server, the node or the Presence.
+	// Subject is the pod, the node or the Presence.
 	Subject string `json:"about"`
 	// Description is a state or an action, and Reason explains it.
 	Description string `json:"what"`

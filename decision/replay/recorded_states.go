@@ -15,11 +15,11 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// recordedStates collects the states of servers, nodes and Presences that Rollcall really reached. A recording has
+// recordedStates collects the states of pods, nodes and Presences that Rollcall really reached. A recording has
 // no verdicts. It has the changes that the leader logged, and the statuses that the leader wrote.
 type recordedStates struct {
 	presences map[types.NamespacedName]*recordedPresence
-	// podUIDs has the servers that have failed. Today's rules may not select them.
+	// podUIDs has the pods that have failed. Today's rules may not select them.
 	podUIDs map[string]types.UID
 }
 
@@ -87,10 +87,10 @@ func (s *recordedStates) applyEffects(now time.Time, effects []effect.Effect) (c
 		if e, ok := e.(effect.StateChanged); ok {
 			namespace, name, _ := strings.Cut(e.Presence, "/")
 			p := s.presence(types.NamespacedName{Namespace: namespace, Name: name})
-			p.members[e.Server] = recordedMember{state: verdict.State(e.NewState), since: now, reason: e.Reason, message: e.Evidence, isCurrent: true}
+			p.members[e.Pod] = recordedMember{state: verdict.State(e.NewState), since: now, reason: e.Reason, message: e.Evidence, isCurrent: true}
 			p.isWritten, changed = true, true
 			if e.Event != nil {
-				s.podUIDs[e.Server] = e.Event.Related.UID
+				s.podUIDs[e.Pod] = e.Event.Related.UID
 			}
 		}
 	}
@@ -139,7 +139,7 @@ func (p *recordedPresence) applyNotAlive(namespace string, status *v1alpha1.Pres
 	for name, member := range p.members {
 		switch {
 		case listed[name]:
-		case !p.listsAll && (p.ofNodes || !p.isWritten): // only the leader logs the next change, and only for a server
+		case !p.listsAll && (p.ofNodes || !p.isWritten): // only the leader logs the next change, and only for a pod
 			delete(p.members, name)
 		case member.state == verdict.Alive, member.state == verdict.Left:
 			member.isCurrent = false

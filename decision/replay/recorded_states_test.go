@@ -91,7 +91,7 @@ func hasOpinion(s *Timeline, kind OpinionKind, description string) bool {
 
 // Other inputs with the same decisions stand for a version of Rollcall with other rules.
 func TestWhatHappenedDoesNotDependOnTodaysRules(t *testing.T) {
-	recording := recordScenario(t, hungServerScenario)
+	recording := recordScenario(t, hungPodScenario)
 	original := readTimeline(t, recording)
 	if original.RulesDiffer() || len(original.Caveats) > 0 {
 		t.Fatalf("today's rules differ from their own recording: %+v, %q", original.TodaysRules, original.Caveats)
@@ -129,7 +129,7 @@ func TestWhatHappenedDoesNotDependOnTodaysRules(t *testing.T) {
 }
 
 func TestFailureThatOnlyTodaysRulesFindDidNotHappen(t *testing.T) {
-	recording := edit(t, recordScenario(t, hungServerScenario), func(in core.Input) bool {
+	recording := edit(t, recordScenario(t, hungPodScenario), func(in core.Input) bool {
 		o, isObject := in.(core.ObjectUpdate)
 		return !isObject || o.Failover == nil
 	}, func(d *core.Decision) []core.Input {
@@ -147,7 +147,7 @@ func TestFailureThatOnlyTodaysRulesFindDidNotHappen(t *testing.T) {
 
 func TestStandbyShowsTheVerdictsOfTheLeader(t *testing.T) {
 	presences := map[types.NamespacedName]*v1alpha1.Presence{}
-	recording := edit(t, recordScenario(t, hungServerScenario), func(in core.Input) bool {
+	recording := edit(t, recordScenario(t, hungPodScenario), func(in core.Input) bool {
 		switch in := in.(type) {
 		case core.LeadershipChange, core.EffectDone, core.ObservationUpdate: // without reports, only the leader knows of the failure
 			return false
@@ -228,7 +228,7 @@ func TestRecordedFalseAlarmThatTodaysRulesAvoid(t *testing.T) {
 }
 
 func TestDecisionThatCannotBeReadEndsTheTimeline(t *testing.T) {
-	recording := bytes.Replace(recordScenario(t, hungServerScenario), []byte(`"kind":"CreateFailover"`), []byte(`"kind":"Future"`), 1)
+	recording := bytes.Replace(recordScenario(t, hungPodScenario), []byte(`"kind":"CreateFailover"`), []byte(`"kind":"Future"`), 1)
 	if s := readTimeline(t, recording); !strings.Contains(s.TruncationNote, `unknown effect "Future"`) || s.EndedAt.Sub(s.StartedAt) > 30*time.Second {
 		t.Errorf("it ends at %v, with %q", s.EndedAt, s.TruncationNote)
 	}

@@ -16,7 +16,7 @@ import (
 // todaysRulesMark ends each message of the recorded timeline that isn't from the recording.
 const todaysRulesMark = " (by today's rules: the recording lacks this)"
 
-// memberVerdict is the verdict that a timeline shows for a server or a node.
+// memberVerdict is the verdict that a timeline shows for a pod or a node.
 type memberVerdict struct {
 	verdict.Verdict
 	// byTodaysRules is true if the recording lacks the verdict.
@@ -43,8 +43,8 @@ func (s *recordedStates) presenceState(key types.NamespacedName, today PresenceS
 	return today
 }
 
-// serverVerdict returns the verdict on a server. shown is the state that the timeline has shown so far.
-func (s *recordedStates) serverVerdict(presence types.NamespacedName, e *verdict.ServerEvidence, shown string, today verdict.Verdict) memberVerdict {
+// podVerdict returns the verdict on a pod. shown is the state that the timeline has shown so far.
+func (s *recordedStates) podVerdict(presence types.NamespacedName, e *verdict.PodEvidence, shown string, today verdict.Verdict) memberVerdict {
 	if s == nil {
 		return memberVerdict{Verdict: today}
 	}
@@ -71,7 +71,7 @@ func (s *recordedStates) nodeVerdict(groups []*assess.MemberGroup, name, shown s
 }
 
 // memberVerdict returns the recorded verdict on a member. It takes from today's verdict what describes the evidence,
-// such as when the server began to answer again. p can be nil.
+// such as when the pod began to answer again. p can be nil.
 func (p *recordedPresence) memberVerdict(name, shown string, today verdict.Verdict) memberVerdict {
 	var m recordedMember
 	if p != nil {
@@ -99,9 +99,9 @@ func (p *recordedPresence) memberVerdict(name, shown string, today verdict.Verdi
 	return memberVerdict{Verdict: v}
 }
 
-// answersAgainSince returns since when all observers of a failed server get answers again. It returns zero if one
+// answersAgainSince returns since when all observers of a failed pod get answers again. It returns zero if one
 // doesn't, or if all have got answers throughout the failure.
-func answersAgainSince(e *verdict.ServerEvidence, failedAt time.Time) (since time.Time) {
+func answersAgainSince(e *verdict.PodEvidence, failedAt time.Time) (since time.Time) {
 	for i := range e.Observations {
 		if o := &e.Observations[i]; o.ObserverOnline && o.Result != string(wire.ProbeOK) {
 			return time.Time{}
@@ -112,9 +112,9 @@ func answersAgainSince(e *verdict.ServerEvidence, failedAt time.Time) (since tim
 	return since
 }
 
-// unselectedServers returns the Presence of each recorded server that today's rules don't watch, for example
+// unselectedPods returns the Presence of each recorded pod that today's rules don't watch, for example
 // because they reject the Presence.
-func (s *recordedStates) unselectedServers(r *assess.Result) map[string]types.NamespacedName {
+func (s *recordedStates) unselectedPods(r *assess.Result) map[string]types.NamespacedName {
 	if s == nil {
 		return nil
 	}

@@ -32,7 +32,7 @@ func recordScenario(t testing.TB, scenario string) []byte {
 	return b.Bytes()
 }
 
-const hungServerScenario = `
+const hungPodScenario = `
 world servers=3 nodes=5 zones=3 clients=300
 20s stop server-1 for=30s
 end 90s
@@ -47,8 +47,8 @@ func readTimeline(t testing.TB, recording []byte) *Timeline {
 	return r.Timeline()
 }
 
-func TestTimelineShowsHungServerAndItsFailover(t *testing.T) {
-	s := readTimeline(t, recordScenario(t, hungServerScenario))
+func TestTimelineShowsHungPodAndItsFailover(t *testing.T) {
+	s := readTimeline(t, recordScenario(t, hungPodScenario))
 	if len(s.Faults) != 1 || s.TruncationNote != "" {
 		t.Fatalf("%d faults, missing: %q", len(s.Faults), s.TruncationNote)
 	}
@@ -86,7 +86,7 @@ func TestAShortStallIsAFalseAlarm(t *testing.T) {
 }
 
 func TestCompressedAndTruncatedRecordingsArePlayed(t *testing.T) {
-	whole := recordScenario(t, hungServerScenario)
+	whole := recordScenario(t, hungPodScenario)
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
 	if _, err := z.Write(whole); err != nil || z.Close() != nil {
@@ -171,9 +171,9 @@ func TestTimelineShowsEachActionOncePerPod(t *testing.T) {
 	faster := move
 	faster.ClientsPerSecond = 20
 	for _, e := range []effect.Effect{
-		effect.SetAcceptingLabel{Server: "shop/web-0", UID: "first", Value: "false"}, effect.SetAcceptingLabel{Server: "shop/web-0", UID: "first", Value: "false"},
-		effect.SetAcceptingLabel{Server: "shop/web-0", UID: "next", Value: "false"},
-		effect.PutDirective{Server: "shop/web-0", Directive: move}, effect.PutDirective{Server: "shop/web-0", Directive: faster},
+		effect.SetAcceptingLabel{Pod: "shop/web-0", UID: "first", Value: "false"}, effect.SetAcceptingLabel{Pod: "shop/web-0", UID: "first", Value: "false"},
+		effect.SetAcceptingLabel{Pod: "shop/web-0", UID: "next", Value: "false"},
+		effect.PutDirective{Pod: "shop/web-0", Directive: move}, effect.PutDirective{Pod: "shop/web-0", Directive: faster},
 	} {
 		d := decider.Decide(now, 0)
 		d.EffectsToStart = []effect.Effect{e}

@@ -45,7 +45,7 @@ func (p *decisionThrottle) nextDecisionAt(due time.Time) time.Time {
 
 // noteInput records the time of an input that may change a state. It returns true if the input ends an idle
 // period. The caller must then run a decision before applying the input, to record how many clients each
-// server had just before.
+// pod had just before.
 func (p *decisionThrottle) noteInput(now time.Time, in core.Input) (decideFirst bool) {
 	if !p.canChangeState(in) {
 		return false
@@ -55,7 +55,7 @@ func (p *decisionThrottle) noteInput(now time.Time, in core.Input) (decideFirst 
 	return decideFirst
 }
 
-// canChangeState reports whether an input can lead to another state of a server or a node.
+// canChangeState reports whether an input can lead to another state of a pod or a node.
 func (p *decisionThrottle) canChangeState(in core.Input) bool {
 	switch in := in.(type) {
 	case core.ServerUpdate, core.EndpointSliceUpdate, core.EffectDone:

@@ -14,7 +14,7 @@ type Timeline struct {
 	// Entries has one element for each time at which something changed, oldest first. The first entry holds
 	// the complete initial state.
 	Entries []TimelineEntry `json:"moments"`
-	// Faults are the servers and nodes that failed, in the order in which they were found.
+	// Faults are the pods and nodes that failed, in the order in which they were found.
 	Faults []Fault `json:"faults"`
 	// TodaysRules lists what the rules of this program say where the recording says something else, or nothing.
 	// Only the timeline of what happened has it.
@@ -25,7 +25,7 @@ type Timeline struct {
 type TimelineEntry struct {
 	At        time.Time          `json:"at"`
 	Presences []PresenceState    `json:"presences,omitempty"`
-	Servers   []ServerState      `json:"servers,omitempty"`
+	Servers   []PodState         `json:"servers,omitempty"`
 	Nodes     []NodeState        `json:"nodes,omitempty"`
 	Reports   []ObserverReport   `json:"reports,omitempty"`
 	Failovers []FailoverProgress `json:"failovers,omitempty"`
@@ -42,8 +42,8 @@ type PresenceState struct {
 	BlockedMessage string `json:"blocked,omitempty"`
 }
 
-// ServerState is the state of one server.
-type ServerState struct {
+// PodState is the state of one pod.
+type PodState struct {
 	Name     string `json:"name"` // "namespace/pod"
 	Presence string `json:"presence"`
 	Node     string `json:"node,omitempty"`
@@ -51,10 +51,10 @@ type ServerState struct {
 	State    string `json:"state"`
 	Reason   string `json:"reason,omitempty"`
 	Message  string `json:"message,omitempty"`
-	// Clients is how many clients the server has. A small change of this number alone adds no entry to the
+	// Clients is how many clients the pod has. A small change of this number alone adds no entry to the
 	// timeline.
 	Clients int `json:"clients"`
-	// Deleted is true if the server's pod is gone, or if no Presence selects the pod any more.
+	// Deleted is true if the pod is gone, or if no Presence selects the pod any more.
 	Deleted bool `json:"gone,omitempty"`
 }
 
@@ -68,7 +68,7 @@ type NodeState struct {
 	Deleted bool   `json:"gone,omitempty"`
 }
 
-// ObserverReport is what one observer sees of a server.
+// ObserverReport is what one observer sees of a pod.
 type ObserverReport struct {
 	Server   string `json:"server"`
 	Observer string `json:"observer"`
@@ -89,13 +89,13 @@ type FailoverProgress struct {
 	// State is the Failover's state as kubectl shows it in the column STATE. Message explains the state.
 	State   string `json:"state,omitempty"`
 	Message string `json:"message,omitempty"`
-	// ClientsToMove is how many clients should move. DepartedClients is how many have left the server, ArrivedClients how many have
-	// reached another one, and LostClients how many went offline instead.
+	// ClientsToMove is how many clients should move. DepartedClients is how many have left the pod, ArrivedClients how many
+	// have reached another one, and LostClients how many went offline instead.
 	ClientsToMove   int `json:"clients"`
 	DepartedClients int `json:"left"`
 	ArrivedClients  int `json:"arrived"`
 	LostClients     int `json:"lost,omitempty"`
-	// Targets are the servers that receive the clients.
+	// Targets are the pods that receive the clients.
 	Targets []string `json:"targets,omitempty"`
 	// Finished is true if the Failover has ended, and Deleted if the object was deleted.
 	Finished bool `json:"finished,omitempty"`
@@ -104,7 +104,7 @@ type FailoverProgress struct {
 
 // ControllerAction is one thing that the controller did.
 type ControllerAction struct {
-	// Subject is the server ("namespace/pod") or the node.
+	// Subject is the pod ("namespace/pod") or the node.
 	Subject string `json:"about"`
 	// Description is what the controller did, and Reason explains it.
 	Description string `json:"does"`
@@ -116,13 +116,13 @@ type ControllerAction struct {
 	identity string
 }
 
-// Fault is one failure of a server or a node.
+// Fault is one failure of a pod or a node.
 type Fault struct {
-	// Subject is the server ("namespace/pod") or the node.
+	// Subject is the pod ("namespace/pod") or the node.
 	Subject string `json:"about"`
 	IsNode  bool   `json:"node,omitempty"`
 	// BeganAt is the estimated start of the failure, and DetectedAt is when the controller declared the
-	// failure. EndedAt is when the server or node recovered or was deleted, or zero if the recording doesn't
+	// failure. EndedAt is when the pod or node recovered or was deleted, or zero if the recording doesn't
 	// show that.
 	BeganAt    time.Time `json:"began"`
 	DetectedAt time.Time `json:"found"`
@@ -134,16 +134,16 @@ type Fault struct {
 	// AffectedClients is how many clients Failovers moved because of this fault, or would have moved in the mode
 	// Advise.
 	AffectedClients int `json:"clients"`
-	// MovedClients is how many of Clients have reached another server.
+	// MovedClients is how many of Clients have reached another pod.
 	MovedClients int `json:"moved"`
 	// FalseAlarmReason explains why the fault was a false alarm. It is empty for a real fault.
 	FalseAlarmReason string `json:"falseAlarm,omitempty"`
-	// ByTodaysRules is true if the recording lacks the state of the server or node, so that today's rules had
+	// ByTodaysRules is true if the recording lacks the state of the pod or node, so that today's rules had
 	// to supply it.
 	ByTodaysRules bool `json:"byTodaysRules,omitempty"`
 
 	incarnation      string
-	clientsWereMoved bool // a Failover has moved clients off the server
+	clientsWereMoved bool // a Failover has moved clients off the pod
 }
 
 // DetectionLatency returns how long it took to detect the failure.

@@ -20,20 +20,20 @@ import (
 // timelineBuilder turns decisions into a Timeline. It compares each decision with the one before, and adds
 // only what has changed.
 type timelineBuilder struct {
-	timeline           Timeline
-	pendingEntry       TimelineEntry
-	serverStateChanges int // how many servers have changed state since the last decision
-	faults             faultTracker
+	timeline        Timeline
+	pendingEntry    TimelineEntry
+	podStateChanges int // how many pods have changed state since the last decision
+	faults          faultTracker
 	// recordedStates replaces the states in the decisions with those of the recording. It is nil in a timeline
 	// of today's rules.
 	recordedStates *recordedStates
-	// unselectedServers are the servers that only the recording has, with their Presences.
-	unselectedServers map[string]types.NamespacedName
+	// unselectedPods are the pods that only the recording has, with their Presences.
+	unselectedPods map[string]types.NamespacedName
 
 	presences       map[types.NamespacedName]PresenceState
-	servers         map[string]ServerState
+	pods            map[string]PodState
 	nodes           map[string]NodeState
-	reports         map[string][]ObserverReport // by server
+	reports         map[string][]ObserverReport // by pod
 	failovers       map[string]FailoverProgress
 	canceledEffects map[string]bool   // effects that weren't needed any more, by key
 	lastActions     map[string]string // description of the latest action, by effect key and pod UID
@@ -45,7 +45,7 @@ type timelineBuilder struct {
 func newTimelineBuilder(began time.Time) *timelineBuilder {
 	return &timelineBuilder{
 		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{startedAt: began, faults: []Fault{}, ongoingFaultIndexBySubject: map[faultSubject]int{}, faultIndexByFailover: map[string]int{}, earlyFailovers: map[string]earlyFailover{}},
-		presences: map[types.NamespacedName]PresenceState{}, servers: map[string]ServerState{}, nodes: map[string]NodeState{},
+		presences: map[types.NamespacedName]PresenceState{}, pods: map[string]PodState{}, nodes: map[string]NodeState{},
 		reports: map[string][]ObserverReport{}, failovers: map[string]FailoverProgress{}, canceledEffects: map[string]bool{}, lastActions: map[string]string{},
 		outOfServiceSliceByPod: map[types.UID]types.NamespacedName{},
 	}
@@ -55,7 +55,7 @@ func newTimelineBuilder(began time.Time) *timelineBuilder {
 // the numbers of clients.
 func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	r := d.JudgeResult
-	t.serverStateChanges = 0
+	t.podStateChanges = 0
 	t.pendingEntry.At = r.Controller.Now
 	t.addNodeChanges(r)
 	for key, pop := range r.Groups {
@@ -65,22 +65,22 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 			t.setPresenceState(key, PresenceState{}) // the recorded controller may have accepted it
 		case pop.MemberKind == v1alpha1.SubjectServers:
 			t.addPresenceChange(r, key, pop)
-			t.addServerChanges(r, key, pop)
+			t.addPodChanges(r, key, pop)
 		default:
 			t.addPresenceChange(r, key, pop)
 		}
 	}
-	t.unselectedServers = t.recordedStates.unselectedServers(r)
-	for name, key := range t.unselectedServers {
-		t.setServerState(r, key, &verdict.ServerEvidence{Name: name}, verdict.Verdict{})
+	t.unselectedPods = t.recordedStates.unselectedPods(r)
+	for name, key := range t.unselectedPods {
+		t.setPodState(r, key, &verdict.PodEvidence{Name: name}, verdict.Verdict{})
 	}
 	pruneMissing(t.presences, func(key types.NamespacedName, _ PresenceState) bool { return r.Groups[key] != nil }, nil)
-	pruneMissing(t.servers, func(name string, _ ServerState) bool {
+	pruneMissing(t.pods, func(name string, _ PodState) bool {
 		_, isSelected := r.Pod(name)
-		return isSelected || t.unselectedServers[name].Name != ""
-	}, func(s ServerState) {
+		return isSelected || t.unselectedPods[name].Name != ""
+	}, func(s PodState) {
 		delete(t.reports, s.Name)
-		t.pendingEntry.Servers = append(t.pendingEntry.Servers, ServerState{Name: s.Name, Presence: s.Presence, Deleted: true})
+		t.pendingEntry.Servers = append(t.pendingEntry.Servers, PodState{Name: s.Name, Presence: s.Presence, Deleted: true})
 		t.faults.endFault(faultSubject{s.Name, false}, r.Controller.Now)
 	})
 	t.addFailoverChanges(r)
@@ -95,7 +95,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 			t.pendingEntry.Actions = append(t.pendingEntry.Actions, action)
 		}
 	}
-	changed = t.serverStateChanges+len(t.pendingEntry.Presences)+len(t.pendingEntry.Nodes)+len(t.pendingEntry.Failovers)+len(t.pendingEntry.Actions) > 0
+	changed = t.podStateChanges+len(t.pendingEntry.Presences)+len(t.pendingEntry.Nodes)+len(t.pendingEntry.Failovers)+len(t.pendingEntry.Actions) > 0
 	t.flush()
 	return changed
 }
@@ -119,7 +119,7 @@ func (t *timelineBuilder) addEndpointActions(r *assess.Result, e effect.SetOutOf
 			update(pod.UID, pod.Name)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(t.unselectedServers)) {
+	for _, name := range slices.Sorted(maps.Keys(t.unselectedPods)) {
 		update(t.recordedStates.podUIDs[name], name)
 	}
 }
@@ -132,7 +132,7 @@ func (t *timelineBuilder) flush() {
 		return
 	}
 	slices.SortFunc(m.Presences, compareByName(func(p PresenceState) string { return p.Name }))
-	slices.SortFunc(m.Servers, compareByName(func(s ServerState) string { return s.Name }))
+	slices.SortFunc(m.Servers, compareByName(func(s PodState) string { return s.Name }))
 	slices.SortFunc(m.Nodes, compareByName(func(n NodeState) string { return n.Name }))
 	slices.SortStableFunc(m.Reports, compareByName(func(r ObserverReport) string { return r.Server }))
 	slices.SortFunc(m.Failovers, compareByName(func(f FailoverProgress) string { return f.Name }))
@@ -209,22 +209,22 @@ func (t *timelineBuilder) addNodeChanges(r *assess.Result) {
 	})
 }
 
-func (t *timelineBuilder) addServerChanges(r *assess.Result, key types.NamespacedName, pop *assess.MemberGroup) {
+func (t *timelineBuilder) addPodChanges(r *assess.Result, key types.NamespacedName, pop *assess.MemberGroup) {
 	for _, name := range pop.Members {
 		e := pop.Evidence[name]
 		e.Name = name
-		if isFailed := t.setServerState(r, key, &e, pop.Judgement.Verdicts[name]); isFailed {
+		if isFailed := t.setPodState(r, key, &e, pop.Judgement.Verdicts[name]); isFailed {
 			t.faults.backdateFaultStart(name, estimateFailureStart(&e, pop.Presence.Spec.Servers.Overload))
 		}
 		t.addReportChanges(name, &e)
 	}
 }
 
-// setServerState adds the state of a server if it has changed, and reports whether the server has failed.
-func (t *timelineBuilder) setServerState(r *assess.Result, presence types.NamespacedName, e *verdict.ServerEvidence, today verdict.Verdict) (isFailed bool) {
-	old := t.servers[e.Name]
-	v := t.recordedStates.serverVerdict(presence, e, old.State, today)
-	s := ServerState{
+// setPodState adds the state of a pod if it has changed, and reports whether the pod has failed.
+func (t *timelineBuilder) setPodState(r *assess.Result, presence types.NamespacedName, e *verdict.PodEvidence, today verdict.Verdict) (isFailed bool) {
+	old := t.pods[e.Name]
+	v := t.recordedStates.podVerdict(presence, e, old.State, today)
+	s := PodState{
 		Name: e.Name, Presence: presence.String(), Node: e.Node, Zone: e.Zone,
 		State: string(v.State), Reason: v.Reason, Message: v.Message, Clients: r.Instance(e.Name).Clients,
 	}
@@ -233,9 +233,9 @@ func (t *timelineBuilder) setServerState(r *assess.Result, presence types.Namesp
 	}
 	if s != old {
 		if s.State != old.State || s.Reason != old.Reason {
-			t.serverStateChanges++
+			t.podStateChanges++
 		}
-		t.servers[e.Name] = s
+		t.pods[e.Name] = s
 		t.pendingEntry.Servers = append(t.pendingEntry.Servers, s)
 	}
 	t.faults.observeVerdict(faultSubject{e.Name, false}, r.Controller.Now, v)
@@ -245,9 +245,9 @@ func (t *timelineBuilder) setServerState(r *assess.Result, presence types.Namesp
 // isSimilarCount reports whether two counts of clients differ by less than 5 %.
 func isSimilarCount(a, b int) bool { return a == b || 20*max(a-b, b-a) < max(a, b) && min(a, b) > 0 }
 
-// addReportChanges adds the observers' reports on a server, if they have changed.
-func (t *timelineBuilder) addReportChanges(server string, e *verdict.ServerEvidence) {
-	old := t.reports[server]
+// addReportChanges adds the observers' reports on a pod, if they have changed.
+func (t *timelineBuilder) addReportChanges(pod string, e *verdict.PodEvidence) {
+	old := t.reports[pod]
 	i := 0
 	add := func(report ObserverReport) {
 		if i == len(old) {
@@ -261,16 +261,16 @@ func (t *timelineBuilder) addReportChanges(server string, e *verdict.ServerEvide
 	}
 	for j := range e.Observations {
 		o := &e.Observations[j]
-		report := ObserverReport{Server: server, Observer: o.Observer.Name, Result: o.Result, Detail: o.Detail, AnswerTimeMillis: float64(o.AnswerTime.Microseconds()) / 1000}
+		report := ObserverReport{Server: pod, Observer: o.Observer.Name, Result: o.Result, Detail: o.Detail, AnswerTimeMillis: float64(o.AnswerTime.Microseconds()) / 1000}
 		if !o.ObserverOnline {
 			report.Result, report.Detail = "offline", ""
 		}
 		add(report)
 	}
 	if k := e.Kernel; k.ObserverOnline {
-		add(ObserverReport{Server: server, Observer: "kernel", Result: k.Result, Detail: k.Detail})
+		add(ObserverReport{Server: pod, Observer: "kernel", Result: k.Result, Detail: k.Detail})
 	}
-	t.reports[server] = old[:i]
+	t.reports[pod] = old[:i]
 }
 
 func (t *timelineBuilder) addFailoverChanges(r *assess.Result) {

@@ -21,7 +21,7 @@ import (
 const (
 	// evictionTestInterval is the time between two dry runs of an eviction for one Presence.
 	evictionTestInterval = time.Minute
-	// evictionTestDelay is how long all servers must have been Alive before a dry run. A disruption budget
+	// evictionTestDelay is how long all pods must have been Alive before a dry run. A disruption budget
 	// takes a moment to count a new pod.
 	evictionTestDelay = 5 * time.Second
 )
@@ -100,13 +100,13 @@ func (ev *Evictions) DueTests(r *assess.Result) (effects []effect.Effect) {
 		// Test only while all pods are healthy. With one pod missing, a disruption budget may refuse an eviction
 		// that it normally allows.
 		if slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool {
-			v := r.ServerVerdict(p.Name)
+			v := r.PodVerdict(p.Name)
 			return !p.Ready || p.Terminating && !p.HasLongGracePeriod || v.State != verdict.Alive || now.Sub(v.Since) < evictionTestDelay
 		}) {
 			continue
 		}
 		if pod, ok := r.Pod(group.Outlook(now).NeedsRestart); ok {
-			effects = append(effects, effect.TestEviction{Server: pod.Name, UID: pod.UID, PresenceUID: group.Presence.UID})
+			effects = append(effects, effect.TestEviction{Pod: pod.Name, UID: pod.UID, PresenceUID: group.Presence.UID})
 		}
 	}
 	return effects
@@ -122,7 +122,7 @@ func (ev *Evictions) HandleTestResult(now time.Time, request effect.TestEviction
 }
 
 // HandleResult applies the result of an eviction, and returns the Event that announces it. pod is the pod
-// that has the server's name now, or nil.
+// that has the pod's name now, or nil.
 func (ev *Evictions) HandleResult(now time.Time, request effect.EvictPod, r effect.Result, pod *cluster.Pod) []effect.Effect {
 	h := ev.history(request.Presence.UID)
 	if r.Refusal != "" {
@@ -138,7 +138,7 @@ func (ev *Evictions) HandleResult(now time.Time, request effect.EvictPod, r effe
 	}
 	h.lastEvictedPod, h.refusal = request.UID, ""
 	if request.IsCounted {
-		_, name, _ := strings.Cut(request.Server, "/")
+		_, name, _ := strings.Cut(request.Pod, "/")
 		h.restarts = mergeRestarts(now, h.restarts, []v1alpha1.Restart{{Server: name, EvictedAt: cluster.APITime(now)}})
 	}
 	return []effect.Effect{evictedEvent(request)}
@@ -154,7 +154,7 @@ func (ev *Evictions) Refusal(presence types.UID) string {
 
 // evictedEvent returns the Event that announces an eviction.
 func evictedEvent(e effect.EvictPod) effect.Event {
-	namespace, name, _ := strings.Cut(e.Server, "/")
+	namespace, name, _ := strings.Cut(e.Pod, "/")
 	return effect.Event{
 		Regarding: e.Presence, Related: effect.ObjectRef{Kind: "Pod", Namespace: namespace, Name: name, UID: e.UID},
 		Type: corev1.EventTypeWarning, Reason: v1alpha1.EventServerEvicted, Action: "Restart",

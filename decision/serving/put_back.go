@@ -33,7 +33,7 @@ func PutBackAll(r *assess.Result, endpoints *cluster.EndpointSlices, installatio
 func podsDrainedByUsers(r *assess.Result) (names map[string]bool, uids map[types.UID]bool) {
 	names, uids = map[string]bool{}, map[types.UID]bool{}
 	for _, fo := range r.Failovers {
-		if fo.Spec.Reason != v1alpha1.FailoverDrain || !failover.DrainsServer(fo) || failover.ProcessingReason(fo) == v1alpha1.ReasonCancelled {
+		if fo.Spec.Reason != v1alpha1.FailoverDrain || !failover.DrainsPod(fo) || failover.ProcessingReason(fo) == v1alpha1.ReasonCancelled {
 			continue
 		}
 		if pod, exists := r.Pod(fo.Namespace + "/" + fo.Spec.Server); exists && pod.CreatedUnix <= fo.CreationTimestamp.Unix() {

@@ -1,4 +1,4 @@
-// Package serving takes servers out of service and puts them back. It decides on the annotations of
+// Package serving takes pods out of service and puts them back. It decides on the annotations of
 // EndpointSlices, on the label that Services select, on the readiness gate, and on directives that are no
 // longer needed. All decisions follow from etcd, the Failovers and those annotations, so any leader can continue.
 // If several nodes fail, their pods leave before a Failover exists, and the annotation is the only record.
@@ -31,8 +31,8 @@ type WorkloadSelectors interface {
 // Input holds the arguments of Reconciler.Decide.
 type Input struct {
 	Result *assess.Result
-	// Directives are the instructions to servers that are stored in etcd, by server. PendingDrains are the
-	// directives that take a server out of service and are still being written to etcd.
+	// Directives are the directives that are stored in etcd, by pod. PendingDrains are the
+	// directives that take a pod out of service and are still being written to etcd.
 	Directives, PendingDrains map[string]record.Directive
 	PendingFailovers          []plan.ActiveFailover
 	Workloads                 WorkloadSelectors
@@ -49,7 +49,7 @@ type Input struct {
 	FailoverExists func(types.NamespacedName) bool
 }
 
-// Reconciler takes servers out of service and puts them back. It remembers which failed pods stay in service
+// Reconciler takes pods out of service and puts them back. It remembers which failed pods stay in service
 // because their Service has no others.
 type Reconciler struct {
 	failedPodsKeptInService map[types.NamespacedName][]string // by Presence
@@ -66,11 +66,11 @@ func NeedsReadinessGates(r *assess.Result) bool {
 	return false
 }
 
-// Decide returns the effects that take failed servers out of service, put recovered servers back, and delete
+// Decide returns the effects that take failed pods out of service, put recovered pods back, and delete
 // directives that are no longer needed.
 func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 	r := in.Result
-	drained, aboutToDrain := in.drainedServers(), in.serversAboutToDrain()
+	drained, aboutToDrain := in.drainedPods(), in.podsAboutToDrain()
 	retainedByPresence := map[types.NamespacedName][]string{}
 	effects, lastEndpoints := in.syncEndpointSlices(drained, aboutToDrain)
 	for key, group := range r.Groups {
@@ -95,14 +95,14 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 				effects = append(effects, keptInServiceEvent(group.Presence, retained))
 			}
 		}
-		for _, server := range group.PlanDecision.ServersToReadmit {
-			if d, ok := in.Directives[server]; ok {
-				effects = append(effects, effect.DeleteDirective{Server: server, FailoverName: d.Failover, Reason: "the server may serve again"})
+		for _, pod := range group.PlanDecision.PodsToReadmit {
+			if d, ok := in.Directives[pod]; ok {
+				effects = append(effects, effect.DeleteDirective{Pod: pod, FailoverName: d.Failover, Reason: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(group.PlanDecision.ServerToRestart); ok {
-			if group.PlanDecision.InServiceRestart.Server == pod.Name || in.canEvict(group.Diversion, pod, drained[pod.Name]) {
-				effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence), IsCounted: group.Evidence[pod.Name].IsApplicationServer})
+		if pod, ok := r.Pod(group.PlanDecision.PodToRestart); ok {
+			if group.PlanDecision.InServiceRestart.Pod == pod.Name || in.canEvict(group.Diversion, pod, drained[pod.Name]) {
+				effects = append(effects, effect.EvictPod{Pod: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence), IsCounted: group.Evidence[pod.Name].IsServicePod})
 			}
 		}
 	}
@@ -111,40 +111,40 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 	return append(effects, in.syncLoadShedding()...)
 }
 
-// hasDrainOrder reports whether a server has a directive that takes it out of service, or is getting one.
-func (in Input) hasDrainOrder(server string) bool {
-	return in.Directives[server].Drain || in.PendingDrains[server].Drain
+// hasDrainOrder reports whether a pod has a directive that takes it out of service, or is getting one.
+func (in Input) hasDrainOrder(pod string) bool {
+	return in.Directives[pod].Drain || in.PendingDrains[pod].Drain
 }
 
-// drainedServers returns the servers that must be out of service. Only a directive takes a server out, because it
+// drainedPods returns the pods that must be out of service. Only a directive takes a pod out, because it
 // outlasts the leader. From then on, the planner says whether a pod gets clients.
-func (in Input) drainedServers() map[string]bool {
+func (in Input) drainedPods() map[string]bool {
 	drained := map[string]bool{}
 	for _, directives := range []map[string]record.Directive{in.Directives, in.PendingDrains} {
-		for server, d := range directives {
-			if d.Drain && !in.Result.GetsClientsDespiteDirective(server) {
-				drained[server] = true
+		for pod, d := range directives {
+			if d.Drain && !in.Result.GetsClientsDespiteDirective(pod) {
+				drained[pod] = true
 			}
 		}
 	}
 	return drained
 }
 
-// serversAboutToDrain returns the servers that a Failover is about to take out of service.
-func (in Input) serversAboutToDrain() map[string]bool {
+// podsAboutToDrain returns the pods that a Failover is about to take out of service.
+func (in Input) podsAboutToDrain() map[string]bool {
 	aboutToDrain := map[string]bool{}
-	add := func(server string) {
-		if !in.hasDrainOrder(server) {
-			aboutToDrain[server] = true
+	add := func(pod string) {
+		if !in.hasDrainOrder(pod) {
+			aboutToDrain[pod] = true
 		}
 	}
 	for _, fo := range in.Result.RecentFailovers {
-		if failover.DrainsServer(fo) && !failover.IsFinished(fo) {
+		if failover.DrainsPod(fo) && !failover.IsFinished(fo) {
 			add(fo.Namespace + "/" + fo.Spec.Server)
 		}
 	}
 	for _, a := range in.PendingFailovers {
-		add(a.Server)
+		add(a.Pod)
 	}
 	return aboutToDrain
 }
@@ -157,9 +157,9 @@ func syncAcceptingLabels(group *assess.MemberGroup, drained, aboutToDrain map[st
 		switch {
 		case !pod.HasAcceptingLabel || pod.Terminating && !pod.HasLongGracePeriod:
 		case drained[pod.Name] && pod.AcceptingLabelValue != "false" && byLabel && canChangeLabel(pod, workloads):
-			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "false"})
+			effects = append(effects, effect.SetAcceptingLabel{Pod: pod.Name, UID: pod.UID, Value: "false"})
 		case !drained[pod.Name] && !aboutToDrain[pod.Name] && pod.AcceptingLabelValue == "false":
-			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "true"})
+			effects = append(effects, effect.SetAcceptingLabel{Pod: pod.Name, UID: pod.UID, Value: "true"})
 		}
 	}
 	return effects
@@ -194,9 +194,9 @@ func syncReadinessGates(d cluster.Diversion, pods []cluster.Pod, drained, aboutT
 				retained = append(retained, p.Name)
 				continue
 			}
-			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionFalse})
+			effects = append(effects, effect.SetReadinessGate{Pod: p.Name, UID: p.UID, Status: corev1.ConditionFalse})
 		case !drained[p.Name] && !aboutToDrain[p.Name] && p.ReadinessGateStatus == corev1.ConditionFalse:
-			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionTrue})
+			effects = append(effects, effect.SetReadinessGate{Pod: p.Name, UID: p.UID, Status: corev1.ConditionTrue})
 		}
 	}
 	return effects, retained
@@ -238,24 +238,24 @@ func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) boo
 // deleted, their pod is gone, or a finished Failover has left them behind. The first case is how a user cancels a
 // Failover by deleting it.
 func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
-	for server, d := range in.Directives {
+	for podKey, d := range in.Directives {
 		if d.RefuseNewClients {
 			continue // skip directives that only refuse new clients, because they don't belong to a Failover
 		}
 		fo := in.Result.Failover(d.Failover)
-		pod, selected := in.Result.Pod(server)
+		pod, selected := in.Result.Pod(podKey)
 		switch {
 		case fo == nil:
 			namespace, name, _ := strings.Cut(d.Failover, "/")
 			effects = append(effects, effect.DeleteDirective{
-				Server: server, FailoverName: d.Failover, Reason: "its Failover was deleted",
+				Pod: podKey, FailoverName: d.Failover, Reason: "its Failover was deleted",
 				VerifyFailoverGone: !in.FailoverExists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
 		case failover.IsFinished(fo) && (!selected || pod.IsOtherPodsIncarnation(d.Incarnation) && (pod.HasReadinessGate || in.usesEndpointSliceMode(fo))):
 			// Delete the directive of a pod that was removed or replaced. A replacement with the readiness
 			// gate can't become ready while the directive exists. In EndpointSlice mode, a replacement is in
 			// service from the start, so the directive is obsolete.
-			effects = append(effects, effect.DeleteDirective{Server: server, FailoverName: d.Failover, Reason: "its pod is gone"})
+			effects = append(effects, effect.DeleteDirective{Pod: podKey, FailoverName: d.Failover, Reason: "its pod is gone"})
 		default:
 			if late := failover.DeleteLateDirective(fo); late != nil {
 				effects = append(effects, late)
@@ -265,7 +265,7 @@ func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 	return effects
 }
 
-// usesEndpointSliceMode reports whether the server of a Failover is taken out of service in its EndpointSlices.
+// usesEndpointSliceMode reports whether the pod of a Failover is taken out of service in its EndpointSlices.
 func (in Input) usesEndpointSliceMode(fo *v1alpha1.Failover) bool {
 	group := in.Result.Group(fo.Namespace, fo.Spec.Presence)
 	return group != nil && group.Diversion.DivertMode == v1alpha1.DivertEndpointSlice
@@ -284,12 +284,12 @@ func (in Input) syncLoadShedding() (effects []effect.Effect) {
 			if exists && (!d.RefuseNewClients || d.Incarnation == want.Incarnation && d.RetryAfterMillis == want.RetryAfterMillis) {
 				continue
 			}
-			effects = append(effects, effect.PutDirective{Server: shed.Server, Directive: want})
+			effects = append(effects, effect.PutDirective{Pod: shed.Server, Directive: want})
 		}
 	}
-	for server, d := range in.Directives {
-		if d.RefuseNewClients && !wanted[server] {
-			effects = append(effects, effect.DeleteDirective{Server: server, Reason: "the server accepts new clients again"})
+	for pod, d := range in.Directives {
+		if d.RefuseNewClients && !wanted[pod] {
+			effects = append(effects, effect.DeleteDirective{Pod: pod, Reason: "the server accepts new clients again"})
 		}
 	}
 	return effects

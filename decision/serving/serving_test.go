@@ -24,7 +24,7 @@ func describeEffects(all []effect.Effect) []string {
 	var lines []string
 	for _, e := range all {
 		set := e.(effect.SetReadinessGate)
-		lines = append(lines, set.Server+" "+string(set.Status))
+		lines = append(lines, set.Pod+" "+string(set.Status))
 	}
 	return lines
 }
@@ -128,7 +128,7 @@ func (c *gateSimulation) decide() {
 // applyChange completes one change. The pod becomes Ready or NotReady, as with a kubelet.
 func (c *gateSimulation) applyChange(w effect.SetReadinessGate) {
 	for i := range c.pods {
-		if p := &c.pods[i]; p.Name == w.Server {
+		if p := &c.pods[i]; p.Name == w.Pod {
 			p.ReadinessGateStatus, p.Ready = w.Status, c.containersReady[i] && w.Status == corev1.ConditionTrue
 		}
 	}
@@ -185,7 +185,7 @@ func TestServicesAlwaysKeepAnEndpoint(t *testing.T) {
 				after := c.readyEndpoints()
 				for s, n := range before {
 					if n > 0 && after[s] == 0 {
-						t.Fatalf("%s %s leaves Service %s without endpoints", w.Server, w.Status, s)
+						t.Fatalf("%s %s leaves Service %s without endpoints", w.Pod, w.Status, s)
 					}
 				}
 			}

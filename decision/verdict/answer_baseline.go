@@ -15,7 +15,7 @@ const (
 	answerTimeHeadroomFactor = 4
 )
 
-// AnswerTimeBaseline measures how long the healthy servers of a Presence usually take to answer.
+// AnswerTimeBaseline measures how long the healthy pods of a Presence usually take to answer.
 type AnswerTimeBaseline struct {
 	// UsualAnswerTime is zero until the first AnswerTimeSettlePeriod has passed.
 	UsualAnswerTime time.Duration
@@ -26,7 +26,7 @@ type AnswerTimeBaseline struct {
 }
 
 // Observe returns the baseline updated with one measurement. answer is the answer time of the slowest healthy
-// server, or zero if no server is healthy. next is when Observe must be called again even if nothing changes,
+// pod, or zero if no pod is healthy. next is when Observe must be called again even if nothing changes,
 // or zero if no call is needed.
 func (c AnswerTimeBaseline) Observe(now time.Time, answer time.Duration) (_ AnswerTimeBaseline, next time.Time) {
 	switch {
@@ -45,7 +45,7 @@ func isSimilarAnswerTime(answer, usual time.Duration) bool {
 }
 
 // FitsLimit reports whether the usual answer time is at most half of the configured limit, answerTime.
-// Servers that are slower than that don't receive moved clients.
+// Pods that are slower than that don't receive moved clients.
 func (c AnswerTimeBaseline) FitsLimit(answerTime time.Duration) bool {
 	return 2*c.UsualAnswerTime <= answerTime
 }

@@ -46,7 +46,7 @@ func AssignObservers(subject, subjectNode string, candidates []ObserverCandidate
 	return NewObserverPool(candidates).Assign(subject, subjectNode, k)
 }
 
-// Assign chooses up to k candidates to observe a subject. The subject is a server ("namespace/pod")
+// Assign chooses up to k candidates to observe a subject. The subject is a pod ("namespace/pod")
 // or the name of a node. Assign prefers candidates in different zones, and never chooses one on
 // subjectNode, the node that the subject runs on. An empty subjectNode means that it isn't known.
 // Agents and controllers get the same result without communicating, because they pass the same
@@ -96,8 +96,8 @@ func (p *ObserverPool) Assign(subject, subjectNode string, k int) []Observer {
 	return chosen
 }
 
-// AssignWithLocalFallback chooses the observers of an application's server, as Assign does. If it finds fewer than two
-// agents on other nodes, it appends the agent on the server's own node. So a cluster of one node has an
+// AssignWithLocalFallback chooses the observers of a Service's pod, as Assign does. If it finds fewer than two
+// agents on other nodes, it appends the agent on the pod's own node. So a cluster of one node has an
 // observer, too.
 func (p *ObserverPool) AssignWithLocalFallback(subject, subjectNode string, k int) []Observer {
 	chosen := p.Assign(subject, subjectNode, k)
@@ -112,7 +112,7 @@ func (p *ObserverPool) AssignWithLocalFallback(subject, subjectNode string, k in
 	return chosen
 }
 
-// minAgreeingObservers is the number of observers that must report a server's failure if no other evidence
+// minAgreeingObservers is the number of observers that must report a pod's failure if no other evidence
 // confirms it.
 const minAgreeingObservers = 2
 

@@ -26,7 +26,7 @@ func (v *Verdict) FailsWithItsRevision() bool { return v.HasBadRevision() && v.L
 
 // blameRevision takes back the failure of a pod that still answers, if its revision is to blame. The pod then doesn't count
 // as failed, and gets no Failover. Its evidence stays, so that it fails at once if another pod clears the revision.
-func (j *podJudge) blameRevision(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *podJudge) blameRevision(v *Verdict, e *PodEvidence, last Verdict) {
 	// A failed pod would stay failed for a while, even if it no longer stands out because a peer fails too.
 	stillFails := last.BadRevision.WouldHaveFailed && v.State == Alive && policy.HasManyFailures(&e.Kernel.Requests)
 	if !j.isRevisionToBlame(v, e, stillFails, last.HasBadRevision()) {
@@ -51,7 +51,7 @@ func (j *podJudge) blameRevision(v *Verdict, e *ServerEvidence, last Verdict) {
 
 // isRevisionToBlame reports whether a pod of a new revision serves its clients badly, and no pod of that revision does
 // better. It is false for a pod that hangs.
-func (j *podJudge) isRevisionToBlame(v *Verdict, e *ServerEvidence, stillFails, wasBlamed bool) bool {
+func (j *podJudge) isRevisionToBlame(v *Verdict, e *PodEvidence, stillFails, wasBlamed bool) bool {
 	var isBetter func(other, own *wire.RequestCounts) bool
 	// standsOut is true if the pod is already known to be worse than its peers, which can only be the older pods then.
 	var standsOut bool
@@ -61,7 +61,7 @@ func (j *podJudge) isRevisionToBlame(v *Verdict, e *ServerEvidence, stillFails, 
 	case v.Reason == ReasonRequestsFail && v.Outlier.IsProven:
 		isBetter, standsOut = policy.FailsClearlyLess, true
 	case stillFails, v.LooksBroken():
-		// An older pod that pauses shows no good answers, but that doesn't clear the new revision.
+		// An older pod that stalls shows no good answers, but that doesn't clear the new revision.
 		isBetter, standsOut = policy.FailsClearlyLess, wasBlamed && !j.doesAnotherRevisionFail(e.Revision)
 	case v.Reason == ReasonSlowAnswers:
 		isBetter, standsOut = policy.IsClearlyQuicker, true
@@ -79,7 +79,7 @@ func (j *podJudge) isRevisionToBlame(v *Verdict, e *ServerEvidence, stillFails, 
 }
 
 // doesAnotherRevisionFail reports whether a pod of another revision fails many requests. It ignores a pod whose clients
-// mostly give up, because that pod may only pause.
+// mostly give up, because that pod may only stall briefly.
 func (j *podJudge) doesAnotherRevisionFail(own policy.Revision) bool {
 	for i := range j.all {
 		e := &j.all[i]
@@ -92,7 +92,7 @@ func (j *podJudge) doesAnotherRevisionFail(own policy.Revision) bool {
 
 // failsOnlyProbes reports whether a pod has failed because it answers probes late or with errors. The errors of a
 // database don't count, because it also sends them while a script blocks it.
-func failsOnlyProbes(v *Verdict, e *ServerEvidence) bool {
+func failsOnlyProbes(v *Verdict, e *PodEvidence) bool {
 	return v.State == Overloaded && v.StalledSince.IsZero() && (v.Reason == ReasonAnswersLate || v.Reason == ReasonAnswersErrors && !e.IsDatabase)
 }
 

@@ -12,7 +12,7 @@ func TestAStallBehindAProxyThatAnswersTheProbes(t *testing.T) {
 	const second = time.Second
 	working, stalled := podChange{}, podChange{kernel: wire.ProbeInputUnread, waits: wire.ClientWaits{IsBehindProxy: true}}
 	stalledAndLate := stalled
-	stalledAndLate.wasNodePaused = true
+	stalledAndLate.hasNodeStalled = true
 	type step struct {
 		lasts      time.Duration
 		pod, peers podChange
@@ -26,7 +26,7 @@ func TestAStallBehindAProxyThatAnswersTheProbes(t *testing.T) {
 		"the peers stall later":            {{2 * second, stalled, working, true}, {time.Minute, stalled, stalled, true}},
 		"a late severer begins no failure": {{time.Minute, stalledAndLate, working, false}},
 		"a late severer ends no failure":   {{2 * second, stalled, working, true}, {time.Minute, stalledAndLate, working, true}},
-		"it follows a pause":               {{2 * second, stalled, working, true}, {time.Minute, working, working, false}, {3 * second, stalled, working, true}},
+		"it follows a stall":               {{2 * second, stalled, working, true}, {time.Minute, working, working, false}, {3 * second, stalled, working, true}},
 	} {
 		s := measuredService{now: epoch}
 		s.judgeFor(0, working, working)

@@ -8,15 +8,15 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// BenchmarkJudgement judges 1,000 servers and 5,000 nodes. One in a hundred has failed. Together with the
+// BenchmarkJudgement judges 1,000 pods and 5,000 nodes. One in a hundred has failed. Together with the
 // plan (BenchmarkFailovers), this should take less than 10 ms.
 func BenchmarkJudgement(b *testing.B) {
 	now := epoch.Add(time.Hour)
 	w := verdict.ControllerState{Now: now, WarmedUp: true}
 	nodes := newCandidates(5000, 3)
-	var servers []verdict.ServerEvidence
+	var pods []verdict.PodEvidence
 	for i := range 1000 {
-		e := verdict.ServerEvidence{Name: fmt.Sprint("im/server-", i), Incarnation: "1", Lease: verdict.LeaseLive, SessionsWhenLastHealthy: 2000}
+		e := verdict.PodEvidence{Name: fmt.Sprint("im/server-", i), Incarnation: "1", Lease: verdict.LeaseLive, SessionsWhenLastHealthy: 2000}
 		e.AssignedObservers = verdict.AssignObservers(e.Name, "", nodes[:50], 3)
 		for _, o := range e.AssignedObservers {
 			result := "ok"
@@ -25,7 +25,7 @@ func BenchmarkJudgement(b *testing.B) {
 			}
 			e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: result, Incarnation: "1", FirstSeenAt: epoch, ObserverHealthy: true, ObserverOnline: true})
 		}
-		servers = append(servers, e)
+		pods = append(pods, e)
 	}
 	var machines []verdict.NodeEvidence
 	for i, n := range nodes {
@@ -41,11 +41,11 @@ func BenchmarkJudgement(b *testing.B) {
 		}
 		machines = append(machines, e)
 	}
-	prevServers := judgeServers(w, verdict.ServerPolicy{}, servers, nil, verdict.Brake{})
+	prevPods := judgeByKind(w, verdict.PodPolicy{}, pods, nil, verdict.Brake{})
 	prevNodes := verdict.JudgeNodes(w, machines, 0, nil, verdict.Brake{})
 	b.ReportAllocs()
 	for b.Loop() {
-		prevServers = judgeServers(w, verdict.ServerPolicy{}, servers, prevServers.Verdicts, prevServers.Brake)
+		prevPods = judgeByKind(w, verdict.PodPolicy{}, pods, prevPods.Verdicts, prevPods.Brake)
 		prevNodes = verdict.JudgeNodes(w, machines, 0, prevNodes.Verdicts, prevNodes.Brake)
 	}
 }

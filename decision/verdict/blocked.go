@@ -8,11 +8,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// BlockedAfter is how long observers must fail to connect to a running server before Rollcall blames a
+// BlockedAfter is how long observers must fail to connect to a running pod before Rollcall blames a
 // NetworkPolicy. By then, a dead node or a crashed process has been detected as such.
 const BlockedAfter = 10 * time.Second
 
-// IsProbeBlocked reports whether the network keeps observers from probing the server, although it runs.
+// IsProbeBlocked reports whether the network keeps observers from probing the pod, although it runs.
 func (v Verdict) IsProbeBlocked(now time.Time) bool {
 	return !v.BlockedSince.IsZero() && v.Reason != ReasonUnreachable && !now.Before(v.BlockedSince.Add(BlockedAfter))
 }
@@ -24,22 +24,22 @@ func (o *Observation) connectFailure() wire.ConnectFailure {
 	return wire.ConnectFailureOf(wire.ProbeResult(o.Result), o.Detail, o.Progress)
 }
 
-// knowsSockets reports whether the severer can tell in which state the server's sockets are.
+// knowsSockets reports whether the severer can tell in which state the pod's sockets are.
 func (k KernelObservation) knowsSockets(now time.Time) bool {
 	return k.isUsable(now) && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
 }
 
-// showsServing reports whether the kernel shows that the server listens, and that it doesn't hang.
+// showsServing reports whether the kernel shows that the application listens, and that it doesn't hang.
 func (k KernelObservation) showsServing(now time.Time) bool {
 	return k.knowsSockets(now) && !k.showsHang(now) && k.Result != string(wire.ProbePortClosed)
 }
 
-// areRefusalsContradicted reports whether the server's kernel shows that the process works, although
+// areRefusalsContradicted reports whether the pod's kernel shows that the process works, although
 // observers are refused a connection. The refusals then come from a firewall, and don't prove a failure.
 //
 // If the severer stops reporting, for example during its upgrade, its last report stays valid for this
-// purpose. Otherwise each upgrade would turn blocked servers into Dead ones.
-func (j *podJudge) areRefusalsContradicted(e *ServerEvidence, last Verdict) bool {
+// purpose. Otherwise each upgrade would turn blocked pods into Dead ones.
+func (j *podJudge) areRefusalsContradicted(e *PodEvidence, last Verdict) bool {
 	if e.NodeState == Dead || j.rejectedCount == 0 || len(j.refused)-j.rejectedCount >= j.quorum() {
 		return false
 	}
@@ -49,7 +49,7 @@ func (j *podJudge) areRefusalsContradicted(e *ServerEvidence, last Verdict) bool
 	return last.RefusalsContradicted && last.Incarnation == e.Incarnation
 }
 
-// block says how the network keeps the agents from probing a server that runs.
+// block says how the network keeps the agents from probing a pod that runs.
 type block struct {
 	// since is when the block began, or zero if there is none.
 	since time.Time
@@ -61,8 +61,8 @@ type block struct {
 }
 
 // findBlock finds out from the votes whether the network blocks the agents. A hang also makes new connections fail, so
-// findBlock reports no new block while the server hangs. A block that was known before the hang continues.
-func (j *podJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block {
+// findBlock reports no new block while the pod hangs. A block that was known before the hang continues.
+func (j *podJudge) findBlock(v *Verdict, e *PodEvidence, last Verdict) block {
 	now := j.controller.Now
 	knowsSockets := e.Kernel.knowsSockets(now)
 	isNodeUp := !e.NodeFailed && (e.NodeState == Alive || knowsSockets && e.NodeState != Dead)
@@ -97,9 +97,9 @@ func (j *podJudge) blockedAloneSince(b block, last Verdict) time.Time {
 	return timing.Earliest(last.BlockedAloneSince, j.controller.Now)
 }
 
-// dropBlockedProbes discards all votes if the agents have been blocked for BlockedAfter, and can't reach the server's
+// dropBlockedProbes discards all votes if the agents have been blocked for BlockedAfter, and can't reach the pod's
 // peers either. The kernel then decides alone, as with probe.kernel. If the agents reach the peers, the votes stay,
-// because the server has a fault of its own.
+// because the pod has a fault of its own.
 func (j *podJudge) dropBlockedProbes(b block) {
 	if b.since.IsZero() || b.isForMetrics || !j.isDueElseRecheck(b.since.Add(BlockedAfter)) || !j.service.ExcusesLostProbes(&j.pod) {
 		return
@@ -109,7 +109,7 @@ func (j *podJudge) dropBlockedProbes(b block) {
 
 // explainBlock sets v.BlockedSince, and adds to the message whether a NetworkPolicy is, or may be, the reason
 // why observers can't connect.
-func (j *podJudge) explainBlock(v *Verdict, e *ServerEvidence, b block) {
+func (j *podJudge) explainBlock(v *Verdict, e *PodEvidence, b block) {
 	now := j.controller.Now
 	v.BlockedSince = b.since
 	switch {
@@ -132,8 +132,8 @@ func (j *podJudge) explainBlock(v *Verdict, e *ServerEvidence, b block) {
 const severerCanTell = "Only a severer on its node can tell which"
 
 // isQuorumOrAllRemote reports whether count is a majority of the observers, or at least the number of observers on
-// other nodes. The latter is enough because a NetworkPolicy can let the agent on the server's own node through.
-func (j *podJudge) isQuorumOrAllRemote(e *ServerEvidence, count int) bool {
+// other nodes. The latter is enough because a NetworkPolicy can let the agent on the pod's own node through.
+func (j *podJudge) isQuorumOrAllRemote(e *PodEvidence, count int) bool {
 	remote := 0
 	for _, o := range e.AssignedObservers {
 		if !e.isLocalAgent(o) {

@@ -26,15 +26,15 @@ func afterDial(r probe.DialResult) wire.Observation {
 	return observed(func(e *probe.Evidence, at time.Time) { e.RecordDial(1, at, at, r, probe.TCPStats{}) })
 }
 
-// blockedService is an application server with three observers, and its last verdict.
+// blockedService is an application pod with three observers, and its last verdict.
 type blockedService struct {
-	verdict.ServerEvidence
+	verdict.PodEvidence
 	now  time.Time
 	last map[string]verdict.Verdict
 }
 
 func newBlockedService() *blockedService {
-	s := &blockedService{now: blockedEpoch, ServerEvidence: verdict.ServerEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", NodeState: verdict.Alive, IsApplicationServer: true}}
+	s := &blockedService{now: blockedEpoch, PodEvidence: verdict.PodEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", NodeState: verdict.Alive, IsServicePod: true}}
 	for _, zone := range []string{"a", "b", "c"} {
 		s.AssignedObservers = append(s.AssignedObservers, verdict.Observer{Name: "node-" + zone, Zone: zone})
 	}
@@ -42,7 +42,7 @@ func newBlockedService() *blockedService {
 }
 
 // judgeFor lets all observers and the severer report the same for a while. It judges only when the last
-// judgement asks for it, and fails if the server is ever in a failed state although mayFail is false.
+// judgement asks for it, and fails if the pod is ever in a failed state although mayFail is false.
 func (s *blockedService) judgeFor(t *testing.T, d time.Duration, o wire.Observation, kernel wire.ProbeResult, mayFail bool) verdict.Verdict {
 	t.Helper()
 	s.Observations = nil
@@ -53,7 +53,7 @@ func (s *blockedService) judgeFor(t *testing.T, d time.Duration, o wire.Observat
 	}
 	s.Kernel = verdict.KernelObservation{Result: string(kernel), ObserverOnline: kernel != "", ObserverHealthy: true}
 	for end := s.now.Add(d); ; {
-		j := judgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.ServerEvidence}, s.last, verdict.Brake{})
+		j := judgeByKind(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.PodPolicy{}, []verdict.PodEvidence{s.PodEvidence}, s.last, verdict.Brake{})
 		v := j.Verdicts[s.Name]
 		if v.State.IsFailed() && !mayFail {
 			t.Fatalf("the server is %s: %s", v.State, v.Message)
@@ -66,7 +66,7 @@ func (s *blockedService) judgeFor(t *testing.T, d time.Duration, o wire.Observat
 	}
 }
 
-func TestPolicyIsBlamedOnlyIfTheServerRuns(t *testing.T) {
+func TestPolicyIsBlamedOnlyIfThePodRuns(t *testing.T) {
 	ok, dropped, rejected := wire.Observation{Result: wire.ProbeOK}, afterDial(probe.DialFailed), afterDial(probe.DialRefused)
 	onlyNew := wire.Observation{Result: wire.ProbeUnreachable, Detail: "new connections get no answer, although an existing one still works"}
 	closing := wire.Observation{Result: wire.ProbeRefused, Detail: "it closes connections before it answers"}
@@ -120,7 +120,7 @@ func TestPolicyIsBlamedOnlyIfTheServerRuns(t *testing.T) {
 	}
 }
 
-func TestRejectedServerFailsOnlyWhileItsPortIsClosed(t *testing.T) {
+func TestRejectedPodFailsOnlyWhileItsPortIsClosed(t *testing.T) {
 	s, ok, rejected := newBlockedService(), wire.Observation{Result: wire.ProbeOK}, afterDial(probe.DialRefused)
 	for _, step := range []struct {
 		name        string
@@ -147,7 +147,7 @@ func TestRejectedServerFailsOnlyWhileItsPortIsClosed(t *testing.T) {
 
 func TestPodWithoutProbeIsUnknown(t *testing.T) {
 	s := newBlockedService()
-	s.IsApplicationServer, s.LacksProbe = false, true
+	s.IsServicePod, s.LacksProbe = false, true
 	if v := s.judgeFor(t, time.Minute, afterDial(probe.DialRefused), "", false); v.State != verdict.Unknown || !strings.Contains(v.Message, "Set servers.probe") {
 		t.Errorf("got %s: %s", v.State, v.Message)
 	}

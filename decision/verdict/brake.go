@@ -9,14 +9,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Combine merges the servers' brake b with the nodes' brake, other. The result stops failover if either of
+// Combine merges the pods' brake b with the nodes' brake, other. The result stops failover if either of
 // the two does.
 func (b Brake) Combine(other Brake) Brake {
 	if b.FailoverStopped && !b.ExemptsUnresponsive || !other.FailoverStopped {
 		b.ChangedAt = timing.Latest(b.ChangedAt, other.ChangedAt)
 		return b
 	}
-	other.DelayFailoverUntil = b.DelayFailoverUntil // failover of servers isn't delayed by pending verdicts on nodes
+	other.DelayFailoverUntil = b.DelayFailoverUntil // failover of pods isn't delayed by pending verdicts on nodes
 	return other
 }
 
@@ -39,7 +39,7 @@ func (s ControllerState) storeReliabilityChangesAt() time.Time {
 }
 
 // memberCounts counts the healthy and failed members of a group, to decide whether failover must stop. The
-// group is either the servers of a Presence, or all nodes.
+// group is either the pods of a Presence, or all nodes.
 type memberCounts struct {
 	memberKind     string // "servers" or "nodes"
 	total, healthy int
@@ -114,8 +114,8 @@ func (s ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Tim
 
 // resumeDelay returns how long failover stays stopped after the cause of the stop is gone.
 //
-// After too many failures, the delay is BrakeReleaseDelay. If too few servers are healthy, the cause is often
-// a single server that answers late for a moment, while many clients connect to it. Clients of a hung server
+// After too many failures, the delay is BrakeReleaseDelay. If too few pods are healthy, the cause is often
+// a single pod that answers late for a moment, while many clients connect to it. Clients of a hung pod
 // shouldn't wait ten seconds because of that. So the delay is then as long as failover was stopped, but at
 // least MinBrakeReleaseDelay and at most BrakeReleaseDelay.
 func (b *Brake) resumeDelay() time.Duration {

@@ -48,7 +48,7 @@ func TestFailoverResumesWithDelayAfterFailures(t *testing.T) {
 	}
 }
 
-func TestFailoverWaitsWhileOtherServersAreSuspect(t *testing.T) {
+func TestFailoverWaitsWhileOtherPodsAreSuspect(t *testing.T) {
 	at := func(seconds ...int) (all []time.Time) {
 		for _, s := range seconds {
 			all = append(all, time.Unix(int64(s), 0))

@@ -7,23 +7,23 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// This file describes a server to package policy, and turns the answers into verdicts.
+// This file describes a pod to package policy, and turns the answers into verdicts.
 
-// MeasuresWaits reports whether a severer measures how long the server's clients wait.
+// MeasuresWaits reports whether a severer measures how long the pod's clients wait.
 func (k KernelObservation) MeasuresWaits() bool { return k.ObserverOnline && k.Waits.IsMeasured }
 
-// ShowsBacklog reports whether the server answers clients, while others wait for their turn.
+// ShowsBacklog reports whether the pod answers clients, while others wait for their turn.
 func (k KernelObservation) ShowsBacklog() bool {
 	return k.MeasuresWaits() && k.Result == string(wire.ProbeWorkersBusy)
 }
 
-// podOf describes a server for package policy. last is its previous verdict.
-func podOf(e *ServerEvidence, last Verdict) policy.Pod {
+// podOf describes a pod for package policy. last is its previous verdict.
+func podOf(e *PodEvidence, last Verdict) policy.Pod {
 	p := policy.Pod{
 		IsPeer:      !e.Starting && !e.Terminating && !e.IsUnready && !last.State.IsFailed() && !last.BadRevision.WouldHaveFailed,
 		IsReachable: last.State == Alive && last.BlockedSince.IsZero(),
 	}
-	p.PauseEndedAt, p.IsInService, p.IsTerminating = last.PauseEndedAt, !e.IsOutOfService, e.Terminating
+	p.ShortStallEndedAt, p.IsInService, p.IsTerminating = last.ShortStallEndedAt, !e.IsOutOfService, e.Terminating
 	if e.Kernel.MeasuresWaits() {
 		p.Waiting, p.ClientWaits, p.Requests = e.Kernel.WaitingConnections, e.Kernel.Waits, e.Kernel.Requests
 		p.CPUPercent, p.AreClientsMovable = e.Kernel.CPULoadPercent, e.Kernel.AreClientsMovable
@@ -34,7 +34,7 @@ func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 
 // setPodEvidence fills in j.pod, the evidence that package policy judges. setProbeEvidence adds j.pod.Probes later,
 // once the votes are counted.
-func (j *podJudge) setPodEvidence(e *ServerEvidence, last Verdict) {
+func (j *podJudge) setPodEvidence(e *PodEvidence, last Verdict) {
 	now, k := j.controller.Now, &e.Kernel
 	j.pod = policy.Evidence{
 		Pod: podOf(e, last), HasFailed: last.State.IsFailed(), WasSilent: last.Reason == ReasonClientsUnanswered,
@@ -47,7 +47,7 @@ func (j *podJudge) setPodEvidence(e *ServerEvidence, last Verdict) {
 }
 
 // setProbeEvidence sets j.pod.Probes from the votes.
-func (j *podJudge) setProbeEvidence(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *podJudge) setProbeEvidence(v *Verdict, e *PodEvidence, last Verdict) {
 	j.pod.Probes = policy.Probes{
 		AreOff: e.IsKernelOnly, IncludeProgress: e.HasProgressProbe, AreUnanswered: len(j.hung)+len(j.refused) >= j.quorum(),
 		Round: e.ProbeInterval * time.Duration(len(e.AssignedObservers)),
@@ -57,9 +57,9 @@ func (j *podJudge) setProbeEvidence(v *Verdict, e *ServerEvidence, last Verdict)
 	}
 }
 
-// tryJudgeByPolicy sets v if package policy proves a failure, or suspects a server that no probe reaches.
+// tryJudgeByPolicy sets v if package policy proves a failure, or suspects a pod that no probe reaches.
 // Otherwise it returns false.
-func (j *podJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState State) bool {
+func (j *podJudge) tryJudgeByPolicy(v *Verdict, e *PodEvidence, prevState State) bool {
 	failure, provenAt := j.service.Judge(&j.pod)
 	v.FailureProven = failure != policy.NoFailure && j.isDueElseRecheck(provenAt)
 	switch {
@@ -80,10 +80,10 @@ func (j *podJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState Sta
 	return true
 }
 
-// delayFailureAfterRecentPause changes a newly failed pod back to Suspect until the time that policy.Service.DivertAt
+// delayFailureAfterShortStall changes a newly failed pod back to Suspect until the time that policy.Service.DivertAt
 // returns. There is such a delay if a pod of the Presence has recently failed and soon recovered by itself. The new
 // failure may be just as short.
-func (j *podJudge) delayFailureAfterRecentPause(v *Verdict) {
+func (j *podJudge) delayFailureAfterShortStall(v *Verdict) {
 	isLate := v.Reason == ReasonNotAnswering || v.Reason == ReasonNotReading || v.Reason == ReasonAnswersLate
 	if isLate && !j.isDueElseRecheck(j.service.DivertAt(&j.pod, j.stalledSince(time.Time{}))) {
 		v.State, v.Reason, v.FailureProven = Suspect, ReasonUsualStall, false
@@ -91,12 +91,12 @@ func (j *podJudge) delayFailureAfterRecentPause(v *Verdict) {
 	}
 }
 
-// pauseEndedAt returns the new Verdict.PauseEndedAt. It changes if an Overloaded server answers again soon, without a
-// restart.
-func pauseEndedAt(v *Verdict, last Verdict) time.Time {
+// shortStallEndedAt returns the new Verdict.ShortStallEndedAt. It changes if an Overloaded pod answers again soon,
+// without a restart.
+func shortStallEndedAt(v *Verdict, last Verdict) time.Time {
 	answersAgain := v.State == Overloaded && v.Reason == ReasonRecovering && v.Incarnation == last.Incarnation
-	if answersAgain && policy.WasOnlyPause(v.RecoveringSince.Sub(last.FailedAt)) {
+	if answersAgain && policy.WasShortStall(v.RecoveringSince.Sub(last.FailedAt)) {
 		return v.RecoveringSince
 	}
-	return last.PauseEndedAt
+	return last.ShortStallEndedAt
 }

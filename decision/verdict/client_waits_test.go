@@ -16,7 +16,7 @@ import (
 type podChange struct {
 	probes, kernel wire.ProbeResult
 	isIdle, isOut  bool
-	wasNodePaused  bool
+	hasNodeStalled bool
 	isMovable      bool
 	waiting        int
 	waits          wire.ClientWaits
@@ -26,10 +26,10 @@ type podChange struct {
 // measuredService has three pods with a severer.
 type measuredService struct {
 	now      time.Time
-	pods     []verdict.ServerEvidence
+	pods     []verdict.PodEvidence
 	verdicts map[string]verdict.Verdict
 	waits    policy.WaitHistory
-	policy   verdict.ServerPolicy
+	policy   verdict.PodPolicy
 }
 
 // judgeFor applies a change to the first pod, and another to its peers. It returns the first pod's verdict after d.
@@ -43,7 +43,7 @@ func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verd
 		pod.evidence.Name, pod.evidence.NodeState = fmt.Sprint("shop/web-", i), verdict.Alive
 		pod.evidence.IsOutOfService = c.isOut
 		pod.evidence.Kernel = verdict.KernelObservation{
-			Result: string(cmp.Or(c.kernel, wire.ProbeOK)), FirstSeenAt: s.now, ObserverOnline: true, ObserverHealthy: !c.wasNodePaused, WaitingConnections: c.waiting, Waits: c.waits,
+			Result: string(cmp.Or(c.kernel, wire.ProbeOK)), FirstSeenAt: s.now, ObserverOnline: true, ObserverHealthy: !c.hasNodeStalled, WaitingConnections: c.waiting, Waits: c.waits,
 			Requests: c.requests, AreClientsMovable: c.isMovable,
 		}
 		s.pods = append(s.pods, pod.evidence)
@@ -92,7 +92,7 @@ func TestAPodIsComparedWithItsPeers(t *testing.T) {
 	}
 }
 
-func TestOnlyARecentPauseDelaysTheNextFailure(t *testing.T) {
+func TestOnlyARecentStallDelaysTheNextFailure(t *testing.T) {
 	hung := podChange{probes: wire.ProbeHung, kernel: wire.ProbeInputUnread}
 	for _, c := range []struct {
 		name               string
@@ -113,14 +113,14 @@ func TestOnlyARecentPauseDelaysTheNextFailure(t *testing.T) {
 	}
 }
 
-func TestAPauseOfTheNodeNeitherProvesASilenceNorEndsIt(t *testing.T) {
+func TestAStallOfTheNodeNeitherProvesASilenceNorEndsIt(t *testing.T) {
 	s := measuredService{now: epoch}
 	s.judgeFor(0, podChange{}, podChange{})
 	for i, step := range []struct {
-		wasNodePaused bool
-		want          verdict.State
+		hasNodeStalled bool
+		want           verdict.State
 	}{{true, verdict.Alive}, {false, verdict.Overloaded}, {true, verdict.Overloaded}} {
-		silent := podChange{wasNodePaused: step.wasNodePaused, waits: wire.ClientWaits{Silence: 8 * time.Second, Unanswered: policy.MinUnanswered}}
+		silent := podChange{hasNodeStalled: step.hasNodeStalled, waits: wire.ClientWaits{Silence: 8 * time.Second, Unanswered: policy.MinUnanswered}}
 		if v := s.judgeFor(2*verdict.DefaultRecoveryPeriod, silent, podChange{}); v.State != step.want {
 			t.Errorf("step %d: got %s (%s), want %s", i, v.State, v.Message, step.want)
 		}
@@ -161,7 +161,7 @@ func TestTheKernelDecidesBehindANetworkPolicy(t *testing.T) {
 		}{
 			{"the policy is new", wire.ProbeOK, verdict.BlockedAfter / 2, verdict.Suspect},
 			{"it stays", wire.ProbeOK, verdict.BlockedAfter, verdict.Alive},
-			{"the pod pauses", wire.ProbeInputUnread, time.Second, verdict.Suspect},
+			{"the pod stalls", wire.ProbeInputUnread, time.Second, verdict.Suspect},
 			{"it hangs", wire.ProbeInputUnread, 2 * time.Second, verdict.Overloaded},
 			{"its accept queue is full", wire.ProbeAcceptQueueFull, time.Minute, verdict.Overloaded},
 			{"it reads again", wire.ProbeOK, verdict.DefaultRecoveryPeriod, verdict.Alive},

@@ -17,7 +17,7 @@ const (
 	LeaseGone    LeaseState = "gone"
 )
 
-// Observer is an agent that probes a server or reports on a node. If too few agents can probe a server, other
+// Observer is an agent that probes a pod or reports on a node. If too few agents can probe a heartbeat server, other
 // servers and the controller are observers, too.
 type Observer struct {
 	// Name is the name of the agent's node, of the server, or of the controller.
@@ -38,12 +38,12 @@ func (o Observer) nodeName() string {
 // IsAgent returns true for an agent, and false for a server or the controller.
 func (o Observer) IsAgent() bool { return o.nodeName() == o.Name }
 
-// ObserverCandidate is an Observer that can be assigned to a server or a node.
+// ObserverCandidate is an Observer that can be assigned to a pod or a node.
 type ObserverCandidate struct {
 	Observer
 }
 
-// Observation is the latest report of one observer on one server.
+// Observation is the latest report of one observer on one pod.
 type Observation struct {
 	Observer Observer
 	// Result is a wire.ProbeResult, such as "ok" or "hung".
@@ -53,11 +53,11 @@ type Observation struct {
 	// ObserverStartedAt is when the controller first heard of the observer's process. The observer's reports
 	// count from ObserverWarmup after that. Zero: before the controller started.
 	ObserverStartedAt time.Time
-	// Incarnation is the server's incarnation that last answered the observer. Empty: none has.
+	// Incarnation is the pod's incarnation that last answered the observer. Empty: none has.
 	Incarnation string
-	// ServerHasAnswered is true if the server has answered this observer in time before. It is only set if
-	// ServerEvidence.IsApplicationServer is true.
-	ServerHasAnswered bool
+	// PodHasAnswered is true if the pod has answered this observer in time before. It is only set if
+	// PodEvidence.IsServicePod is true.
+	PodHasAnswered bool
 	// The observation is ignored unless ObserverOnline and ObserverHealthy are both true. An observer is
 	// healthy if its own process and network work.
 	ObserverHealthy bool
@@ -67,13 +67,13 @@ type Observation struct {
 	AnswerTime time.Duration
 	QueueDelay time.Duration
 	Detail     string
-	// Progress shows whether the server completes requests, according to its metrics. Result already takes
+	// Progress shows whether the pod completes requests, according to its metrics. Result already takes
 	// Progress into account.
 	Progress wire.WorkProgress
 }
 
-// ServerEvidence is everything that the controller knows about one server.
-type ServerEvidence struct {
+// PodEvidence is everything that the controller knows about one pod.
+type PodEvidence struct {
 	Name        string // "namespace/pod"
 	Incarnation string
 	// RegisteredAt is when the controller first heard of this incarnation. Zero: before the controller
@@ -85,7 +85,7 @@ type ServerEvidence struct {
 	// Starting is true for a pod that has never been Ready, or has a container that starts again.
 	// Terminating is true for a pod that is being deleted, and
 	// ExemptFromFailover for a pod that an annotation exempts from failover. The controller never moves clients away
-	// from these servers, unless HasLongTerminationGrace is true.
+	// from these pods, unless HasLongTerminationGrace is true.
 	Starting           bool
 	Terminating        bool
 	ExemptFromFailover bool
@@ -93,14 +93,14 @@ type ServerEvidence struct {
 	// controller moves the clients of such a pod if it hangs, but not if it only refuses connections or
 	// answers with errors.
 	HasLongTerminationGrace bool
-	// IsApplicationServer is true for the evidence of JudgeServicePods, and false for that of JudgeHeartbeatServers.
+	// IsServicePod is true for the evidence of JudgeServicePods, and false for that of JudgeHeartbeatServers.
 	// These two functions don't read it. It tells other packages which of them has made a result.
-	IsApplicationServer bool
+	IsServicePod bool
 	// ProbesOtherPort is true if observers may probe another port than the one that Kernel is about.
 	ProbesOtherPort bool
-	// IsKernelOnly is true if the server gets no probes, so that Kernel alone decides (see kernel_only.go).
+	// IsKernelOnly is true if the pod gets no probes, so that Kernel alone decides (see kernel_only.go).
 	IsKernelOnly bool
-	// ProbeInterval is the time between two probes of a healthy server (see rare_probes.go). Zero: observers
+	// ProbeInterval is the time between two probes of a healthy pod (see rare_probes.go). Zero: observers
 	// always probe quickly.
 	ProbeInterval time.Duration
 	// UsesReadinessProbe is true if observers send the pod's own readiness probe.
@@ -108,13 +108,13 @@ type ServerEvidence struct {
 	// LacksProbe is true for a pod that isn't a heartbeat server, although observers probe it as one. Its Presence
 	// needs servers.probe.
 	LacksProbe bool
-	// AssignedObservers are the observers that should probe the server.
+	// AssignedObservers are the observers that should probe the pod.
 	AssignedObservers []Observer
 	Observations      []Observation
 	Lease             LeaseState
-	// NodeState is the verdict on the server's node.
+	// NodeState is the verdict on the pod's node.
 	NodeState State
-	// NodeFailed is true if the server's node is dead, cut off or frozen. All servers on that node then count
+	// NodeFailed is true if the pod's node is dead, cut off or frozen. All pods on that node then count
 	// as one failure.
 	NodeFailed bool
 	// IsNodeCutOff is true if the node is Dead for the other nodes, although its machine runs.
@@ -125,7 +125,7 @@ type ServerEvidence struct {
 	// DisconnectedClients counts the clients that recently left because their connection broke. The cause can
 	// also be the client's own network.
 	DisconnectedClients int
-	// SessionsWhenLastHealthy is the number of clients when the server was last healthy. Zero: not known.
+	// SessionsWhenLastHealthy is the number of clients when the pod was last healthy. Zero: not known.
 	// TimedOutClients and DisconnectedClients are evidence only if they are at least MinLeavingPercent of
 	// this number.
 	SessionsWhenLastHealthy int
@@ -133,20 +133,20 @@ type ServerEvidence struct {
 	// record in etcd. Zero: not known. If an Observation has a higher value, that one is used.
 	QueueDelay time.Duration
 	Kernel     KernelObservation
-	// ClientsMoved is true if a Failover has taken the server out of service, and has moved all clients that it may move.
+	// ClientsMoved is true if a Failover has taken the pod out of service, and has moved all clients that it may move.
 	ClientsMoved bool
 	// StoredPenalty is the penalty for repeated failures that the previous leader stored in etcd, or the zero
 	// value.
 	StoredPenalty PenaltyCheckpoint
-	// IsBehindService is true if clients reach the server through a Service. Other servers, such as queue
+	// IsBehindService is true if clients reach the pod through a Service. Other pods, such as queue
 	// workers, have work to do without any client connection.
 	IsBehindService bool
-	// MayWorkWithoutClients is true if a stall counts although the server has no client connection. A queue
+	// MayWorkWithoutClients is true if a stall counts although the pod has no client connection. A queue
 	// worker can have a Service just for its metrics.
 	MayWorkWithoutClients bool
 	// IsDatabase is true if the probe speaks the protocol of a database, so that its errors have a known meaning.
 	IsDatabase bool
-	// HasProgressProbe is true if observers read from the server's metrics whether it works.
+	// HasProgressProbe is true if observers read from the pod's metrics whether it works.
 	HasProgressProbe bool
 	// IsUnready is true if the pod isn't Ready now.
 	IsUnready bool
@@ -159,11 +159,11 @@ type ServerEvidence struct {
 	CreatedUnix int64
 }
 
-// PenaltyCheckpoint is what the previous leader stored about a server's failures. It is used until
+// PenaltyCheckpoint is what the previous leader stored about a pod's failures. It is used until
 // ControllerState.WarmedUp is true.
 type PenaltyCheckpoint struct {
 	Incarnation string
-	// Penalty, PenaltyUpdatedAt and SuppressedUntil are copies of the flap penalty fields in the server's
+	// Penalty, PenaltyUpdatedAt and SuppressedUntil are copies of the flap penalty fields in the pod's
 	// Verdict.
 	Penalty          float64
 	PenaltyUpdatedAt time.Time

@@ -2,11 +2,11 @@ package verdict
 
 import "slices"
 
-// ChooseFallbackObservers chooses more observers for a server that has fewer than k agents as observers. The
+// ChooseFallbackObservers chooses more observers for a pod that has fewer than k agents as observers. The
 // candidates are other servers and the controller. It fills up to k observers, and prefers failure domains
 // (see the package comment) that have no observer yet.
 //
-// Unlike agents, fallback observers can be on the server's own node. Otherwise a cluster of one or two nodes
+// Unlike agents, fallback observers can be on the pod's own node. Otherwise a cluster of one or two nodes
 // wouldn't have enough observers.
 //
 // Like ObserverPool.Assign, it uses rendezvous hashing, so that few of the chosen observers change when

@@ -12,18 +12,18 @@ import (
 
 // reportStep changes the evidence, and then lets time pass.
 type reportStep struct {
-	change  func(e *verdict.ServerEvidence, now time.Time)
+	change  func(e *verdict.PodEvidence, now time.Time)
 	lasts   time.Duration
 	state   verdict.State
 	message string // a part of the message
 }
 
 // runReportSteps judges only after a change, and when the last judgement asks for it.
-func runReportSteps(t *testing.T, e verdict.ServerEvidence, steps []reportStep) {
+func runReportSteps(t *testing.T, e verdict.PodEvidence, steps []reportStep) {
 	t.Helper()
 	now, j := blockedEpoch, verdict.Judgement{}
 	judge := func(at time.Time) {
-		j = judgeServers(verdict.ControllerState{Now: at, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, j.Verdicts, j.Brake)
+		j = judgeByKind(verdict.ControllerState{Now: at, WarmedUp: true}, verdict.PodPolicy{}, []verdict.PodEvidence{e}, j.Verdicts, j.Brake)
 	}
 	for i, s := range steps {
 		if s.change != nil {
@@ -36,25 +36,25 @@ func runReportSteps(t *testing.T, e verdict.ServerEvidence, steps []reportStep) 
 		if v := j.Verdicts[e.Name]; v.State != s.state || !strings.Contains(v.Message, s.message) {
 			t.Fatalf("step %d: got %s (%s), want %s (%s)", i, v.State, v.Message, s.state, s.message)
 		}
-		if e.IsKernelOnly && len(j.ServersLackingObservers) > 0 {
+		if e.IsKernelOnly && len(j.PodsLackingObservers) > 0 {
 			t.Fatalf("step %d: a server without probes lacks observers", i)
 		}
 	}
 }
 
-func kernelReports(result wire.ProbeResult) func(*verdict.ServerEvidence, time.Time) {
-	return func(e *verdict.ServerEvidence, now time.Time) {
+func kernelReports(result wire.ProbeResult) func(*verdict.PodEvidence, time.Time) {
+	return func(e *verdict.PodEvidence, now time.Time) {
 		e.Kernel = verdict.KernelObservation{Result: string(result), FirstSeenAt: now, ObserverOnline: result != "", ObserverHealthy: true, Detail: "it is so"}
 	}
 }
 
 func TestKernelAloneDecidesWithoutProbes(t *testing.T) {
 	ok, unread := kernelReports(wire.ProbeOK), kernelReports(wire.ProbeInputUnread)
-	heldUp := func(e *verdict.ServerEvidence, _ time.Time) { e.Kernel.ObserverHealthy = false }
+	heldUp := func(e *verdict.PodEvidence, _ time.Time) { e.Kernel.ObserverHealthy = false }
 	hangs := reportStep{unread, policy.KernelConfirmationTime, verdict.Overloaded, "kernel says that it is so"}
 	for name, steps := range map[string][]reportStep{
 		"a hang and a recovery":               {{ok, 0, verdict.Alive, ""}, hangs, {ok, 4 * time.Second, verdict.Overloaded, "no longer"}, {nil, time.Second, verdict.Alive, ""}},
-		"a pause is only a suspicion":         {{unread, time.Second, verdict.Suspect, ""}, {ok, 0, verdict.Alive, ""}},
+		"a stall is only a suspicion":         {{unread, time.Second, verdict.Suspect, ""}, {ok, 0, verdict.Alive, ""}},
 		"a relapse ends the recovery":         {hangs, {ok, 4 * time.Second, verdict.Overloaded, ""}, {unread, time.Second, verdict.Overloaded, ""}, {ok, 4 * time.Second, verdict.Overloaded, ""}},
 		"busy workers are no hang":            {{kernelReports(wire.ProbeWorkersBusy), time.Minute, verdict.Alive, ""}},
 		"a closed port is no hang":            {{ok, 0, verdict.Alive, ""}, {kernelReports(wire.ProbePortClosed), time.Minute, verdict.Unknown, "Nothing listens"}},
@@ -64,25 +64,25 @@ func TestKernelAloneDecidesWithoutProbes(t *testing.T) {
 		"a late severer proves nothing":       {{unread, 0, verdict.Suspect, ""}, {heldUp, time.Minute, verdict.Unknown, "held up"}},
 		"a late severer leaves the pod Alive": {{ok, 0, verdict.Alive, ""}, {heldUp, time.Second, verdict.Alive, ""}},
 		"a starting pod is exempt": {
-			{func(e *verdict.ServerEvidence, _ time.Time) { e.Starting = true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "hasn't been ready"},
+			{func(e *verdict.PodEvidence, _ time.Time) { e.Starting = true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "hasn't been ready"},
 		},
 		"a pod that drains for long is exempt": {
-			{func(e *verdict.ServerEvidence, _ time.Time) { e.Terminating, e.HasLongTerminationGrace = true, true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "being deleted"},
+			{func(e *verdict.PodEvidence, _ time.Time) { e.Terminating, e.HasLongTerminationGrace = true, true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "being deleted"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runReportSteps(t, verdict.ServerEvidence{Name: "shop/db-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: true, IsKernelOnly: true}, steps)
+			runReportSteps(t, verdict.PodEvidence{Name: "shop/db-0", Incarnation: "uid", Node: "node-0", IsServicePod: true, IsKernelOnly: true}, steps)
 		})
 	}
 }
 
 func TestRareProbesAreNotTakenAsCurrent(t *testing.T) {
-	report := func(result wire.ProbeResult, detail string, observers ...int) func(*verdict.ServerEvidence, time.Time) {
-		return func(e *verdict.ServerEvidence, now time.Time) {
+	report := func(result wire.ProbeResult, detail string, observers ...int) func(*verdict.PodEvidence, time.Time) {
+		return func(e *verdict.PodEvidence, now time.Time) {
 			for _, i := range observers {
 				e.Observations[i] = verdict.Observation{
 					Observer: e.AssignedObservers[i], Result: string(result), Detail: detail, FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true,
-					ServerHasAnswered: e.Observations[i].ServerHasAnswered || result == wire.ProbeOK,
+					PodHasAnswered: e.Observations[i].PodHasAnswered || result == wire.ProbeOK,
 				}
 			}
 		}
@@ -100,7 +100,7 @@ func TestRareProbesAreNotTakenAsCurrent(t *testing.T) {
 		"a hang ends with the pod's errors":   {answers, {report(wire.ProbeHung, "", 0, 1, 2), time.Second, verdict.Overloaded, ""}, {unready, 5 * time.Second, verdict.Unknown, ""}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := newBlockedService().ServerEvidence
+			e := newBlockedService().PodEvidence
 			e.ProbeInterval, e.UsesReadinessProbe, e.Observations = 5*time.Second, true, make([]verdict.Observation, len(e.AssignedObservers))
 			runReportSteps(t, e, steps)
 		})

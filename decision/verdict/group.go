@@ -7,12 +7,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// judgeGroup gets a verdict on each server from judgeOne, and then sets the brake. judgeOne must leave the server's
+// judgeGroup gets a verdict on each pod from judgeOne, and then sets the brake. judgeOne must leave the pod's
 // votes in j, because judgeGroup reads them afterwards.
 //
 // If you pass the result back as last, with the same time and evidence, heartbeat servers get the same verdicts again.
 // The pods of a Service may get different ones, because each pod is compared with the last verdicts on its peers.
-func judgeGroup(j *voteJudge, judgeOne func(e *ServerEvidence, last Verdict, isKnown bool) Verdict, all []ServerEvidence, last Judgement) Judgement {
+func judgeGroup(j *voteJudge, judgeOne func(e *PodEvidence, last Verdict, isKnown bool) Verdict, all []PodEvidence, last Judgement) Judgement {
 	result := Judgement{Verdicts: make(map[string]Verdict, len(all))}
 	health := groupHealth{memberCounts: memberCounts{memberKind: "servers"}, failedNodes: map[string]bool{}}
 	for i := range all {
@@ -20,8 +20,8 @@ func judgeGroup(j *voteJudge, judgeOne func(e *ServerEvidence, last Verdict, isK
 		lastVerdict, isKnown := last.Verdicts[e.Name]
 		v := judgeOne(e, lastVerdict, isKnown)
 		result.Verdicts[e.Name] = v
-		if !e.IsKernelOnly && countAgents(e.AssignedObservers) < j.policy.ObserversPerServer {
-			result.ServersLackingObservers = append(result.ServersLackingObservers, e.Name)
+		if !e.IsKernelOnly && countAgents(e.AssignedObservers) < j.policy.ObserversPerPod {
+			result.PodsLackingObservers = append(result.PodsLackingObservers, e.Name)
 		}
 		if !v.RecoveringSince.IsZero() {
 			j.recheckAt = timing.Earliest(j.recheckAt, v.RecoveringSince.Add(j.policy.RecoveryPeriod))
@@ -29,27 +29,27 @@ func judgeGroup(j *voteJudge, judgeOne func(e *ServerEvidence, last Verdict, isK
 		health.add(e, &v, &j.voteTally)
 	}
 	result.RecheckAt = j.recheckAt
-	slices.Sort(result.ServersLackingObservers)
+	slices.Sort(result.PodsLackingObservers)
 	health.applyLimits(&result, j.controller, j.policy, last.Brake)
 	return result
 }
 
-// groupHealth counts the servers of a Presence for the brake.
+// groupHealth counts the pods of a Presence for the brake.
 type groupHealth struct {
 	memberCounts
 	failures []memberFailure
-	// slow counts the failed servers that still serve their clients.
+	// slow counts the failed pods that still serve their clients.
 	slow            int
 	hasUnresponsive bool
-	// These hold the Verdict.DetectedAt of Suspect servers. suspectedSince has the servers with any vote for a failure,
+	// These hold the Verdict.DetectedAt of Suspect pods. suspectedSince has the pods with any vote for a failure,
 	// and unreachableSince those that most observers can't reach.
 	suspectedSince, unreachableSince []time.Time
-	// failedNodes has the failed nodes of which one server has been counted. All servers of such a node are one
+	// failedNodes has the failed nodes of which one pod has been counted. All pods of such a node are one
 	// failure.
 	failedNodes map[string]bool
 }
 
-func (h *groupHealth) add(e *ServerEvidence, v *Verdict, votes *voteTally) {
+func (h *groupHealth) add(e *PodEvidence, v *Verdict, votes *voteTally) {
 	if e.Starting || e.Terminating && !v.State.IsFailed() {
 		return
 	}
@@ -79,15 +79,15 @@ func (h *groupHealth) add(e *ServerEvidence, v *Verdict, votes *voteTally) {
 	case v.FailsWithItsRevision(): // it is neither failed nor healthy
 	case v.State == Alive, v.State == Suspect && len(votes.ok) >= votes.quorum():
 		h.healthy++
-	case v.Reason == ReasonCannotProbe: // the probe has a problem, and not the server
+	case v.Reason == ReasonCannotProbe: // the probe has a problem, and not the pod
 		h.healthy++
-	case v.Reason == ReasonUsualStall, v.Reason == ReasonWaitsForCallee: // as an unhealthy server, it could stop the failover of a real hang
+	case v.Reason == ReasonUsualStall, v.Reason == ReasonWaitsForCallee: // as an unhealthy pod, it could stop the failover of a real hang
 		h.healthy++
 	}
 }
 
 // applyLimits sets the brake of a result.
-func (h *groupHealth) applyLimits(result *Judgement, controller ControllerState, p ServerPolicy, last Brake) {
+func (h *groupHealth) applyLimits(result *Judgement, controller ControllerState, p PodPolicy, last Brake) {
 	h.maxFailed, h.minHealthy = p.FailureLimit(h.total), p.HealthyLimit(h.total)
 	doHalfAnswer := 2*(h.healthy+h.slow) >= h.total
 	h.countsOnlyCapacity = doHalfAnswer && p.MaxFailed == nil
@@ -95,7 +95,7 @@ func (h *groupHealth) applyLimits(result *Judgement, controller ControllerState,
 	if h.hasUnresponsive {
 		result.Brake.applyToUnresponsive(p, doHalfAnswer)
 	}
-	// Delay failover while many servers are Suspect. If a whole zone fails, some of its servers are proven
+	// Delay failover while many pods are Suspect. If a whole zone fails, some of its pods are proven
 	// Dead seconds before the others.
 	result.Brake.DelayFailoverUntil = timing.Latest(
 		h.failoverDelayedUntil(h.suspectedSince, h.failed, MassSuspectFailoverDelay),

@@ -2,8 +2,8 @@ package verdict
 
 // JudgeHeartbeatServers judges the heartbeat servers of one Presence. last is the previous result, or the zero value.
 //
-// A verdict depends on the server's own evidence and its last verdict. The brake depends on all servers.
-func JudgeHeartbeatServers(controller ControllerState, p ServerPolicy, all []ServerEvidence, last Judgement) Judgement {
+// A verdict depends on the pod's own evidence and its last verdict. The brake depends on all pods.
+func JudgeHeartbeatServers(controller ControllerState, p PodPolicy, all []PodEvidence, last Judgement) Judgement {
 	j := heartbeatJudge{newVoteJudge(controller, p, all)}
 	return judgeGroup(&j.voteJudge, j.judge, all, last)
 }
@@ -11,7 +11,7 @@ func JudgeHeartbeatServers(controller ControllerState, p ServerPolicy, all []Ser
 // heartbeatJudge judges Rollcall's own servers. Their probe is always right, so the votes decide.
 type heartbeatJudge struct{ voteJudge }
 
-func (j *heartbeatJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict {
+func (j *heartbeatJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	j.countVotes(e, excuses{})
 	v := j.newVerdict(e, last)
 	// A controller that has just started can't know which servers have answered, and assumes that all have.

@@ -6,14 +6,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// KernelObservation is what the kernel of a server's node shows about the server's sockets and resources. The
+// KernelObservation is what the kernel of a pod's node shows about the pod's sockets and resources. The
 // severer, a daemon on that node, reports it. The zero value means that there is no report.
 type KernelObservation struct {
-	// Result is the state of the server's sockets, as one of the wire.ProbeResult values that severers
+	// Result is the state of the pod's sockets, as one of the wire.ProbeResult values that severers
 	// report.
 	Result string
 	// FirstSeenAt, ObserverStartedAt, ObserverHealthy and ObserverOnline have the same meaning as in
-	// Observation. The observer is the severer on the server's node.
+	// Observation. The observer is the severer on the pod's node.
 	FirstSeenAt       time.Time
 	ObserverStartedAt time.Time
 	ObserverHealthy   bool
@@ -32,7 +32,7 @@ type KernelObservation struct {
 	CPULoadPercent int
 	// CannotCloseDetail is the cause of CannotCloseConnections, if it isn't a missing feature of the kernel.
 	CannotCloseDetail string
-	// CannotHandOver says why failover.handover doesn't work for this server, or is empty.
+	// CannotHandOver says why failover.handover doesn't work for this pod, or is empty.
 	CannotHandOver string
 	// CannotTellOrigins, HasPinnedCallers and HasDirectHTTP2Callers are those of wire.Observation.
 	CannotTellOrigins     string
@@ -48,15 +48,15 @@ type KernelObservation struct {
 	Hang wire.HangFindings
 	// OtherPortConnections is the number of client connections on the other ports that Services route to.
 	OtherPortConnections int
-	// WaitingConnections is the number of clients that wait for the server, and Waits says how long.
+	// WaitingConnections is the number of clients that wait for the pod, and Waits says how long.
 	WaitingConnections int
 	Waits              wire.ClientWaits
-	// Requests says how the server's recent requests have ended. CannotCountRequests says why they aren't counted.
+	// Requests says how the pod's recent requests have ended. CannotCountRequests says why they aren't counted.
 	Requests            wire.RequestCounts
 	CannotCountRequests string
 	// BusyConnections is how many connections of the main port are long-lived and carry requests all the time.
 	BusyConnections int
-	// Stuck describes the connections that wait for one hung process of the server.
+	// Stuck describes the connections that wait for one hung process of the pod.
 	Stuck wire.StuckConnections
 }
 
@@ -68,7 +68,7 @@ func (k KernelObservation) AllConnections() int {
 	return k.Connections + k.OtherPortConnections
 }
 
-// connectionsIfReading returns the number of client connections if a usable report shows that the server reads its
+// connectionsIfReading returns the number of client connections if a usable report shows that the application reads its
 // input, and otherwise -1. The severer's count of connections can be minutes old, but its count of waiting clients is
 // more recent. Each waiting client has a connection, so the result is the larger of the two counts.
 func (k KernelObservation) connectionsIfReading(now time.Time) int {
@@ -90,7 +90,7 @@ func (k KernelObservation) isUsable(now time.Time) bool {
 	return k.ObserverOnline && k.ObserverHealthy && !now.Before(k.ObserverStartedAt.Add(ObserverWarmup))
 }
 
-// showsHang reports whether the kernel shows that the server's process doesn't accept connections or read
+// showsHang reports whether the kernel shows that the pod's process doesn't accept connections or read
 // data.
 func (k KernelObservation) showsHang(now time.Time) bool {
 	return k.isUsable(now) && (k.Result == string(wire.ProbeAcceptQueueFull) || k.Result == string(wire.ProbeInputUnread))
@@ -101,12 +101,12 @@ func (k KernelObservation) showsResult(now time.Time, result wire.ProbeResult) b
 	return k.isUsable(now) && k.Result == string(result)
 }
 
-// showsResourcePressure reports whether the server's pod is kept from running, for example by CPU throttling.
+// showsResourcePressure reports whether the pod is kept from running, for example by CPU throttling.
 func (k KernelObservation) showsResourcePressure(now time.Time) bool {
 	return k.isUsable(now) && k.PressureKind != ""
 }
 
-// ShowsPortClosed reports whether the kernel shows that nothing listens on the server's port.
+// ShowsPortClosed reports whether the kernel shows that nothing listens on the pod's port.
 func (k KernelObservation) ShowsPortClosed(now time.Time) bool {
 	return k.showsResult(now, wire.ProbePortClosed)
 }

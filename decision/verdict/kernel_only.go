@@ -7,13 +7,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// vote returns the only vote on a server that gets no probes.
+// vote returns the only vote on a pod that gets no probes.
 func (k KernelObservation) vote() vote {
 	return vote{Observer: Observer{Name: sourceKernel}, firstSeenAt: k.FirstSeenAt}
 }
 
-// setNotReading sets the state of a server while the kernel shows a hang that no probe can confirm.
-func (j *podJudge) setNotReading(v *Verdict, e *ServerEvidence, prevState State) {
+// setNotReading sets the state of a pod while the kernel shows a hang that no probe can confirm.
+func (j *podJudge) setNotReading(v *Verdict, e *PodEvidence, prevState State) {
 	j.hung = append(j.hung, e.Kernel.vote())
 	v.EvidenceSources, v.Message = []string{sourceKernel}, "Its kernel says that "+e.Kernel.Detail
 	if e.Kernel.showsResourcePressure(j.controller.Now) {
@@ -29,8 +29,8 @@ func (j *podJudge) setNotReading(v *Verdict, e *ServerEvidence, prevState State)
 	}
 }
 
-// judgeByKernel sets the state of a server without probes while the kernel shows no hang.
-func (j *podJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State, last Verdict) {
+// judgeByKernel sets the state of a pod without probes while the kernel shows no hang.
+func (j *podJudge) judgeByKernel(v *Verdict, e *PodEvidence, prevState State, last Verdict) {
 	now, k := j.controller.Now, e.Kernel
 	switch {
 	case k.showsServing(now):
@@ -42,7 +42,7 @@ func (j *podJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State,
 		v.State, v.Reason, v.Message = Alive, ReasonReading, "Its kernel shows no hang"
 	case last.State == Alive && k.ObserverOnline && k.Result == string(wire.ProbeOK):
 		// The report isn't usable, because the severer has just started or was held up. That often happens for a moment
-		// on a busy node, and says nothing against the server.
+		// on a busy node, and says nothing against the pod.
 		v.State, v.Reason, v.Message = Alive, ReasonReading, last.Message
 	case prevState.IsFailed():
 		v.State, v.Reason = prevState, ReasonNoUsableReports
@@ -52,7 +52,7 @@ func (j *podJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State,
 	}
 }
 
-// describeMissingEvidence says why the kernel shows neither a hang nor a working server.
+// describeMissingEvidence says why the kernel shows neither a hang nor a working pod.
 func (k KernelObservation) describeMissingEvidence(now time.Time) string {
 	switch {
 	case !k.ObserverOnline || k.Result == "":

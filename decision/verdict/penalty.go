@@ -7,43 +7,43 @@ import (
 	"time"
 )
 
-// Servers that fail again and again stay out of service for some time. The method is the one that BGP
+// Pods that fail again and again stay out of service for some time. The method is the one that BGP
 // uses for routes (RFC 2439): each failure adds a penalty, and the sum of the penalties decays. A
-// server whose sum reaches FlapSuppressThreshold is suppressed until the sum is down to FlapReuseThreshold.
+// pod whose sum reaches FlapSuppressThreshold is suppressed until the sum is down to FlapReuseThreshold.
 //
 // The values are from table 1 of RFC 7196, which also recommends a limit of at least 6,000.
 //
-// A server that fails every four minutes or less often is never suppressed. A server that fails every
+// A pod that fails every four minutes or less often is never suppressed. A pod that fails every
 // minute is suppressed from the seventh failure on.
 const (
-	// FlapPenalty is added for each failure of a server.
+	// FlapPenalty is added for each failure of a pod.
 	FlapPenalty = 1000
-	// FlapSuppressThreshold is the penalty from which a server stays out of service although it answers.
+	// FlapSuppressThreshold is the penalty from which a pod stays out of service although it answers.
 	FlapSuppressThreshold = 6000
-	// FlapReuseThreshold is the value to which the penalty of a flapping server must decay before the server
+	// FlapReuseThreshold is the value to which the penalty of a flapping pod must decay before the pod
 	// can return to service.
 	FlapReuseThreshold = 750
-	// FlapHalfLife is the time in which a server's penalty halves.
+	// FlapHalfLife is the time in which a pod's penalty halves.
 	FlapHalfLife = 15 * time.Minute
-	// MaxFlapPenalty is the upper limit of a server's penalty. It decays to FlapReuseThreshold in one hour,
-	// so flapping keeps a server out of service for an hour at most.
+	// MaxFlapPenalty is the upper limit of a pod's penalty. It decays to FlapReuseThreshold in one hour,
+	// so flapping keeps a pod out of service for an hour at most.
 	MaxFlapPenalty = FlapReuseThreshold << 4
-	// maxPenaltyDelay is how long an application's server can be Overloaded without earning a penalty.
+	// maxPenaltyDelay is how long a Service's pod can be Overloaded without earning a penalty.
 	maxPenaltyDelay = 15 * time.Second
 )
 
-// updateFlapPenalty updates the penalty of a server, and explains it in the message.
+// updateFlapPenalty updates the penalty of a pod, and explains it in the message.
 //
 // Penalties belong to a pod. They stay when its process restarts, because a process that crashes again and
 // again fails too often as well. A new pod starts without penalties, because it may be fixed.
 //
-// A controller that has just started uses the penalties that the previous leader stored. If the server has
+// A controller that has just started uses the penalties that the previous leader stored. If the pod has
 // failed at that moment, the stored penalties may already include this failure, so none is added.
 //
-// With excusesPauses, an overload earns its penalty only once it has lasted for maxPenaltyDelay. It earns none if the
-// server's node has failed. Nor does ReasonRequestsFail, because policy.Outlier already keeps such a server out for
+// With excusesShortStalls, an overload earns its penalty only once it has lasted for maxPenaltyDelay. It earns none if the
+// pod's node has failed. Nor does ReasonRequestsFail, because policy.Outlier already keeps such a pod out for
 // longer each time.
-func (j *voteJudge) updateFlapPenalty(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *voteJudge) updateFlapPenalty(v *Verdict, e *PodEvidence, last Verdict) {
 	now, stored, prevState := j.controller.Now, e.StoredPenalty, last.stateToRecoverFrom(e)
 	if !j.controller.WarmedUp && !stored.PenaltyUpdatedAt.IsZero() {
 		last.Incarnation, last.FlapPenalty, last.PenaltyUpdatedAt, last.FlapSuppressedUntil = stored.Incarnation, stored.Penalty, stored.PenaltyUpdatedAt, stored.SuppressedUntil
@@ -56,7 +56,7 @@ func (j *voteJudge) updateFlapPenalty(v *Verdict, e *ServerEvidence, last Verdic
 	if v.State.IsFailed() && !prevState.IsFailed() {
 		v.FlapPenalty, v.PenaltyUpdatedAt, penaltyPending = decayedPenalty(v.FlapPenalty, now.Sub(v.PenaltyUpdatedAt)), now, true
 	}
-	v.PenaltyDeferred = penaltyPending && j.excusesPauses && v.State == Overloaded &&
+	v.PenaltyDeferred = penaltyPending && j.excusesShortStalls && v.State == Overloaded &&
 		(!j.isDueElseRecheck(v.PenaltyUpdatedAt.Add(maxPenaltyDelay)) || v.Reason == ReasonRecovering || v.Reason == ReasonRequestsFail || e.NodeFailed)
 	if penaltyPending && !v.PenaltyDeferred {
 		v.FlapPenalty = min(v.FlapPenalty+FlapPenalty, MaxFlapPenalty)

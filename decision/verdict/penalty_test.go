@@ -10,13 +10,13 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// TestPenaltiesUnderRandomFailures lets one server fail and recover at random times. It compares the
+// TestPenaltiesUnderRandomFailures lets one pod fail and recover at random times. It compares the
 // penalty with the decayed sum of all its failures.
 func TestPenaltiesUnderRandomFailures(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := epoch
 		observers := []verdict.Observer{{Name: "n1", Zone: "z1"}, {Name: "n2", Zone: "z2"}, {Name: "n3", Zone: "z3"}}
-		e := verdict.ServerEvidence{Name: "s", Incarnation: "uid.1", AssignedObservers: observers}
+		e := verdict.PodEvidence{Name: "s", Incarnation: "uid.1", AssignedObservers: observers}
 		var last verdict.Judgement
 		seen, lastResult := now, ""
 		judge := func(result string) verdict.Verdict {
@@ -27,7 +27,7 @@ func TestPenaltiesUnderRandomFailures(t *testing.T) {
 			for _, o := range observers {
 				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: result, FirstSeenAt: seen, ObserverOnline: true, ObserverHealthy: true})
 			}
-			last = judgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
+			last = judgeByKind(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.PodPolicy{}, []verdict.PodEvidence{e}, last.Verdicts, last.Brake)
 			return last.Verdicts["s"]
 		}
 		judge("ok")
@@ -83,7 +83,7 @@ func TestNewLeaderUsesStoredPenalties(t *testing.T) {
 		{"a server without a stored penalty has none", "uid.1", "ok", verdict.PenaltyCheckpoint{}, 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			e := verdict.ServerEvidence{Name: "s", Incarnation: c.incarnation, StoredPenalty: c.stored, Lease: verdict.LeaseLive}
+			e := verdict.PodEvidence{Name: "s", Incarnation: c.incarnation, StoredPenalty: c.stored, Lease: verdict.LeaseLive}
 			for i, zone := range []string{"z1", "z2", "z3"} {
 				o := verdict.Observer{Name: string(rune('a' + i)), Zone: zone}
 				e.AssignedObservers = append(e.AssignedObservers, o)
@@ -91,7 +91,7 @@ func TestNewLeaderUsesStoredPenalties(t *testing.T) {
 			}
 			var last verdict.Judgement
 			judge := func(w verdict.ControllerState) verdict.Verdict {
-				last = judgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
+				last = judgeByKind(w, verdict.PodPolicy{}, []verdict.PodEvidence{e}, last.Verdicts, last.Brake)
 				return last.Verdicts["s"]
 			}
 			for _, w := range []verdict.ControllerState{{Now: epoch}, {Now: epoch.Add(time.Second)}, {Now: epoch.Add(3 * time.Second), WarmedUp: true}} {

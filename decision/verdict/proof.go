@@ -6,7 +6,7 @@ import "github.com/rollcall-dev/rollcall/internal/wire"
 
 // tryProveRefusal finds a process that is gone. If all refused observers are in one failure domain, another kind of
 // evidence must confirm it.
-func (j *voteJudge) tryProveRefusal(v *Verdict, e *ServerEvidence) bool {
+func (j *voteJudge) tryProveRefusal(v *Verdict, e *PodEvidence) bool {
 	var source string
 	switch {
 	case len(j.refused) < j.quorum():
@@ -27,7 +27,7 @@ func (j *voteJudge) tryProveRefusal(v *Verdict, e *ServerEvidence) bool {
 }
 
 // tryProveOverload finds a process that answers late, with errors, or not at all.
-func (j *voteJudge) tryProveOverload(v *Verdict, e *ServerEvidence) bool {
+func (j *voteJudge) tryProveOverload(v *Verdict, e *PodEvidence) bool {
 	if !v.HasAnsweredProbe {
 		return false
 	}
@@ -52,7 +52,7 @@ func (j *voteJudge) tryProveOverload(v *Verdict, e *ServerEvidence) bool {
 	return true
 }
 
-func (j *voteJudge) overloadReason(e *ServerEvidence) string {
+func (j *voteJudge) overloadReason(e *PodEvidence) string {
 	switch {
 	case j.reportsNoProgress():
 		return ReasonStalled
@@ -64,9 +64,9 @@ func (j *voteJudge) overloadReason(e *ServerEvidence) string {
 	return ReasonAnswersLate
 }
 
-// tryProveUnreachable finds a server that no observer gets an answer from. The network may be the cause, so the
-// server's lease or its node must be gone too.
-func (j *voteJudge) tryProveUnreachable(v *Verdict, e *ServerEvidence) bool {
+// tryProveUnreachable finds a pod that no observer gets an answer from. The network may be the cause, so the
+// pod's lease or its node must be gone too.
+func (j *voteJudge) tryProveUnreachable(v *Verdict, e *PodEvidence) bool {
 	source := j.sourceConfirmingAbsence(e)
 	if !j.isUnreachable() || source == "" {
 		return false
@@ -77,7 +77,7 @@ func (j *voteJudge) tryProveUnreachable(v *Verdict, e *ServerEvidence) bool {
 }
 
 // setProof names the votes and the second source that prove v's state. secondSource may be empty.
-func (j *voteJudge) setProof(v *Verdict, e *ServerEvidence, secondSource string, votes ...[]vote) {
+func (j *voteJudge) setProof(v *Verdict, e *PodEvidence, secondSource string, votes ...[]vote) {
 	v.FailureProven, v.EvidenceSources = true, voterNames(votes...)
 	v.Message = j.describeFailures(j.policy)
 	if secondSource != "" {

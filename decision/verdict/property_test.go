@@ -33,8 +33,8 @@ func drawObservers(t *rapid.T, label string) []verdict.Observer {
 	return l
 }
 
-func drawServer(t *rapid.T, name string, now time.Time) verdict.ServerEvidence {
-	e := verdict.ServerEvidence{
+func drawPod(t *rapid.T, name string, now time.Time) verdict.PodEvidence {
+	e := verdict.PodEvidence{
 		Name: name, Incarnation: rapid.SampledFrom([]string{"", "1", "1", "1", "2"}).Draw(t, "incarnation"),
 		Starting: drawRareBool(t, "starting"), Terminating: drawRareBool(t, "terminating"), HasLongTerminationGrace: rapid.Bool().Draw(t, "lingers"), ExemptFromFailover: drawRareBool(t, "paused"),
 		Lease:                   rapid.SampledFrom([]verdict.LeaseState{"", verdict.LeaseLive, verdict.LeaseLive, verdict.LeaseGone}).Draw(t, "lease"),
@@ -96,49 +96,49 @@ func drawControllerState(t *rapid.T, now time.Time) verdict.ControllerState {
 
 func drawRareBool(t *rapid.T, label string) bool { return rapid.IntRange(0, 9).Draw(t, label) == 0 }
 
-// TestServersUnderRandomEvidence judges random evidence again and again. Each judgement gets the results
+// TestPodsUnderRandomEvidence judges random evidence again and again. Each judgement gets the results
 // of the one before.
-func TestServersUnderRandomEvidence(t *testing.T) {
-	t.Run("heartbeat servers", func(t *testing.T) { judgeRandomEvidence(t, drawServer) })
+func TestPodsUnderRandomEvidence(t *testing.T) {
+	t.Run("heartbeat servers", func(t *testing.T) { judgeRandomEvidence(t, drawPod) })
 	t.Run("pods of a Service", func(t *testing.T) { judgeRandomEvidence(t, drawServicePod) })
 }
 
-// drawServicePod is drawServer without the evidence that only heartbeat servers give.
-func drawServicePod(t *rapid.T, name string, now time.Time) verdict.ServerEvidence {
-	e := drawServer(t, name, now)
-	e.IsApplicationServer = true
+// drawServicePod is drawPod without the evidence that only heartbeat servers give.
+func drawServicePod(t *rapid.T, name string, now time.Time) verdict.PodEvidence {
+	e := drawPod(t, name, now)
+	e.IsServicePod = true
 	e.Lease, e.QueueDelay, e.TimedOutClients, e.DisconnectedClients = "", 0, 0, 0
 	for i := range e.Observations {
-		e.Observations[i].ServerHasAnswered = !drawRareBool(t, "neverAnswered")
+		e.Observations[i].PodHasAnswered = !drawRareBool(t, "neverAnswered")
 	}
 	return e
 }
 
-func judgeRandomEvidence(t *testing.T, drawServer func(*rapid.T, string, time.Time) verdict.ServerEvidence) {
+func judgeRandomEvidence(t *testing.T, drawPod func(*rapid.T, string, time.Time) verdict.PodEvidence) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := epoch
 		var last verdict.Judgement
-		policy := verdict.ServerPolicy{}
+		policy := verdict.PodPolicy{}
 		for range rapid.IntRange(1, 6).Draw(t, "steps") {
 			now = now.Add(time.Duration(rapid.IntRange(0, 12000).Draw(t, "later")) * time.Millisecond)
 			w := drawControllerState(t, now)
-			var ev []verdict.ServerEvidence
+			var ev []verdict.PodEvidence
 			for i := range rapid.IntRange(0, 8).Draw(t, "servers") {
-				ev = append(ev, drawServer(t, fmt.Sprint("s", i), now))
+				ev = append(ev, drawPod(t, fmt.Sprint("s", i), now))
 			}
-			j := judgeServers(w, policy, ev, last.Verdicts, last.Brake)
-			checkServers(t, w, ev, last, j)
+			j := judgeByKind(w, policy, ev, last.Verdicts, last.Brake)
+			checkPods(t, w, ev, last, j)
 
 			slices.Reverse(ev)
-			turned := judgeServers(w, policy, ev, maps.Clone(last.Verdicts), last.Brake)
+			turned := judgeByKind(w, policy, ev, maps.Clone(last.Verdicts), last.Brake)
 			if d := cmp.Diff(j, turned); d != "" {
 				t.Fatalf("the order of the evidence changes the judgement:\n%s", d)
 			}
 			last = j
-			if len(ev) > 0 && ev[0].IsApplicationServer {
+			if len(ev) > 0 && ev[0].IsServicePod {
 				continue // the verdict on a pod depends on the last verdicts on its peers, so a second judgement may differ
 			}
-			again := judgeServers(w, policy, ev, j.Verdicts, j.Brake)
+			again := judgeByKind(w, policy, ev, j.Verdicts, j.Brake)
 			if d := cmp.Diff(j, again); d != "" {
 				t.Fatalf("judging again at the same moment changes the judgement:\n%s", d)
 			}
@@ -148,7 +148,7 @@ func judgeRandomEvidence(t *testing.T, drawServer func(*rapid.T, string, time.Ti
 				if w.StoreUnavailableFor > 0 {
 					later.StoreUnavailableFor += at.Sub(now)
 				}
-				return judgeServers(later, policy, ev, j.Verdicts, j.Brake)
+				return judgeByKind(later, policy, ev, j.Verdicts, j.Brake)
 			}, j)
 		}
 	})
@@ -171,7 +171,7 @@ func checkRecheckTime(t *rapid.T, now, next time.Time, judge func(time.Time) ver
 	}
 }
 
-func checkServers(t *rapid.T, controller verdict.ControllerState, ev []verdict.ServerEvidence, last, j verdict.Judgement) {
+func checkPods(t *rapid.T, controller verdict.ControllerState, ev []verdict.PodEvidence, last, j verdict.Judgement) {
 	lost, total, healthy := 0, 0, 0
 	for _, e := range ev {
 		v, was := j.Verdicts[e.Name], last.Verdicts[e.Name]
@@ -204,7 +204,7 @@ func checkServers(t *rapid.T, controller verdict.ControllerState, ev []verdict.S
 			lost++
 		}
 		if v.State == verdict.Alive || v.State == verdict.Suspect && v.StateWithoutExemption == "" || v.Reason == verdict.ReasonCannotProbe {
-			healthy++ // an upper bound, because some of these servers aren't healthy
+			healthy++ // an upper bound, because some of these pods aren't healthy
 		}
 	}
 	sure := controller.WarmedUp && !controller.FailoverPaused && controller.StoreUnavailableFor < verdict.StoreOutageLimit
@@ -212,7 +212,7 @@ func checkServers(t *rapid.T, controller verdict.ControllerState, ev []verdict.S
 		t.Fatalf("failover isn't stopped while the controller is starting, paused or without etcd: %+v", controller)
 	}
 	// The hung pods of a Service don't count toward this limit.
-	if lost > 1 && !ev[0].IsApplicationServer && float64(lost) > 0.15*float64(total) && !j.Brake.FailoverStopped {
+	if lost > 1 && !ev[0].IsServicePod && float64(lost) > 0.15*float64(total) && !j.Brake.FailoverStopped {
 		t.Fatalf("failover isn't stopped with %d of %d servers failed", lost, total)
 	}
 	if 2*healthy < total && !j.Brake.FailoverStopped {
@@ -224,11 +224,11 @@ func checkServers(t *rapid.T, controller verdict.ControllerState, ev []verdict.S
 }
 
 // countReports returns how many assigned observers have a usable report with one of these results.
-func countReports(now time.Time, e verdict.ServerEvidence, results ...string) int {
+func countReports(now time.Time, e verdict.PodEvidence, results ...string) int {
 	return len(observersReporting(now, e, results...))
 }
 
-func observersReporting(now time.Time, e verdict.ServerEvidence, results ...string) (l []verdict.Observer) {
+func observersReporting(now time.Time, e verdict.PodEvidence, results ...string) (l []verdict.Observer) {
 	for _, o := range e.Observations {
 		current := o.Incarnation == "" || e.Incarnation == "" || o.Incarnation == e.Incarnation
 		if o.ObserverOnline && o.ObserverHealthy && isWarmedUp(now, o.ObserverStartedAt) && current && slices.Contains(results, o.Result) && slices.Contains(e.AssignedObservers, o.Observer) {
@@ -241,7 +241,7 @@ func observersReporting(now time.Time, e verdict.ServerEvidence, results ...stri
 // checkTwoSources checks that a proven failure has enough evidence: a majority of observers in two failure
 // domains, or one observer and another kind of evidence. It is a simple version of the rules in
 // tryProveFailure.
-func checkTwoSources(t *rapid.T, controller verdict.ControllerState, e verdict.ServerEvidence, v verdict.Verdict, all []verdict.ServerEvidence) {
+func checkTwoSources(t *rapid.T, controller verdict.ControllerState, e verdict.PodEvidence, v verdict.Verdict, all []verdict.PodEvidence) {
 	now := controller.Now
 	reporters := observersReporting(now, e, "refused", "unreachable")
 	if v.State == verdict.Overloaded {
@@ -281,8 +281,8 @@ func checkTwoSources(t *rapid.T, controller verdict.ControllerState, e verdict.S
 	}
 }
 
-// kernelConfirms reports whether the report of a server's kernel confirms a single observer.
-func kernelConfirms(now time.Time, e verdict.ServerEvidence, all []verdict.ServerEvidence) bool {
+// kernelConfirms reports whether the report of a pod's kernel confirms a single observer.
+func kernelConfirms(now time.Time, e verdict.PodEvidence, all []verdict.PodEvidence) bool {
 	counts := func(k verdict.KernelObservation) bool {
 		return k.ObserverOnline && k.ObserverHealthy && isWarmedUp(now, k.ObserverStartedAt)
 	}
@@ -300,7 +300,7 @@ func kernelConfirms(now time.Time, e verdict.ServerEvidence, all []verdict.Serve
 	return counts(e.Kernel) && (hangs && countReports(now, e, "ok") <= half || throttled && countReports(now, prompt, "ok") <= half)
 }
 
-// TestNodesUnderRandomEvidence is like TestServersUnderRandomEvidence, for nodes.
+// TestNodesUnderRandomEvidence is like TestPodsUnderRandomEvidence, for nodes.
 func TestNodesUnderRandomEvidence(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		now := epoch

@@ -9,15 +9,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// HurryDelay applies with probe.interval, where observers probe a healthy server rarely, and speed up ("hurry")
+// HurryDelay applies with probe.interval, where observers probe a healthy pod rarely, and speed up ("hurry")
 // when it becomes Suspect. It is how long they may need to learn of that state, and to report the result of a new
 // probe. It doesn't include their wait for the answer.
 const HurryDelay = 3 * time.Second
 
-// areAnswersCurrent reports whether the observers have had time to probe the server since the kernel's report.
-// Observers that probe rarely send a new probe only after the server has become Suspect. Until then, their good results
+// areAnswersCurrent reports whether the observers have had time to probe the pod since the kernel's report.
+// Observers that probe rarely send a new probe only after the pod has become Suspect. Until then, their good results
 // may be older than the hang.
-func (j *voteJudge) areAnswersCurrent(e *ServerEvidence) bool {
+func (j *voteJudge) areAnswersCurrent(e *PodEvidence) bool {
 	if e.ProbeInterval == 0 {
 		return true
 	}
@@ -29,9 +29,9 @@ func (j *voteJudge) areAnswersCurrent(e *ServerEvidence) bool {
 // get answers since. It applies only until all observers have had time to probe again.
 //
 // Only the vote of an observer that probes rarely can be out of date. An observer does so if it has reported the
-// failure for longer than wire.MaxHurry, or if the server has never answered it. Without this rule, the old refusals of
-// a starting server would prove it Dead as soon as it answers the first observer.
-func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
+// failure for longer than wire.MaxHurry, or if the pod has never answered it. Without this rule, the old refusals of
+// a starting pod would prove it Dead as soon as it answers the first observer.
+func (j *podJudge) dropOutdatedFailures(e *PodEvidence) {
 	if e.ProbeInterval == 0 || len(j.ok) == 0 {
 		return
 	}
@@ -41,7 +41,7 @@ func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
 		return
 	}
 	isOutdated := func(v vote) bool {
-		if v.firstSeenAt.After(answersSince) || usableObservation(v.Name, e).ServerHasAnswered && answersSince.Sub(v.firstSeenAt) < wire.MaxHurry {
+		if v.firstSeenAt.After(answersSince) || usableObservation(v.Name, e).PodHasAnswered && answersSince.Sub(v.firstSeenAt) < wire.MaxHurry {
 			return false
 		}
 		j.recheckAt = timing.Earliest(j.recheckAt, checkedAt)
@@ -56,7 +56,7 @@ func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
 // ignoreReadinessErrors keeps the errors of a readiness probe from counting as failures. A pod uses such errors to tell
 // Kubernetes that it wants no clients, for example as a standby, or while it warms up or drains. The result is one of
 // these errors, or "".
-func (j *podJudge) ignoreReadinessErrors(e *ServerEvidence) (response string) {
+func (j *podJudge) ignoreReadinessErrors(e *PodEvidence) (response string) {
 	if !e.UsesReadinessProbe {
 		return ""
 	}
@@ -69,7 +69,7 @@ func (j *podJudge) ignoreReadinessErrors(e *ServerEvidence) (response string) {
 	return response
 }
 
-// explainUnreadiness corrects the reason of a server that answers its readiness probe only with errors.
+// explainUnreadiness corrects the reason of a pod that answers its readiness probe only with errors.
 func (v *Verdict) explainUnreadiness(response string) {
 	if response != "" && v.Reason == ReasonCannotProbe {
 		v.Reason = ReasonNotReady

@@ -4,65 +4,65 @@ import "time"
 
 // Reasons of verdicts.
 const (
-	// Reasons of verdicts on servers.
+	// Reasons of verdicts on pods.
 
 	// ReasonAnswering means that observers get answers in time, and there is no evidence of a failure.
 	ReasonAnswering = "Answering"
-	// ReasonFlapping means that the server answers, but has failed too often. If it is out of service,
+	// ReasonFlapping means that the pod answers, but has failed too often. If it is out of service,
 	// it stays out for now.
 	ReasonFlapping = "Flapping"
-	// ReasonNotAnswering means that the server's kernel acknowledges requests, but the process doesn't
+	// ReasonNotAnswering means that the pod's kernel acknowledges requests, but the process doesn't
 	// answer them.
 	ReasonNotAnswering = "NotAnswering"
-	// ReasonReading and ReasonNotReading are for servers that get no probes. Their kernel shows no hang, or
+	// ReasonReading and ReasonNotReading are for pods that get no probes. Their kernel shows no hang, or
 	// shows that they don't accept connections or read requests.
-	// ReasonNotReading also applies to a server behind a proxy that answers its probes.
+	// ReasonNotReading also applies to an application behind a proxy that answers its probes.
 	ReasonReading    = "Reading"
 	ReasonNotReading = "NotReading"
-	// ReasonClientsUnanswered means that the server answers no client while its peers do, whatever its probes say.
+	// ReasonClientsUnanswered means that the pod answers no client while its peers do, whatever its probes say.
 	ReasonClientsUnanswered = "ClientsUnanswered"
-	// ReasonRequestsFail means that the server's requests fail clearly more often than those of its peers. With
+	// ReasonRequestsFail means that the pod's requests fail clearly more often than those of its peers. With
 	// the state Alive, Rollcall holds back: see Verdict.LooksBroken.
 	ReasonRequestsFail = "RequestsFail"
-	// ReasonWaitsForCallee means that the server would have failed or be slow, but that a pod which it calls explains that.
+	// ReasonWaitsForCallee means that the pod would have failed or be slow, but that a pod which it calls explains that.
 	ReasonWaitsForCallee = "WaitsForCallee"
-	// ReasonSlowAnswers means that the server is Alive, but its clients wait clearly longer than those of its peers.
+	// ReasonSlowAnswers means that the pod is Alive, but its clients wait clearly longer than those of its peers.
 	ReasonSlowAnswers = "SlowAnswers"
-	// ReasonUsualStall means that the server stalls or answers late, but doesn't count as failed yet. A pod of its
+	// ReasonUsualStall means that the pod stalls or answers late, but doesn't count as failed yet. A pod of its
 	// Presence has recently recovered from a short failure by itself (see policy.Service.DivertAt).
 	ReasonUsualStall = "UsualStall"
-	// ReasonNotReady means that the server answers its readiness probe with errors.
+	// ReasonNotReady means that the pod answers its readiness probe with errors.
 	ReasonNotReady = "NotReady"
-	// ReasonStalled means that the server's metrics show waiting requests and no completed work, even if its
+	// ReasonStalled means that the pod's metrics show waiting requests and no completed work, even if its
 	// health check passes.
 	ReasonStalled = "Stalled"
-	// ReasonAnswersLate means that answers take longer than ServerPolicy.MaxAnswerTime.
+	// ReasonAnswersLate means that answers take longer than PodPolicy.MaxAnswerTime.
 	ReasonAnswersLate = "AnswersLate"
-	// ReasonAnswersErrors means that the server answers in time, but with errors.
+	// ReasonAnswersErrors means that the pod answers in time, but with errors.
 	ReasonAnswersErrors = "AnswersErrors"
 	// ReasonRefused means that connections are refused or reset, because the process is gone.
 	ReasonRefused = "Refused"
-	// ReasonUnreachable means that not even the server's kernel answers, and that the server's lease or
+	// ReasonUnreachable means that not even the pod's kernel answers, and that the pod's lease or
 	// its node is gone, too, or that its peers are reachable.
 	ReasonUnreachable = "Unreachable"
 	// ReasonInsufficientEvidence means that there is evidence of a failure, but not enough.
 	ReasonInsufficientEvidence = "FewWitnesses"
-	// ReasonNeverAnswered means that the server hasn't answered any probe since it started, so its missing
+	// ReasonNeverAnswered means that the pod hasn't answered any probe since it started, so its missing
 	// answers don't count as overload.
 	ReasonNeverAnswered = "NeverAnswered"
-	// ReasonNoUsableReports means that no online, healthy observer currently reports on the server or node.
+	// ReasonNoUsableReports means that no online, healthy observer currently reports on the pod or node.
 	ReasonNoUsableReports = "NobodyWatches"
-	// ReasonPathLossy means that observers lose packets on the way to the server, so they can't judge
+	// ReasonPathLossy means that observers lose packets on the way to the pod, so they can't judge
 	// it.
 	ReasonPathLossy = "PathLossy"
-	// ReasonCannotProbe means that observers can't judge the server, because they lack something needed for
-	// the probe, or because the server rejects the probe.
+	// ReasonCannotProbe means that observers can't judge the pod, because they lack something needed for
+	// the probe, or because the pod rejects the probe.
 	ReasonCannotProbe = "Unasked"
-	// ReasonRecovering means that the server or node answers again, but not for long enough yet.
+	// ReasonRecovering means that the pod or node answers again, but not for long enough yet.
 	ReasonRecovering = "Recovering"
-	// ReasonNotRecovered means that the server or node failed and isn't known to work again.
+	// ReasonNotRecovered means that the pod or node failed and isn't known to work again.
 	ReasonNotRecovered = "NotRecovered"
-	// These reasons mean that the server has failed, but that the controller doesn't move its clients:
+	// These reasons mean that the pod has failed, but that the controller doesn't move its clients:
 	// its pod has never been ready, is being deleted, or is exempt by annotation.
 	ReasonStarting    = "Starting"
 	ReasonTerminating = "Terminating"
@@ -105,9 +105,9 @@ const (
 	BrakeTooFewHealthy    = "TooFewHealthy"
 )
 
-// Thresholds and delays for verdicts, and the defaults of ServerPolicy.
+// Thresholds and delays for verdicts, and the defaults of PodPolicy.
 const (
-	// The defaults of ServerPolicy. The API has the same defaults.
+	// The defaults of PodPolicy. The API has the same defaults.
 	DefaultMaxAnswerTime  = 500 * time.Millisecond
 	DefaultRecoveryPeriod = 5 * time.Second
 	DefaultObserverCount  = 3
@@ -120,20 +120,20 @@ const (
 	// PutBackAfter is how long etcd may be down before pods return to service. Without it, no controller can learn that
 	// a pod has recovered.
 	PutBackAfter = time.Minute
-	// MaxFailedPercent is how many nodes may fail at once, in percent, and the default for servers. If more
+	// MaxFailedPercent is how many nodes may fail at once, in percent, and the default for pods. If more
 	// fail, failover stops, because they probably have a common cause. One may always fail.
 	MaxFailedPercent = 15
-	// RelatedFailureWindow is the longest time between two failures with a common cause. After that, a server
+	// RelatedFailureWindow is the longest time between two failures with a common cause. After that, a pod
 	// whose clients have moved doesn't count as failed for MaxFailedPercent.
 	RelatedFailureWindow = time.Minute
-	// FailureTTL is how long a failed server counts for MaxFailedPercent if its clients haven't moved. Failed
+	// FailureTTL is how long a failed pod counts for MaxFailedPercent if its clients haven't moved. Failed
 	// nodes also count that long.
 	FailureTTL = 10 * time.Minute
-	// MassSuspectFailoverDelay is how long failover waits if too many servers become Suspect at the same
-	// time. It equals the longest time that a hung server stays Suspect before it is judged to have failed.
+	// MassSuspectFailoverDelay is how long failover waits if too many pods become Suspect at the same
+	// time. It equals the longest time that a hung pod stays Suspect before it is judged to have failed.
 	MassSuspectFailoverDelay = time.Second
-	// MassUnreachableDelay is how long failover waits if too many servers become unreachable together. Such a
-	// server is Dead once its lease has expired, or its node is Dead.
+	// MassUnreachableDelay is how long failover waits if too many pods become unreachable together. Such a
+	// pod is Dead once its lease has expired, or its node is Dead.
 	MassUnreachableDelay = StoreOutageLimit + time.Second
 	// NodeMassFailureDelay is how long changes to taints and node conditions are delayed if too many nodes
 	// seem to fail at the same time. etcd can take seconds to deliver all reports about those nodes.
@@ -141,15 +141,15 @@ const (
 	// BrakeReleaseDelay is how long failover stays stopped after the number of failed members is back below
 	// MaxFailedPercent.
 	BrakeReleaseDelay = 10 * time.Second
-	// MinBrakeReleaseDelay is the shortest time for which enough servers must be healthy again before failover
+	// MinBrakeReleaseDelay is the shortest time for which enough pods must be healthy again before failover
 	// continues.
 	MinBrakeReleaseDelay = time.Second
 	// ObserverWarmup is how long an agent must run before its reports are used. A report summarizes the
 	// probes of at most this much time.
 	ObserverWarmup = 3 * time.Second
-	// MinLeavingClients is how many clients must leave a server before that counts as evidence.
+	// MinLeavingClients is how many clients must leave a pod before that counts as evidence.
 	MinLeavingClients = 3
-	// MinLeavingPercent is the percentage of a server's clients that must leave before their leaving counts
+	// MinLeavingPercent is the percentage of a pod's clients that must leave before their leaving counts
 	// as evidence of a failure. At least MinLeavingClients must leave in any case.
 	MinLeavingPercent = 1
 )

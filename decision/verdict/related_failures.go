@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// memberFailure describes a server or a node that has failed.
+// memberFailure describes a pod or a node that has failed.
 type memberFailure struct {
 	name         string
 	failedAt     time.Time
@@ -23,8 +23,8 @@ type memberFailure struct {
 // none will.
 //
 // Failures with a common cause follow each other closely. The cause can also be the clients that moved away
-// from the first server. If those clients have moved and no other server fails within RelatedFailureWindow,
-// the remaining servers can evidently handle them, so the failure stops counting. If the clients couldn't
+// from the first pod. If those clients have moved and no other pod fails within RelatedFailureWindow,
+// the remaining pods can evidently handle them, so the failure stops counting. If the clients couldn't
 // move, the failure counts until FailureTTL has passed.
 func relatedFailures(now time.Time, failures []memberFailure) (related []memberFailure, until time.Time) {
 	slices.SortFunc(failures, func(a, b memberFailure) int {

@@ -9,10 +9,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// judgeByRequests fails a server if its requests fail clearly more often than those of its peers. If other evidence has
+// judgeByRequests fails a pod if its requests fail clearly more often than those of its peers. If other evidence has
 // already proven a failure, that verdict stays. Such evidence can also show when a stall began and when it ends, which
 // the counts of requests can't.
-func (j *podJudge) judgeByRequests(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *podJudge) judgeByRequests(v *Verdict, e *PodEvidence, last Verdict) {
 	now := j.controller.Now
 	if v.Incarnation != last.Incarnation {
 		last.Outlier, last.LooksBrokenSinceMillis = policy.Outlier{}, 0
@@ -59,16 +59,16 @@ func (j *podJudge) explainHoldingBack(v *Verdict, last Verdict) {
 		return
 	}
 	why := obstacleTexts[h.Obstacle]
-	if h.Obstacle == policy.TooLittleEvidence && j.policy.HasTestFailed {
+	if h.Obstacle == policy.TooLittleEvidence && j.policy.HasExperimentFailed {
 		why = "a move didn't help these clients. Their requests, or a shared dependency, are probably the cause"
 	}
 	v.Reason, v.Message = ReasonRequestsFail, describeRequests(h.Evidence)+". It stays in service, because "+why
 }
 
-// LooksBroken reports whether the server fails its clients, although it hasn't failed. Message then says why.
+// LooksBroken reports whether the pod fails its clients, although it hasn't failed. Message then says why.
 func (v *Verdict) LooksBroken() bool { return v.State == Alive && v.Reason == ReasonRequestsFail }
 
-// describeIgnoredErrors describes the errors that would fail the server with ServerPolicy.ActsOnErrors. It returns
+// describeIgnoredErrors describes the errors that would fail the pod with PodPolicy.ActsOnErrors. It returns
 // "" if that setting is on, or wouldn't change the result.
 func (j *podJudge) describeIgnoredErrors() string {
 	if j.policy.ActsOnErrors {

@@ -37,7 +37,7 @@ func TestAPodThatFailsRequestsLeavesWithoutAReset(t *testing.T) {
 	if v = s.judgeFor(55*time.Second, podChange{isOut: true}, workingPeers); !v.State.IsFailed() || v.FailureProven || !strings.HasPrefix(v.Message, want+". It counts as failed until ") {
 		t.Errorf("without clients, got %+v", v)
 	}
-	if v = s.judgeFor(10*time.Second, podChange{isOut: true}, workingPeers); v.State != verdict.Alive || !v.PauseEndedAt.IsZero() || v.FlapPenalty > 0 {
+	if v = s.judgeFor(10*time.Second, podChange{isOut: true}, workingPeers); v.State != verdict.Alive || !v.ShortStallEndedAt.IsZero() || v.FlapPenalty > 0 {
 		t.Errorf("after a minute, got %+v", v)
 	}
 }
@@ -54,7 +54,7 @@ func TestErrorsFailAPodOnlyOnRequest(t *testing.T) {
 	}
 }
 
-func TestTheTimeoutsOfAPauseDontKeepAPodOut(t *testing.T) {
+func TestTheTimeoutsOfAStallDontKeepAPodOut(t *testing.T) {
 	s, timeouts := newMeasuredService(), wire.RequestCounts{Ended: 40, Abandoned: 40}
 	s.failFor(4*time.Second, podChange{requests: timeouts})
 	s.failFor(6*time.Second, podChange{probes: wire.ProbeHung, kernel: wire.ProbeInputUnread, requests: timeouts})

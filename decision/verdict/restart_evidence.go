@@ -8,7 +8,7 @@ import (
 )
 
 // trackRestartEvidence sets v.RestartEvidence.
-func (j *voteJudge) trackRestartEvidence(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *voteJudge) trackRestartEvidence(v *Verdict, e *PodEvidence, last Verdict) {
 	if !v.State.IsFailed() {
 		return
 	}

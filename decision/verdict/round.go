@@ -6,7 +6,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// round is what the judges of servers and of nodes share during one judgement.
+// round is what the judges of pods and of nodes share during one judgement.
 type round struct {
 	controller ControllerState
 	// recheckAt is when to judge again because time alone can change a verdict, for example when a report becomes old

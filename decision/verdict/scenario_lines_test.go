@@ -52,10 +52,10 @@ func (b *scenarioJudge) applyObserver(l scenario.EvidenceLine, now time.Time) er
 }
 
 func (b *scenarioJudge) applyServer(l scenario.EvidenceLine, now time.Time) error {
-	e := b.servers[l.Subject]
+	e := b.pods[l.Subject]
 	if e == nil {
-		e = &verdict.ServerEvidence{Name: l.Subject}
-		b.servers[l.Subject] = e
+		e = &verdict.PodEvidence{Name: l.Subject}
+		b.pods[l.Subject] = e
 	}
 	return applyArgs(l, func(a scenario.Arg) (err error) {
 		switch a.Key {
@@ -103,7 +103,7 @@ func (b *scenarioJudge) applyServer(l scenario.EvidenceLine, now time.Time) erro
 		case "kernelBooted":
 			e.Kernel.ObserverStartedAt = now
 		case "deleted":
-			delete(b.servers, l.Subject)
+			delete(b.pods, l.Subject)
 		default:
 			return errUnknownKey
 		}

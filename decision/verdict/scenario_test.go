@@ -39,21 +39,21 @@ var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 type scenarioJudge struct {
 	controller       verdict.ControllerState
 	storeDownSince   time.Time
-	policy           verdict.ServerPolicy
+	policy           verdict.PodPolicy
 	clientPolicy     verdict.ClientPolicy
 	observerStatus   map[string]*[2]bool // for each observer: online, healthy
 	startedAt        map[string]time.Time
-	servers          map[string]*verdict.ServerEvidence
+	pods             map[string]*verdict.PodEvidence
 	nodes            map[string]*verdict.NodeEvidence
 	sessions         map[string]*verdict.Orphan
 	lastJudgements   map[string]verdict.Judgement // by kind: "server" or "node"
-	lastPrinted      map[string]string            // the last printed brakes, clients and servers with few observers
+	lastPrinted      map[string]string            // the last printed brakes, clients and pods with few observers
 	lastPrintedHolds map[string]time.Time
 }
 
 func newScenarioJudge() *scenarioJudge {
 	return &scenarioJudge{
-		controller: verdict.ControllerState{WarmedUp: true}, observerStatus: map[string]*[2]bool{}, startedAt: map[string]time.Time{}, servers: map[string]*verdict.ServerEvidence{},
+		controller: verdict.ControllerState{WarmedUp: true}, observerStatus: map[string]*[2]bool{}, startedAt: map[string]time.Time{}, pods: map[string]*verdict.PodEvidence{},
 		nodes: map[string]*verdict.NodeEvidence{}, sessions: map[string]*verdict.Orphan{},
 		lastJudgements: map[string]verdict.Judgement{}, lastPrinted: map[string]string{}, lastPrintedHolds: map[string]time.Time{},
 	}
@@ -67,8 +67,8 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		w.StoreUnavailableFor = max(1, now.Sub(b.storeDownSince))
 	}
 
-	var ev []verdict.ServerEvidence
-	for _, e := range b.servers {
+	var ev []verdict.PodEvidence
+	for _, e := range b.pods {
 		c := *e
 		c.Observations = slices.Clone(e.Observations)
 		for i := range c.Observations {
@@ -79,7 +79,7 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		ev = append(ev, c)
 	}
 	last := b.lastJudgements["server"]
-	j := judgeServers(w, b.policy, ev, last.Verdicts, last.Brake)
+	j := judgeByKind(w, b.policy, ev, last.Verdicts, last.Brake)
 	lines = append(lines, b.changedLines(now, "server", j)...)
 	soon := j.RecheckAt
 
@@ -142,8 +142,8 @@ func (b *scenarioJudge) changedLines(now time.Time, kind string, j verdict.Judge
 		lines = append(lines, fmt.Sprintf("%ss in doubt until %v", kind, wait.Sub(epoch)))
 		b.lastPrintedHolds[kind] = wait
 	}
-	few := "few observers: " + strings.Join(j.ServersLackingObservers, " ")
-	if kind == "server" && few != b.lastPrinted["few"] && (b.lastPrinted["few"] != "" || len(j.ServersLackingObservers) > 0) {
+	few := "few observers: " + strings.Join(j.PodsLackingObservers, " ")
+	if kind == "server" && few != b.lastPrinted["few"] && (b.lastPrinted["few"] != "" || len(j.PodsLackingObservers) > 0) {
 		lines = append(lines, few)
 		b.lastPrinted["few"] = few
 	}
@@ -180,7 +180,7 @@ func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 			case "recovery":
 				b.policy.RecoveryPeriod, err = time.ParseDuration(a.Value)
 			case "observers":
-				b.policy.ObserversPerServer, err = strconv.Atoi(a.Value)
+				b.policy.ObserversPerPod, err = strconv.Atoi(a.Value)
 			case "maxLost":
 				var n int
 				n, err = strconv.Atoi(a.Value)
@@ -197,7 +197,7 @@ func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 	case "server":
 		return b.applyServer(l, now)
 	case "sees":
-		e := b.servers[l.Subject]
+		e := b.pods[l.Subject]
 		return applyArgs(l, func(a scenario.Arg) error {
 			result, incarnation, _ := strings.Cut(a.Value, "@")
 			result, took, timed := strings.Cut(result, "/")

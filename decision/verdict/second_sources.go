@@ -19,12 +19,12 @@ const (
 	sourceNode              = "node"
 )
 
-func (j *voteJudge) isLeaseGone(e *ServerEvidence) bool {
+func (j *voteJudge) isLeaseGone(e *PodEvidence) bool {
 	return e.Lease == LeaseGone && j.controller.areStoreRecordsReliable()
 }
 
-// sourceConfirmingAbsence returns the source that shows that a server is gone, or "".
-func (j *voteJudge) sourceConfirmingAbsence(e *ServerEvidence) string {
+// sourceConfirmingAbsence returns the source that shows that a pod is gone, or "".
+func (j *voteJudge) sourceConfirmingAbsence(e *PodEvidence) string {
 	switch {
 	case j.isLeaseGone(e):
 		return sourceLease
@@ -36,12 +36,12 @@ func (j *voteJudge) sourceConfirmingAbsence(e *ServerEvidence) string {
 
 // doesKernelConfirmHang reports whether the kernel shows a hang. That doesn't count while most observers get answers in
 // time.
-func (j *voteJudge) doesKernelConfirmHang(e *ServerEvidence) bool {
+func (j *voteJudge) doesKernelConfirmHang(e *PodEvidence) bool {
 	return e.Kernel.showsHang(j.controller.Now) && len(j.ok) < j.quorum()
 }
 
 // sourceConfirmingOverload returns the source that confirms late or missing answers, or "".
-func (j *voteJudge) sourceConfirmingOverload(e *ServerEvidence) string {
+func (j *voteJudge) sourceConfirmingOverload(e *PodEvidence) string {
 	now, k := j.controller.Now, &e.Kernel
 	switch {
 	case j.doesKernelConfirmHang(e), j.localAgentIsOnlyObserver && k.showsResult(now, wire.ProbeUnanswered):
@@ -49,7 +49,7 @@ func (j *voteJudge) sourceConfirmingOverload(e *ServerEvidence) string {
 	case j.localAgentIsOnlyObserver && j.reportsNoProgress() && k.isUsable(now):
 		return sourceMetrics
 	case !j.mostUnderResourcePressure && k.showsResourcePressure(now) && j.fastAnswerCount(j.policy.MaxAnswerTime) < j.quorum():
-		// A throttled server runs for a moment and then stops for a while. So some observers still
+		// A throttled pod runs for a moment and then stops for a while. So some observers still
 		// get answers in time, but they need longer than usual.
 		return sourcePressure
 	case j.queueDelay > j.policy.MaxAnswerTime:
@@ -64,13 +64,13 @@ func (j *voteJudge) sourceConfirmingOverload(e *ServerEvidence) string {
 	return ""
 }
 
-// suspiciousSources returns the sources that hint at a failure. They make a server Suspect, but prove nothing.
-func (j *voteJudge) suspiciousSources(e *ServerEvidence) (sources []string) {
+// suspiciousSources returns the sources that hint at a failure. They make a pod Suspect, but prove nothing.
+func (j *voteJudge) suspiciousSources(e *PodEvidence) (sources []string) {
 	now := j.controller.Now
 	if j.isLeaseGone(e) {
 		sources = append(sources, sourceLease)
 	}
-	// Ignore unread input while most observers get answers. The server then reads new connections and only
+	// Ignore unread input while most observers get answers. The pod then reads new connections and only
 	// neglects old ones, which isn't evidence of a failure.
 	readsNewConnections := len(j.ok) >= j.quorum() && j.failureCount() == 0 && e.Kernel.Result == string(wire.ProbeInputUnread)
 	if e.Kernel.showsHang(now) && (!readsNewConnections || !j.areAnswersCurrent(e)) {
@@ -89,7 +89,7 @@ func (j *voteJudge) suspiciousSources(e *ServerEvidence) (sources []string) {
 }
 
 // describeSource describes the evidence from a source, for a message.
-func (j *voteJudge) describeSource(source string, e *ServerEvidence) string {
+func (j *voteJudge) describeSource(source string, e *PodEvidence) string {
 	switch source {
 	case sourceKernel:
 		return "its kernel says that " + e.Kernel.Detail
@@ -109,7 +109,7 @@ func (j *voteJudge) describeSource(source string, e *ServerEvidence) string {
 	return "its node " + e.Node + " is dead or cut off"
 }
 
-// isSignificantClientLoss reports whether so many clients have left a server that this counts as evidence.
-func isSignificantClientLoss(clients int, e *ServerEvidence) bool {
+// isSignificantClientLoss reports whether so many clients have left a pod that this counts as evidence.
+func isSignificantClientLoss(clients int, e *PodEvidence) bool {
 	return clients >= max(MinLeavingClients, (e.SessionsWhenLastHealthy*MinLeavingPercent+99)/100)
 }

@@ -10,11 +10,11 @@ import (
 // value.
 //
 // A verdict depends on the pod's own evidence, its last verdict, and how its peers do. The brake depends on all pods.
-func JudgeServicePods(controller ControllerState, p ServerPolicy, all []ServerEvidence, last Judgement) Judgement {
+func JudgeServicePods(controller ControllerState, p PodPolicy, all []PodEvidence, last Judgement) Judgement {
 	j := podJudge{voteJudge: newVoteJudge(controller, p, all), all: all, lastVerdicts: last.Verdicts}
-	j.excusesPauses = true
-	if p.MayTest {
-		j.service.AllowTests()
+	j.excusesShortStalls = true
+	if p.MayExperiment {
+		j.service.AllowExperiments()
 	}
 	for i := range all {
 		j.service.Add(podOf(&all[i], last.Verdicts[all[i].Name]))
@@ -36,12 +36,12 @@ type podJudge struct {
 	service policy.Service
 	pod     policy.Evidence // the current pod
 
-	all          []ServerEvidence
+	all          []PodEvidence
 	lastVerdicts map[string]Verdict
 	revisions    policy.Revisions // see sortedByRevision
 }
 
-func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict {
+func (j *podJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	// Count the votes, and drop those that something else explains.
 	j.setPodEvidence(e, last)
 	j.countVotes(e, excuses{isBusy: j.service.ExcusesLateProbes(&j.pod), isJudgedByClients: j.pod.IsJudgedByClients(), mayBeWrongProbe: true})
@@ -69,12 +69,12 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 		j.setNonFailedState(&v, e, j.explainIgnoredRefusals(&v))
 	}
 	if !prevState.IsFailed() {
-		j.delayFailureAfterRecentPause(&v)
+		j.delayFailureAfterShortStall(&v)
 	}
 	j.judgeByRequests(&v, e, last)
 	j.judgeByWaits(&v, e, last)
 	j.blameCallee(&v, e, last)
-	v.PauseEndedAt = pauseEndedAt(&v, last)
+	v.ShortStallEndedAt = shortStallEndedAt(&v, last)
 
 	// Add to the message why some evidence hasn't counted.
 	v.explainDoubtfulStall()
@@ -92,8 +92,8 @@ func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict 
 	return v
 }
 
-func (e *ServerEvidence) hasAnsweredAnObserver() bool {
-	return slices.ContainsFunc(e.Observations, func(o Observation) bool { return o.ServerHasAnswered })
+func (e *PodEvidence) hasAnsweredAnObserver() bool {
+	return slices.ContainsFunc(e.Observations, func(o Observation) bool { return o.PodHasAnswered })
 }
 
 // hasRecovered reports whether a failed pod has recovered (see trackRecovery). An observer that gets no answer through

@@ -14,16 +14,16 @@ import (
 func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 	now := time.Now()
 	judge := func(service, answered bool, result wire.ProbeResult) verdict.Verdict {
-		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: service}
+		e := verdict.PodEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsServicePod: service}
 		for _, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
 			e.AssignedObservers = append(e.AssignedObservers, o)
 			e.Observations = append(e.Observations, verdict.Observation{
-				Observer: o, Result: string(result), FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: answered,
+				Observer: o, Result: string(result), FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, PodHasAnswered: answered,
 			})
 		}
 		cold := verdict.ControllerState{Now: now, StartedAt: now}
-		return judgeServers(cold, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+		return judgeByKind(cold, verdict.PodPolicy{}, []verdict.PodEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 	}
 	for _, tt := range []struct {
 		name              string
@@ -49,17 +49,17 @@ func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 	now := time.Now()
 	judge := func(bands ...wire.ProbeResult) verdict.Verdict {
-		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: true}
+		e := verdict.PodEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsServicePod: true}
 		for i, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
 			e.AssignedObservers = append(e.AssignedObservers, o)
 			e.Observations = append(e.Observations, verdict.Observation{
-				Observer: o, Result: string(bands[i]), FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: true,
+				Observer: o, Result: string(bands[i]), FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, PodHasAnswered: true,
 				Detail: "Secret im/web-probe does not exist",
 			})
 		}
 		warm := verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true}
-		return judgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+		return judgeByKind(warm, verdict.PodPolicy{}, []verdict.PodEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 	}
 	for _, tt := range []struct {
 		name    string
@@ -80,24 +80,24 @@ func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 // judgeService judges a service by the reports of three observers and its kernel.
 func judgeService(kernel verdict.KernelObservation, observations ...verdict.Observation) verdict.Verdict {
 	now := time.Now()
-	e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: true, Kernel: kernel}
+	e := verdict.PodEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsServicePod: true, Kernel: kernel}
 	for i, zone := range []string{"a", "b", "c"} {
 		o := observations[i]
 		o.Observer, o.FirstSeenAt, o.ObserverHealthy, o.ObserverOnline = verdict.Observer{Name: "node-" + zone, Zone: zone}, now, true, true
 		e.AssignedObservers, e.Observations = append(e.AssignedObservers, o.Observer), append(e.Observations, o)
 	}
 	warm := verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true}
-	return judgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+	return judgeByKind(warm, verdict.PodPolicy{}, []verdict.PodEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 }
 
 func TestServiceStateFollowsItsAnswers(t *testing.T) {
 	said := func(result wire.ProbeResult, detail string) verdict.Observation {
-		return verdict.Observation{Result: string(result), Detail: detail, ServerHasAnswered: true}
+		return verdict.Observation{Result: string(result), Detail: detail, PodHasAnswered: true}
 	}
 	ok, hung, refuses := said(wire.ProbeOK, ""), said(wire.ProbeHung, "no answer"), said(wire.ProbeMisconfigured, "it answers 401")
 	fails, late := said(wire.ProbeSlow, wire.ErrorAnswerPrefix+"503"), said(wire.ProbeSlow, "every answer took longer than 500ms")
 	neverAnswered, broken := hung, fails
-	neverAnswered.ServerHasAnswered, broken.ServerHasAnswered = false, false
+	neverAnswered.PodHasAnswered, broken.PodHasAnswered = false, false
 	busy := verdict.KernelObservation{Result: string(wire.ProbeWorkersBusy), ObserverOnline: true, ObserverHealthy: true, Detail: "it answers the 1 connection"}
 	busy.Waits.IsMeasured = true
 	for _, tt := range []struct {
@@ -129,23 +129,23 @@ func TestServiceStateFollowsItsAnswers(t *testing.T) {
 func TestAServiceThatRefusesTheProbeRecovers(t *testing.T) {
 	now := time.Now()
 	who := verdict.Observer{Name: "node-a", Zone: "a"}
-	e := verdict.ServerEvidence{Name: "im/web-0", IsApplicationServer: true, AssignedObservers: []verdict.Observer{who}, Observations: []verdict.Observation{{
-		Observer: who, Result: string(wire.ProbeMisconfigured), Detail: "it answers 401", FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: true,
+	e := verdict.PodEvidence{Name: "im/web-0", IsServicePod: true, AssignedObservers: []verdict.Observer{who}, Observations: []verdict.Observation{{
+		Observer: who, Result: string(wire.ProbeMisconfigured), Detail: "it answers 401", FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, PodHasAnswered: true,
 	}}}
 	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, HasAnsweredProbe: true, Since: now.Add(-time.Minute), DetectedAt: now.Add(-time.Minute)}}
 	for _, after := range []time.Duration{0, verdict.DefaultRecoveryPeriod} {
 		w := verdict.ControllerState{Now: now.Add(after), WarmedUp: true}
-		prev = judgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, prev, verdict.Brake{}).Verdicts
+		prev = judgeByKind(w, verdict.PodPolicy{}, []verdict.PodEvidence{e}, prev, verdict.Brake{}).Verdicts
 	}
 	if v := prev[e.Name]; v.State != verdict.Unknown || v.Reason != verdict.ReasonCannotProbe {
 		t.Errorf("got %s with the reason %s: %s", v.State, v.Reason, v.Message)
 	}
 }
 
-// judgeServers calls the judge for the kind of the first server.
-func judgeServers(controller verdict.ControllerState, p verdict.ServerPolicy, all []verdict.ServerEvidence, last map[string]verdict.Verdict, brake verdict.Brake) verdict.Judgement {
+// judgeByKind calls the judge for the kind of the first pod.
+func judgeByKind(controller verdict.ControllerState, p verdict.PodPolicy, all []verdict.PodEvidence, last map[string]verdict.Verdict, brake verdict.Brake) verdict.Judgement {
 	judge := verdict.JudgeHeartbeatServers
-	if len(all) > 0 && all[0].IsApplicationServer {
+	if len(all) > 0 && all[0].IsServicePod {
 		judge = verdict.JudgeServicePods
 	}
 	return judge(controller, p, all, verdict.Judgement{Verdicts: last, Brake: brake})

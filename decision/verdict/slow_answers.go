@@ -9,11 +9,11 @@ import (
 )
 
 // judgeByWaits sets v.Slowness. A slow pod hasn't failed, so it keeps its state, and counts toward no limit on failures.
-func (j *podJudge) judgeByWaits(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *podJudge) judgeByWaits(v *Verdict, e *PodEvidence, last Verdict) {
 	isNew := e.Starting || v.Incarnation != last.Incarnation && j.controller.WarmedUp
 	v.Slowness = j.service.NextSlowness(j.controller.Now, last.Slowness, &j.pod.Pod, isNew)
 	j.recheckAt = timing.Earliest(j.recheckAt, v.Slowness.RecheckAt())
-	v.Slowness.IsSlow = v.Slowness.IsSlow && (!v.Slowness.NeedsTest || !j.policy.HasTestFailed)
+	v.Slowness.IsSlow = v.Slowness.IsSlow && (!v.Slowness.NeedsExperiment || !j.policy.HasExperimentFailed)
 	if !v.Slowness.IsSlow || v.State != Alive || v.LooksBroken() || e.Terminating {
 		return
 	}
@@ -23,7 +23,7 @@ func (j *podJudge) judgeByWaits(v *Verdict, e *ServerEvidence, last Verdict) {
 	}
 }
 
-// DescribeSlowness returns the evidence that the server is slow, even if Message is about something else.
+// DescribeSlowness returns the evidence that the pod is slow, even if Message is about something else.
 func (v *Verdict) DescribeSlowness() string {
 	if v.Reason == ReasonSlowAnswers {
 		return v.Message
@@ -35,7 +35,7 @@ func (v *Verdict) DescribeSlowness() string {
 func describeWaits(s policy.Slowness) string {
 	peers := "and those of its peers " + describeWait(s.Peers)
 	switch {
-	case s.ArePeersIdle && s.NeedsTest:
+	case s.ArePeersIdle && s.NeedsExperiment:
 		peers = "and used to wait " + describeWait(s.Past.Usual.Typical) + ". Its peers are idle"
 	case s.ArePeersIdle:
 		peers = "while peers are idle"
@@ -57,7 +57,7 @@ func describeWait(d time.Duration) string {
 	return fmt.Sprintf("%.1f s", d.Seconds())
 }
 
-// HasStoppedAnswering reports whether the present evidence proves that the server is dead or stalls, and isn't only slow.
+// HasStoppedAnswering reports whether the present evidence proves that the pod is dead or stalls, and isn't only slow.
 func (v *Verdict) HasStoppedAnswering() bool {
 	return v.FailureProven && (v.State == Dead || v.IsUnresponsive)
 }

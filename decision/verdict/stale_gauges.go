@@ -9,10 +9,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// trackGaugeOnlyStall handles a stall that only the gauges in the server's metrics show. Such gauges may still count
-// requests that were aborted, so the server may really be idle. v.DoubtfulStall keeps the history that decides this. If
-// the server counts as idle, the votes that are based only on these gauges move from j.hung to j.ok.
-func (j *podJudge) trackGaugeOnlyStall(v *Verdict, e *ServerEvidence, last Verdict) {
+// trackGaugeOnlyStall handles a stall that only the gauges in the pod's metrics show. Such gauges may still count
+// requests that were aborted, so the pod may really be idle. v.DoubtfulStall keeps the history that decides this. If
+// the pod counts as idle, the votes that are based only on these gauges move from j.hung to j.ok.
+func (j *podJudge) trackGaugeOnlyStall(v *Verdict, e *PodEvidence, last Verdict) {
 	s, now := &v.DoubtfulStall, j.controller.Now
 	if v.Incarnation == last.Incarnation {
 		*s = last.DoubtfulStall
@@ -42,7 +42,7 @@ func (j *podJudge) trackGaugeOnlyStall(v *Verdict, e *ServerEvidence, last Verdi
 }
 
 // isBasedOnlyOnGauges reports whether a vote for a hang rests only on gauges that may be stale.
-func (e *ServerEvidence) isBasedOnlyOnGauges(h vote) bool {
+func (e *PodEvidence) isBasedOnlyOnGauges(h vote) bool {
 	o := usableObservation(h.Name, e) // nil for the kernel's vote, which comes from no observer
 	return o != nil && o.Progress.GaugesMayBeStale
 }

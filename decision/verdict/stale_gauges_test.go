@@ -28,12 +28,12 @@ func (c stalledEngine) stateChanges(t *testing.T) (changes []time.Duration) {
 	t.Helper()
 	start := time.Unix(1_000_000, 0)
 	var last verdict.Judgement
-	var lastEvidence verdict.ServerEvidence
+	var lastEvidence verdict.PodEvidence
 	isOut, hasFailed, works := c.isAlreadyOut, false, false
 	for at := time.Duration(0); at < 3*time.Hour; at += time.Second {
 		works = works || c.worksAt > 0 && at >= c.worksAt && !isOut
-		e := verdict.ServerEvidence{
-			Name: "ai/llm-0", Incarnation: "uid", IsApplicationServer: true, IsBehindService: !c.isWorker, ClientsMoved: isOut, MayWorkWithoutClients: c.hasOwnGauges,
+		e := verdict.PodEvidence{
+			Name: "ai/llm-0", Incarnation: "uid", IsServicePod: true, IsBehindService: !c.isWorker, ClientsMoved: isOut, MayWorkWithoutClients: c.hasOwnGauges,
 			Kernel: verdict.KernelObservation{
 				Result: string(wire.ProbeOK), ObserverOnline: true, ObserverHealthy: true,
 				Connections: c.connections(at, isOut), WaitingConnections: c.waiting,
@@ -42,7 +42,7 @@ func (c stalledEngine) stateChanges(t *testing.T) (changes []time.Duration) {
 		for _, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observation{
 				Observer: verdict.Observer{Name: "node-" + zone, Zone: zone}, Result: string(wire.ProbeOK), FirstSeenAt: start,
-				ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: true,
+				ObserverHealthy: true, ObserverOnline: true, PodHasAnswered: true,
 			}
 			if !works {
 				o.Result, o.Progress = string(wire.ProbeHung), wire.WorkProgress{State: wire.ProgressStalled, GaugesMayBeStale: !c.hasExactGauges, StalledAfterMillis: 60_000}
@@ -54,7 +54,7 @@ func (c stalledEngine) stateChanges(t *testing.T) (changes []time.Duration) {
 			continue
 		}
 		judge := func() verdict.Judgement {
-			return judgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
+			return judgeByKind(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.PodPolicy{}, []verdict.PodEvidence{e}, last.Verdicts, last.Brake)
 		}
 		last, lastEvidence = judge(), e
 		v := last.Verdicts[e.Name]

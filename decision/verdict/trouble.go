@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
-// This file describes a pod to package blame, and applies what that package has found.
+// This file describes a pod for the tracing of calls in assess/blame.go, and applies the findings.
 
 // Symptom says what the clients of a pod get. The API has the same values.
 type Symptom string
@@ -40,7 +40,7 @@ type Callee struct {
 }
 
 // TroubleOf describes the pod of a Service.
-func TroubleOf(now time.Time, v *Verdict, e *ServerEvidence) Trouble {
+func TroubleOf(now time.Time, v *Verdict, e *PodEvidence) Trouble {
 	k := &e.Kernel
 	t := Trouble{Symptom: confirmedSymptom(now, v, k), StandsOut: true, IsConfirmed: true, HasOwnCause: hasOwnCause(now, v, e)}
 	if t.Symptom == "" {
@@ -93,7 +93,7 @@ func suspectedSymptom(now time.Time, v *Verdict, k *KernelObservation) Symptom {
 
 // hasOwnCause is true for a pod that is dead, computes, or is at a limit. An idle pod may well wait for a callee, unless it
 // has stopped reading too.
-func hasOwnCause(now time.Time, v *Verdict, e *ServerEvidence) bool {
+func hasOwnCause(now time.Time, v *Verdict, e *PodEvidence) bool {
 	switch e.Kernel.Hang.Reason {
 	case "BurnsCPU", "Throttled", "MemoryLimit":
 		return true
@@ -107,7 +107,7 @@ func hasOwnCause(now time.Time, v *Verdict, e *ServerEvidence) bool {
 
 // blameCallee takes back a new failure, and slowness, that a callee explains. The pod then counts toward no limit, and
 // gets no Failover. Its evidence stays, so that it fails at once if the excuse ends first.
-func (j *podJudge) blameCallee(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *podJudge) blameCallee(v *Verdict, e *PodEvidence, last Verdict) {
 	now, hasJustFailed := j.controller.Now, v.State == Overloaded && !last.State.IsFailed()
 	isSlow := v.Slowness.IsSlow && !v.State.IsFailed() && !e.IsOutOfService
 	if !now.Before(e.Callee.ExcusesUntil) || !hasJustFailed && !isSlow || hasOwnCause(now, v, e) {

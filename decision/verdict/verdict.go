@@ -6,9 +6,9 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
-// State is the state of a server, a node or a client.
+// State is the state of a pod, a node or a client.
 //
-//   - Servers are Alive, Suspect, Overloaded, Dead or Unknown.
+//   - Pods are Alive, Suspect, Overloaded, Dead or Unknown.
 //   - Nodes are Alive, Suspect, Dead, AgentDown, Isolated, Silent, Left or Unknown.
 //   - Clients are Online, Orphaned or Offline.
 type State string
@@ -29,7 +29,7 @@ const (
 	Offline    State = "Offline"
 )
 
-// Verdict is the result for one server or node.
+// Verdict is the result for one pod or node.
 type Verdict struct {
 	State State
 	// Since is when the state began.
@@ -40,7 +40,7 @@ type Verdict struct {
 	Reason string
 	// Message explains the verdict to people, with the evidence for it.
 	Message string
-	// RecoveringSince is when a server or node that was Overloaded or Dead started to answer again
+	// RecoveringSince is when a pod or node that was Overloaded or Dead started to answer again
 	// without a break. Zero: it isn't recovering.
 	RecoveringSince time.Time
 	// EvidenceSources names the observers, reporters and other sources of the evidence.
@@ -53,54 +53,54 @@ type Verdict struct {
 	// The remaining fields of Verdict are inputs of the next judgement, so the caller must pass them back
 	// unchanged.
 
-	// Incarnation is the server's incarnation. HasAnsweredProbe is true if this incarnation has answered an
+	// Incarnation is the pod's incarnation. HasAnsweredProbe is true if this incarnation has answered an
 	// observer before.
 	Incarnation      string
 	HasAnsweredProbe bool
-	// StateWithoutExemption is the real state, Overloaded or Dead, of a failed server that is exempt from
-	// failover. The State of such a server is Suspect.
+	// StateWithoutExemption is the real state, Overloaded or Dead, of a failed pod that is exempt from
+	// failover. The State of such a pod is Suspect.
 	StateWithoutExemption State
-	// FailedAt is when the server or node failed. It is zero if there is no current failure, and for a server
+	// FailedAt is when the pod or node failed. It is zero if there is no current failure, and for a pod
 	// that is stopping only because its pod is being deleted.
 	FailedAt time.Time
 	// IsOldFailure is true if the failure is too old to have a common cause with new failures. The limits on
 	// simultaneous failures ignore an old failure. See relatedFailures.
 	IsOldFailure bool
-	// FlapPenalty is the sum of penalties for a server's failures. It was computed at PenaltyUpdatedAt, the
+	// FlapPenalty is the sum of penalties for a pod's failures. It was computed at PenaltyUpdatedAt, the
 	// start of the last failure, and decays from then on. See penalty.go.
 	FlapPenalty      float64
 	PenaltyUpdatedAt time.Time
-	// FlapSuppressedUntil is set for a server that fails too often. If it is taken out of service, it stays
+	// FlapSuppressedUntil is set for a pod that fails too often. If it is taken out of service, it stays
 	// out until this time, even if it answers.
 	FlapSuppressedUntil time.Time
-	// PenaltyDeferred is true while the present failure has added no penalty, because it may be a short pause.
+	// PenaltyDeferred is true while the present failure has added no penalty, because it may be a short stall.
 	PenaltyDeferred bool
-	// BlockedSince is since when observers can't connect to a server that runs (see IsProbeBlocked).
+	// BlockedSince is since when observers can't connect to a pod that runs (see IsProbeBlocked).
 	// RefusalsContradicted is true if they are refused, although its kernel shows that it listens.
 	BlockedSince         time.Time
 	RefusalsContradicted bool
-	// BlockedAloneSince is since when observers can't connect to this server, although they reach most of its peers.
+	// BlockedAloneSince is since when observers can't connect to this pod, although they reach most of its peers.
 	BlockedAloneSince time.Time
-	// StalledSince is the time by which a failed server had stopped answering. It is zero if observers get
+	// StalledSince is the time by which a failed pod had stopped answering. It is zero if observers get
 	// answers, even late or wrong ones.
 	StalledSince time.Time
-	// IsUnresponsive is true if an application's server answered no client when its failure was last proven.
+	// IsUnresponsive is true if a Service's pod answered no client when its failure was last proven.
 	IsUnresponsive bool
-	// PauseEndedAt is when the server last began to answer again after a failure that was only a pause, or zero.
-	PauseEndedAt time.Time
-	// Outlier is set from the time that the server's requests stand out, until policy.Outlier forgets its failures.
+	// ShortStallEndedAt is when the pod last began to answer again after a failure that was only a short stall, or zero.
+	ShortStallEndedAt time.Time
+	// Outlier is set from the time that the pod's requests stand out, until policy.Outlier forgets its failures.
 	Outlier policy.Outlier
-	// Slowness is set while the server's clients wait longer than those of its peers, and while it warms up.
+	// Slowness is set while the pod's clients wait longer than those of its peers, and while it warms up.
 	Slowness policy.Slowness
-	// BadRevision is set while the server stays Alive, because its revision may be the cause of its trouble.
+	// BadRevision is set while the pod stays Alive, because its revision may be the cause of its trouble.
 	BadRevision BadRevision
-	// IgnoredErrors describes the errors that would fail the server with ServerPolicy.ActsOnErrors.
+	// IgnoredErrors describes the errors that would fail the pod with PodPolicy.ActsOnErrors.
 	IgnoredErrors string
 	// LooksBrokenSinceMillis is policy.HeldBack.SinceMillis.
 	LooksBrokenSinceMillis int64
 	// DoubtfulStall is set while only gauges that may be stale show a stall.
 	DoubtfulStall policy.DoubtfulStall
-	// RestartEvidence says whether a restart would help a failed server.
+	// RestartEvidence says whether a restart would help a failed pod.
 	RestartEvidence policy.RestartEvidence
 }
 
@@ -108,7 +108,7 @@ type Verdict struct {
 // or pods away.
 func (s State) IsFailed() bool { return s == Overloaded || s == Dead }
 
-// MayHaveClients reports whether clients may still be connected to the server. That is the case if it is
+// MayHaveClients reports whether clients may still be connected to the pod. That is the case if it is
 // healthy or recovering, or if it still answers, although late or with errors.
 func (v Verdict) MayHaveClients() bool {
 	switch v.Reason {
@@ -118,7 +118,7 @@ func (v Verdict) MayHaveClients() bool {
 	return (v.State == Alive || v.State == Suspect) && !v.StateWithoutExemption.IsFailed()
 }
 
-// Brake is a circuit breaker that stops all failovers, for example when too many servers fail at once.
+// Brake is a circuit breaker that stops all failovers, for example when too many pods fail at once.
 type Brake struct {
 	// FailoverStopped is true while failover is stopped.
 	FailoverStopped bool   `json:"Frozen"`
@@ -126,7 +126,7 @@ type Brake struct {
 	Message         string `json:"Message"`
 	// Fix says how a user can lift this stop, in addition to the usual fix for Reason. It may be empty.
 	Fix string `json:"Fix,omitempty"`
-	// ExemptsUnresponsive is true if the stop doesn't apply to servers that add no capacity: see AddsNoCapacity.
+	// ExemptsUnresponsive is true if the stop doesn't apply to pods that add no capacity: see AddsNoCapacity.
 	ExemptsUnresponsive bool `json:"ExemptsUnresponsive,omitempty"`
 	// ChangedAt is when FailoverStopped last changed, or zero if it never has.
 	ChangedAt time.Time `json:"Since"`
@@ -149,12 +149,12 @@ type Brake struct {
 	MembersStarted bool `json:"Settled"`
 }
 
-// Judgement holds the verdicts on all servers of a Presence, or on all nodes, and the resulting Brake.
+// Judgement holds the verdicts on all pods of a Presence, or on all nodes, and the resulting Brake.
 type Judgement struct {
 	Verdicts map[string]Verdict
 	Brake    Brake
-	// ServersLackingObservers names the servers with fewer agents as observers than the policy requires.
-	ServersLackingObservers []string
+	// PodsLackingObservers names the pods with fewer agents as observers than the policy requires.
+	PodsLackingObservers []string
 	// Rollout and WaitHistory are zero except for the pods of a Service.
 	Rollout     policy.Rollout
 	WaitHistory policy.WaitHistory

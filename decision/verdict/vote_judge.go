@@ -10,27 +10,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// voteJudge has the rules that heartbeatJudge and podJudge share. It judges one server at a time, and voteTally
-// holds the reports on that server.
+// voteJudge has the rules that heartbeatJudge and podJudge share. It judges one pod at a time, and voteTally
+// holds the reports on that pod.
 type voteJudge struct {
 	round
-	policy                    ServerPolicy
+	policy                    PodPolicy
 	mostUnderResourcePressure bool
-	// excusesPauses is true for the pods of a Service, because a short pause costs their clients little.
-	excusesPauses bool
+	// excusesShortStalls is true for the pods of a Service, because a short stall costs their clients little.
+	excusesShortStalls bool
 	voteTally
 }
 
-func newVoteJudge(controller ControllerState, p ServerPolicy, all []ServerEvidence) voteJudge {
+func newVoteJudge(controller ControllerState, p PodPolicy, all []PodEvidence) voteJudge {
 	p.MaxAnswerTime = cmp.Or(p.MaxAnswerTime, DefaultMaxAnswerTime)
 	p.RecoveryPeriod = cmp.Or(p.RecoveryPeriod, DefaultRecoveryPeriod)
-	p.ObserversPerServer = cmp.Or(p.ObserversPerServer, DefaultObserverCount)
-	return voteJudge{round: round{controller: controller}, policy: p, mostUnderResourcePressure: mostServersUnderPressure(controller.Now, all)}
+	p.ObserversPerPod = cmp.Or(p.ObserversPerPod, DefaultObserverCount)
+	return voteJudge{round: round{controller: controller}, policy: p, mostUnderResourcePressure: mostPodsUnderPressure(controller.Now, all)}
 }
 
-// mostServersUnderPressure reports whether the pods of most servers are short of CPU or memory. In that case
-// the cause is high overall load, and not a fault of one server.
-func mostServersUnderPressure(now time.Time, ev []ServerEvidence) bool {
+// mostPodsUnderPressure reports whether most pods are short of CPU or memory. In that case
+// the cause is high overall load, and not a fault of one pod.
+func mostPodsUnderPressure(now time.Time, ev []PodEvidence) bool {
 	underPressure := 0
 	for i := range ev {
 		if ev[i].Kernel.showsResourcePressure(now) {
@@ -41,7 +41,7 @@ func mostServersUnderPressure(now time.Time, ev []ServerEvidence) bool {
 }
 
 // newVerdict returns a verdict that only names the latest known incarnation.
-func (j *voteJudge) newVerdict(e *ServerEvidence, last Verdict) Verdict {
+func (j *voteJudge) newVerdict(e *PodEvidence, last Verdict) Verdict {
 	v := Verdict{Incarnation: cmp.Or(e.Incarnation, last.Incarnation)}
 	if v.Incarnation == "" && !j.controller.WarmedUp {
 		v.Incarnation = e.StoredPenalty.Incarnation
@@ -54,17 +54,17 @@ func (v *Verdict) hasAnswered(incarnation string) bool {
 	return v.HasAnsweredProbe && (v.Incarnation == "" || v.Incarnation == incarnation)
 }
 
-// stateToRecoverFrom returns the state of the previous verdict v. A failed server that is exempt from failover has the
-// state Suspect, but must still recover. For such a server, the result is its real state, StateWithoutExemption.
-func (v *Verdict) stateToRecoverFrom(e *ServerEvidence) State {
+// stateToRecoverFrom returns the state of the previous verdict v. A failed pod that is exempt from failover has the
+// state Suspect, but must still recover. For such a pod, the result is its real state, StateWithoutExemption.
+func (v *Verdict) stateToRecoverFrom(e *PodEvidence) State {
 	if v.StateWithoutExemption != "" && (e.Terminating || !v.FailedAt.IsZero()) {
 		return v.StateWithoutExemption
 	}
 	return v.State
 }
 
-// trackRecovery reports whether a server that was Overloaded or Dead has recovered. For that, most observers must have
-// been among the healthy votes for ServerPolicy.RecoveryPeriod, without a break. Until then, it keeps v in prevState,
+// trackRecovery reports whether a pod that was Overloaded or Dead has recovered. For that, most observers must have
+// been among the healthy votes for PodPolicy.RecoveryPeriod, without a break. Until then, it keeps v in prevState,
 // and sets the reason and the message.
 func (j *voteJudge) trackRecovery(v *Verdict, healthy []vote, prevState State, last Verdict) bool {
 	v.State = prevState
@@ -108,7 +108,7 @@ func nthVoteTime(g []vote, n int) time.Time {
 
 // setNonFailedState sets v to Alive, Suspect or Unknown. refusalDoubt says why refused connections don't count, or is
 // empty.
-func (j *voteJudge) setNonFailedState(v *Verdict, e *ServerEvidence, refusalDoubt string) {
+func (j *voteJudge) setNonFailedState(v *Verdict, e *PodEvidence, refusalDoubt string) {
 	sources := j.suspiciousSources(e)
 	switch {
 	case j.usableVoteCount() == 0 && j.waitingForWorkerCount > 0 && len(sources) == 0:
@@ -165,15 +165,15 @@ func (j *voteJudge) setNonFailedState(v *Verdict, e *ServerEvidence, refusalDoub
 	}
 }
 
-// applyExemption changes the state of a failed server to Suspect if the server is exempt from failover. It
-// keeps the real state in StateWithoutExemption, so that the server must recover later.
+// applyExemption changes the state of a failed pod to Suspect if the pod is exempt from failover. It
+// keeps the real state in StateWithoutExemption, so that the pod must recover later.
 //
 // A starting pod refuses connections until it listens. That isn't a failure, so the pod gets a StateWithoutExemption
 // only if the previous pod with the same name had failed.
 //
 // A pod that is being deleted may refuse connections and answer with errors, so it is exempt. The exception is a pod
-// with a long grace period (ServerEvidence.HasLongTerminationGrace) that hangs, or had already failed.
-func (v *Verdict) applyExemption(e *ServerEvidence, prevState, last State) {
+// with a long grace period (PodEvidence.HasLongTerminationGrace) that hangs, or had already failed.
+func (v *Verdict) applyExemption(e *PodEvidence, prevState, last State) {
 	if !v.State.IsFailed() {
 		return
 	}
@@ -196,14 +196,14 @@ func (v *Verdict) applyExemption(e *ServerEvidence, prevState, last State) {
 }
 
 // setTimes sets DetectedAt, FailedAt and Since. Call it after updateFlapPenalty, because it reads v.PenaltyUpdatedAt.
-func (j *voteJudge) setTimes(v *Verdict, e *ServerEvidence, last Verdict, isKnown bool) {
+func (j *voteJudge) setTimes(v *Verdict, e *PodEvidence, last Verdict, isKnown bool) {
 	v.DetectedAt = j.detectionTime(v, last)
 	switch {
 	case !v.State.IsFailed() && !v.StateWithoutExemption.IsFailed():
 	case !last.FailedAt.IsZero():
 		v.FailedAt = last.FailedAt
 	case e.Terminating && !v.State.IsFailed():
-		// The server is stopping only because its pod is being deleted. Leave FailedAt unset, so that the
+		// The application is stopping only because its pod is being deleted. Leave FailedAt unset, so that the
 		// replacement pod needs no recovery period.
 	case v.State.IsFailed():
 		// The penalty was updated when the failure began, possibly by the previous leader.

@@ -11,38 +11,38 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// vote is one observer's report on a server or a node that counts toward the verdict.
+// vote is one observer's report on a pod or a node that counts toward the verdict.
 type vote struct {
 	Observer
 	firstSeenAt      time.Time
 	detail           string
 	answerTime       time.Duration // the median answer time. Zero: not known.
-	errorResponse    string        // the error that the server answers with, such as "503". Empty: none.
-	metricsShowStall bool          // the server's metrics show that it gets no work done
+	errorResponse    string        // the error that the pod answers with, such as "503". Empty: none.
+	metricsShowStall bool          // the pod's metrics show that it gets no work done
 }
 
-// voteTally groups the reports on one server by their result. A majority means a majority of the assigned
+// voteTally groups the reports on one pod by their result. A majority means a majority of the assigned
 // observers, even if some of them have no usable report.
 type voteTally struct {
 	assignedObserverCount int
-	// localAgentIsOnlyObserver is true if the agent on the server's own node is the only observer.
+	// localAgentIsOnlyObserver is true if the agent on the pod's own node is the only observer.
 	localAgentIsOnlyObserver bool
 	// multiZone is true if the observers are in more than one zone. Then the zones are the failure
 	// domains. Otherwise the nodes are.
 	multiZone bool
 
 	ok, slow, hung, refused, unreachable []vote
-	// slowButWorkingVoteCount is the number of observers that get late answers while the server's metrics
+	// slowButWorkingVoteCount is the number of observers that get late answers while the pod's metrics
 	// show that it completes work. Their votes are counted as ok.
 	slowButWorkingVoteCount int
 	// neverAnsweredVotes are the observers that wait for an answer from a service that has never answered them.
 	// Their reports aren't evidence, because their probe may be wrong.
 	neverAnsweredVotes []vote
-	// waitingForWorkerCount is how many observers wait while all workers of the server are busy with clients.
+	// waitingForWorkerCount is how many observers wait while all workers of the pod are busy with clients.
 	waitingForWorkerCount int
-	// packetLossVoteCount is how many observers lose packets on the way to the server.
+	// packetLossVoteCount is how many observers lose packets on the way to the pod.
 	packetLossVoteCount int
-	// cannotProbeVotes are from observers that lack something needed for the probe, or whose probe the server
+	// cannotProbeVotes are from observers that lack something needed for the probe, or whose probe the pod
 	// rejects.
 	cannotProbeVotes []vote
 	// rejectedCount is how many of the refused observers get no connection at all. onlyNewConnectionsFailCount
@@ -53,29 +53,29 @@ type voteTally struct {
 	queueDelay time.Duration // the longest delay that the server has reported about its work queue
 }
 
-// excuses are reasons why observers that wait for an answer don't count against a server.
+// excuses are reasons why observers that wait for an answer don't count against a pod.
 type excuses struct {
-	// isBusy is true if the server answers clients, while probes wait for their turn.
+	// isBusy is true if the pod answers clients, while probes wait for their turn.
 	isBusy bool
-	// isJudgedByClients is true if the waits of the server's clients decide whether it is slow, and not late probes.
+	// isJudgedByClients is true if the waits of the pod's clients decide whether it is slow, and not late probes.
 	isJudgedByClients bool
-	// mayBeWrongProbe is true if the probe may not suit the server. An observer's wait then doesn't count unless the
-	// server has answered that observer before.
+	// mayBeWrongProbe is true if the probe may not suit the pod. An observer's wait then doesn't count unless the
+	// pod has answered that observer before.
 	mayBeWrongProbe bool
 }
 
-// countVotes begins the judgement of a server: it replaces the voteTally.
-func (j *voteJudge) countVotes(e *ServerEvidence, excused excuses) {
+// countVotes begins the judgement of a pod: it replaces the voteTally.
+func (j *voteJudge) countVotes(e *PodEvidence, excused excuses) {
 	j.voteTally = voteTally{
 		assignedObserverCount: len(e.AssignedObservers), multiZone: spansZones(e.AssignedObservers), queueDelay: e.QueueDelay,
-		ok: j.ok[:0], // reuse the only list that a healthy server needs
+		ok: j.ok[:0], // reuse the only list that a healthy pod needs
 	}
 	j.localAgentIsOnlyObserver = len(e.AssignedObservers) == 1 && e.isLocalAgent(e.AssignedObservers[0])
 	for _, observer := range e.AssignedObservers {
 		o := usableObservation(observer.Name, e)
 		isUsable := o != nil && j.isDueElseRecheck(o.ObserverStartedAt.Add(ObserverWarmup)) && !j.mayPredateIncarnation(o, e)
 		if e.isLocalAgent(observer) && !j.localAgentIsOnlyObserver && (!isUsable || e.NodeState == Dead) {
-			// Don't count the agent on the server's own node as an observer. That agent fails together with the node,
+			// Don't count the agent on the pod's own node as an observer. That agent fails together with the node,
 			// and its missing vote could keep the other observers from reaching a majority.
 			j.assignedObserverCount--
 		} else if isUsable {
@@ -102,7 +102,7 @@ func (v *voteTally) addVote(observer Observer, o *Observation, excused excuses) 
 		v.waitingForWorkerCount++
 		return
 	}
-	if waits && excused.mayBeWrongProbe && !o.ServerHasAnswered {
+	if waits && excused.mayBeWrongProbe && !o.PodHasAnswered {
 		v.neverAnsweredVotes = append(v.neverAnsweredVotes, cast)
 		return
 	}
@@ -128,14 +128,14 @@ func (v *voteTally) addVote(observer Observer, o *Observation, excused excuses) 
 	}
 }
 
-// isLocalAgent reports whether an observer is the agent on the server's own node.
-func (e *ServerEvidence) isLocalAgent(o Observer) bool {
+// isLocalAgent reports whether an observer is the agent on the pod's own node.
+func (e *PodEvidence) isLocalAgent(o Observer) bool {
 	return o.IsAgent() && e.Node != "" && o.Name == e.Node
 }
 
 // usableObservation returns the observation of one observer. It returns nil if there is none, if the observer
 // isn't online and healthy, or if the observation is about another incarnation.
-func usableObservation(name string, e *ServerEvidence) *Observation {
+func usableObservation(name string, e *PodEvidence) *Observation {
 	for i := range e.Observations {
 		o := &e.Observations[i]
 		isOfIncarnation := o.Incarnation == "" || e.Incarnation == "" || o.Incarnation == e.Incarnation
@@ -146,9 +146,9 @@ func usableObservation(name string, e *ServerEvidence) *Observation {
 	return nil
 }
 
-// mayPredateIncarnation reports whether an observation may date from before the server's current process
+// mayPredateIncarnation reports whether an observation may date from before the pod's current process
 // began to listen. Until then, a new pod refuses connections although it hasn't failed.
-func (j *voteJudge) mayPredateIncarnation(o *Observation, e *ServerEvidence) bool {
+func (j *voteJudge) mayPredateIncarnation(o *Observation, e *PodEvidence) bool {
 	return o.Incarnation == "" && o.FirstSeenAt.Before(e.RegisteredAt) && !j.isDueElseRecheck(e.RegisteredAt.Add(ObserverWarmup))
 }
 
@@ -159,7 +159,7 @@ func spansZones(all []Observer) bool {
 // quorum returns how many observers are a majority.
 func (v *voteTally) quorum() int { return v.assignedObserverCount/2 + 1 }
 
-// slowOrHungCount counts the observers that get late answers, errors or no answers, although the server's kernel
+// slowOrHungCount counts the observers that get late answers, errors or no answers, although the pod's kernel
 // acknowledges their requests.
 func (v *voteTally) slowOrHungCount() int { return len(v.slow) + len(v.hung) }
 
@@ -168,7 +168,7 @@ func (v *voteTally) failureCount() int {
 	return v.slowOrHungCount() + len(v.refused) + len(v.unreachable)
 }
 
-// isUnreachable reports whether most observers can't reach the server, and none gets any answer.
+// isUnreachable reports whether most observers can't reach the pod, and none gets any answer.
 func (v *voteTally) isUnreachable() bool {
 	return len(v.unreachable)+len(v.refused) >= v.quorum() && len(v.unreachable) > 0 && len(v.ok) == 0 && v.slowOrHungCount() == 0
 }
@@ -185,7 +185,7 @@ func (v *voteTally) fastAnswerCount(limit time.Duration) int {
 	return n
 }
 
-// usableVoteCount counts the observers that can judge the server.
+// usableVoteCount counts the observers that can judge the pod.
 func (v *voteTally) usableVoteCount() int { return len(v.ok) + v.failureCount() }
 
 // spansFailureDomains reports whether the votes come from at least two zones or, without multiZone, two
@@ -248,7 +248,7 @@ func describeVoters(g []vote, total int, noun, singularVerb, pluralVerb string) 
 	return listVoters(g, total, noun) + " " + pluralVerb
 }
 
-// reportsNoProgress reports whether an observer reads in the server's metrics that the server gets no work
+// reportsNoProgress reports whether an observer reads in the pod's metrics that the pod gets no work
 // done.
 func (v *voteTally) reportsNoProgress() bool {
 	return slices.ContainsFunc(v.hung, func(h vote) bool { return h.metricsShowStall })
@@ -260,8 +260,8 @@ func (v *voteTally) answersWithErrors() bool {
 	return len(v.hung) == 0 && len(v.slow) > 0 && !slices.ContainsFunc(v.slow, func(s vote) bool { return s.errorResponse == "" })
 }
 
-// describeFailures describes all failures of the server that observers report.
-func (v *voteTally) describeFailures(p ServerPolicy) string {
+// describeFailures describes all failures of the pod that observers report.
+func (v *voteTally) describeFailures(p PodPolicy) string {
 	var l []string
 	add := func(g []vote, one, many string) {
 		if len(g) > 0 {

@@ -95,7 +95,7 @@ func showWorld(o options) error {
 	if o.verbose {
 		timeline = os.Stdout
 		fmt.Printf("%+v\n%+v\nreadiness %+v, liveness %+v; kube-proxy follows after %v; agents wait %v\n\n",
-			w.Server, w.Clients, w.Readiness, w.Liveness, w.ProxyDelay, w.AgentDelay)
+			w.Application, w.Clients, w.Readiness, w.Liveness, w.ProxyDelay, w.AgentDelay)
 	}
 	r, err := services.Compare(context.Background(), w, timeline)
 	fmt.Printf("\n%s\n", r)
@@ -167,17 +167,17 @@ func groupsOf(w services.World) (groups []string) {
 		"e a limited tenant, and a fault":                       w.HasLimitedTenant() && hasFault,
 		"e a limited tenant, and no fault":                      w.HasLimitedTenant() && !hasFault,
 		"f one to three connections for each pod":               w.HasFewConnections(),
-		"g pods: 1":                          w.Pods == 1,
-		"g pods: 2":                          w.Pods == 2,
-		"g pods: 3 to 6":                     w.Pods > 2,
-		"h server: " + string(w.Server.Kind): true,
-		"i load: under 30 %":                 load < 0.3,
-		"j load: 30 to 70 %":                 load >= 0.3 && load < 0.7,
-		"k load: 70 to 110 %":                load >= 0.7,
-		"l probe: http":                      w.IsProbed(),
-		"l probe: kernel":                    !w.IsProbed(),
-		"m with a liveness probe":            w.Liveness.Period > 0,
-		"m without a liveness probe":         w.Liveness.Period == 0,
+		"g pods: 1":      w.Pods == 1,
+		"g pods: 2":      w.Pods == 2,
+		"g pods: 3 to 6": w.Pods > 2,
+		"h server: " + string(w.Application.Kind): true,
+		"i load: under 30 %":                      load < 0.3,
+		"j load: 30 to 70 %":                      load >= 0.3 && load < 0.7,
+		"k load: 70 to 110 %":                     load >= 0.7,
+		"l probe: http":                           w.IsProbed(),
+		"l probe: kernel":                         !w.IsProbed(),
+		"m with a liveness probe":                 w.Liveness.Period > 0,
+		"m without a liveness probe":              w.Liveness.Period == 0,
 	} {
 		if counts {
 			groups = append(groups, name)

@@ -241,7 +241,7 @@ func TestPodStateComesFromPresenceStatus(t *testing.T) {
 
 func TestWhyOmitsHeartbeatRowsForApplications(t *testing.T) {
 	for _, isApplication := range []bool{true, false} {
-		j := explain.Of(explain.Explanation{Evidence: verdict.ServerEvidence{Name: "shop/web-0", IsApplicationServer: isApplication}})
+		j := explain.Of(explain.Explanation{Evidence: verdict.PodEvidence{Name: "shop/web-0", IsServicePod: isApplication}})
 		text := (&Pod{ControllerJudgement: &j}).FormatText(plugintest.Now)
 		for _, row := range []string{"late answers", "work queue", "record in etcd", "last healthy"} {
 			if strings.Contains(text, row) == isApplication {

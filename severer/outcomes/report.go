@@ -62,7 +62,7 @@ func (r *Report) Update(now time.Time, c wire.RequestCounts) wire.RequestCounts 
 	case mayHaveFailed(c) && now.Sub(r.changedAt) < slowInterval:
 		interval = quickInterval
 	case policy.IsFull(c) && !policy.IsFull(r.counts), r.needsNewTimes(now, c.Times), hasDrifted && r.AreClientsMoving,
-		now.Sub(r.movedAt) < policy.MaxTestTime && haveLateAnswersChanged(r.counts.Times, c.Times):
+		now.Sub(r.movedAt) < policy.MaxExperimentTime && haveLateAnswersChanged(r.counts.Times, c.Times):
 		interval = quickInterval
 	case hasVolumeChanged(reported.Ended, current.Ended), c.UsualWait > r.counts.UsualWait,
 		c.Times.Count >= minVolumeChange && policy.IsFarQuicker(r.counts.Times.Typical, c.Times.Typical),

@@ -27,7 +27,7 @@ const (
 type simAgent struct {
 	simProcess
 	name            string
-	pauseDetector   *report.StallDetector
+	stallDetector   *report.StallDetector
 	reportCollector *report.Collector
 	probers         []*serverProber
 	nodeWatchers    []*nodeWatcher
@@ -74,7 +74,7 @@ func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 func (a *simAgent) startAgent() {
 	a.markStarted()
 	a.bootCount++
-	a.pauseDetector = &report.StallDetector{}
+	a.stallDetector = &report.StallDetector{}
 	a.reportCollector = report.NewCollector()
 	a.gossipHealthScore, a.lastGossipAt, a.lastUnhealthyAt, a.healthCheckQueued = 0, a.cluster.now, -time.Hour, false
 	a.reportSeq, a.reportQueued, a.latestReport, a.lastAckedReportSeq = 0, false, nil, 0
@@ -167,8 +167,8 @@ func (a *simAgent) gossipOnce() {
 	a.updateOwnHealth()
 }
 
-// onPauseDetected is called when the agent notices that it had no CPU time.
-func (a *simAgent) onPauseDetected() {
+// onStallDetected is called when the agent notices that it had no CPU time.
+func (a *simAgent) onStallDetected() {
 	if !a.healthCheckQueued {
 		a.healthCheckQueued = true
 		a.cluster.scheduleAt(a.cluster.now+time.Duration(a.cluster.rnd.Int64N(int64(healthCheckInterval))), a, eventAgentHealthCheck, int64(a.instanceID))
@@ -184,7 +184,7 @@ func (a *simAgent) updateOwnHealth() {
 	if cl.now-a.lastUnhealthyAt < report.UnreliableAfterStall {
 		networkPenalty = 1
 	}
-	a.reportCollector.SetObserverHealthScore(max(networkPenalty, a.pauseDetector.RecentStallPenalty(a.clock())))
+	a.reportCollector.SetObserverHealthScore(max(networkPenalty, a.stallDetector.RecentStallPenalty(a.clock())))
 	a.reportCollector.SetGossipHealthScore(networkPenalty)
 	a.scheduleReport()
 }

@@ -160,7 +160,7 @@ type trackedFailover struct {
 	deleted bool // true if the Failover was deleted from the API; it still counts in the results
 }
 
-func (f *trackedFailover) drainsServer() bool { return failover.DrainsServer(f.object) }
+func (f *trackedFailover) drainsServer() bool { return failover.DrainsPod(f.object) }
 func (f *trackedFailover) isFinished() bool   { return failover.IsFinished(f.object) }
 
 func (a *simAPIServer) createFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {

@@ -276,7 +276,7 @@ func (o *runChecker) noteDecision(r *assess.Result) {
 	o.plot.noteFailoverBlocked(stopped, d.BlockedMessage)
 	if stopped {
 		o.decisionsWhileFrozen++
-		if len(d.Moves)+len(d.ServersToReadmit) > 0 {
+		if len(d.Moves)+len(d.PodsToReadmit) > 0 {
 			o.noteViolation(InvariantNoActionWhileFrozen, "the controller moves clients")
 		}
 	}

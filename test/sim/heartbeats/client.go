@@ -78,7 +78,7 @@ type simClient struct {
 	unackedHeartbeatTimes []time.Duration // send times of the unacknowledged heartbeats, oldest first
 	ackDeadline           time.Duration   // when the next answer counts as late. 0: no answer is expected
 	missedAcks            int
-	hasIgnoredMissedAck   bool      // true if one missed acknowledgement was ignored because the client itself had been paused
+	hasIgnoredMissedAck   bool      // true if one missed acknowledgement was ignored because the client itself had stalled
 	lateConn              *lateConn // nil unless the client searches for another server
 	searchBudget          searchBudget
 

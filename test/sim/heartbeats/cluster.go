@@ -2,7 +2,7 @@
 // Kubernetes API. The same seed always gives the same run.
 //
 // All decisions are made by the real code: the controllers run package core, and the agents run packages
-// probe, suspicion and pausedetector. Sockets, MQTT, etcd and Kubernetes are models. So the simulator finds
+// probe, suspicion and report. Sockets, MQTT, etcd and Kubernetes are models. So the simulator finds
 // wrong decisions, but no faults in I/O or concurrent code.
 package heartbeats
 

@@ -289,7 +289,7 @@ func (c *simController) startEffect(e effect.Effect) {
 	case effect.DeleteFailover:
 		callAPI(noResult(func() { cl.api.deleteFailover(e.UID) }))
 	case effect.SetAcceptingLabel:
-		callAPI(noResult(func() { cl.api.setAcceptingLabel(cl.serverIndexByName[e.Server], e.Value) }))
+		callAPI(noResult(func() { cl.api.setAcceptingLabel(cl.serverIndexByName[e.Pod], e.Value) }))
 	case effect.CheckPermission:
 		callAPI(func() effect.Result { return effect.Result{Confirmed: true} })
 	case effect.PutDirective, effect.DeleteDirective, effect.PutCheckpoint, effect.DeleteCheckpoint:

@@ -131,7 +131,7 @@ func (cl *simCluster) replacePod(i int, down time.Duration) {
 // time.
 func (cl *simCluster) injectCPUStarvation(s *FaultStep, targetIDs []int) {
 	run, period := s.durationArg("run", 0), s.durationArg("period", 0)
-	if period-run > time.Second/2 { // pauses this long count as an optional fault: Rollcall may report them, but doesn't have to
+	if period-run > time.Second/2 { // stalls this long count as an optional fault: Rollcall may report them, but doesn't have to
 		var servers []int
 		for _, sv := range cl.servers {
 			for _, i := range targetIDs {
@@ -151,7 +151,7 @@ func (cl *simCluster) injectCPUStarvation(s *FaultStep, targetIDs []int) {
 				return
 			}
 			for _, p := range cl.processesToStarve(s, i) {
-				p.pauseFor(period - run)
+				p.stallFor(period - run)
 			}
 			cl.scheduleAfter(period, turn)
 		}
@@ -187,7 +187,7 @@ func (cl *simCluster) processesOnNode(node int) []*simProcess {
 	return l
 }
 
-// injectCPUBursts pauses all processes on a node, at random times and for random durations. The argument
+// injectCPUBursts stalls all processes on a node, at random times and for random durations. The argument
 // "every" is the mean time between two bursts, and "last" the longest duration.
 func (cl *simCluster) injectCPUBursts(s *FaultStep, targetIDs []int) {
 	every, last := float64(s.durationArg("every", 0)), int64(s.durationArg("last", 0))
@@ -199,7 +199,7 @@ func (cl *simCluster) injectCPUBursts(s *FaultStep, targetIDs []int) {
 				return
 			}
 			for _, p := range cl.processesOnNode(i) {
-				p.pauseFor(time.Duration(cl.rnd.Int64N(last)))
+				p.stallFor(time.Duration(cl.rnd.Int64N(last)))
 			}
 			cl.checker.lastFaultChangeAt = cl.now // each burst is a separate fault
 			cl.scheduleAfter(time.Duration(cl.rnd.ExpFloat64()*every), burst)
@@ -208,10 +208,10 @@ func (cl *simCluster) injectCPUBursts(s *FaultStep, targetIDs []int) {
 	}
 }
 
-// injectAgentPause gives agents no CPU time.
-func (cl *simCluster) injectAgentPause(s *FaultStep, targetIDs []int) {
+// injectAgentStall gives agents no CPU time.
+func (cl *simCluster) injectAgentStall(s *FaultStep, targetIDs []int) {
 	for _, i := range targetIDs {
-		cl.agents[i].pauseFor(s.durationArg("for", time.Second))
+		cl.agents[i].stallFor(s.durationArg("for", time.Second))
 	}
 }
 

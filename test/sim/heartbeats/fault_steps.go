@@ -38,7 +38,7 @@ func init() {
 		"load":    {"server", []string{"factor"}, (*simCluster).injectCPULoad},
 		"starve":  {"server node agent", []string{"run", "period"}, (*simCluster).injectCPUStarvation},
 		"bursts":  {"node", []string{"every", "last"}, (*simCluster).injectCPUBursts},
-		"stall":   {"agent", nil, (*simCluster).injectAgentPause},
+		"stall":   {"agent", nil, (*simCluster).injectAgentStall},
 		"kill":    {"node", nil, (*simCluster).injectNodePowerOff},
 		"cut":     {"", []string{"from", "to", "oneway"}, (*simCluster).injectPacketLoss},
 		"lose":    {"", []string{"from", "to", "share", "oneway"}, (*simCluster).injectPacketLoss},

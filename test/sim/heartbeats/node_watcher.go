@@ -43,11 +43,11 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 		return
 	}
 	now := s.agent.clock()
-	if s.agent.pauseDetector.CheckForStall(s.nextWakeup, now) {
+	if s.agent.stallDetector.CheckForStall(s.nextWakeup, now) {
 		for _, o := range s.agent.nodeWatchers {
 			o.RecordProcessStall(now)
 		}
-		s.agent.onPauseDetected()
+		s.agent.onStallDetected()
 	}
 	sent := epoch.Add(time.Duration(arg))
 	switch kind {

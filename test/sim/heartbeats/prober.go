@@ -72,10 +72,10 @@ func (p *serverProber) runLoopStepWhenResumed(f func(now time.Time)) {
 // be nil.
 func (p *serverProber) runLoopStep(f func(now time.Time)) {
 	now := p.agent.clock()
-	if p.agent.pauseDetector.CheckForStall(p.sessions.NextWakeup(), now) {
-		p.agent.onPauseDetected()
+	if p.agent.stallDetector.CheckForStall(p.sessions.NextWakeup(), now) {
+		p.agent.onStallDetected()
 	}
-	if last := p.agent.pauseDetector.LastStallEnd(); !last.IsZero() {
+	if last := p.agent.stallDetector.LastStallEnd(); !last.IsZero() {
 		p.probeHistory.RecordProcessStall(last)
 	}
 	if f != nil {

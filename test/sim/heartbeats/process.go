@@ -13,9 +13,9 @@ type simProcess struct {
 	diedAt     time.Duration
 
 	suspended      bool          // suspended by SIGSTOP
-	pausedUntil    time.Duration // the process gets no CPU time until this time
-	totalPauseTime time.Duration // total time without CPU, including the rest of the current pause
-	wakeupQueued   bool          // the queue has an event for the end of the pause
+	stalledUntil   time.Duration // the process gets no CPU time until this time
+	totalStallTime time.Duration // total time without CPU, including the rest of the current stall
+	wakeupQueued   bool          // the queue has an event for the end of the stall
 	deferredEvents []queuedEvent // events that wait until the process can run
 
 	clockSkew time.Duration // how far the process's clock is ahead
@@ -23,7 +23,7 @@ type simProcess struct {
 
 // isRunning reports whether the process can run now.
 func (p *simProcess) isRunning() bool {
-	return !p.dead && !p.suspended && p.pausedUntil <= p.cluster.now
+	return !p.dead && !p.suspended && p.stalledUntil <= p.cluster.now
 }
 
 // canRunElseDefer reports whether the process can handle an event now. If it is suspended, the event is deferred.
@@ -49,25 +49,25 @@ func (p *simProcess) resume() {
 	p.replayDeferredEvents()
 }
 
-// pauseFor starves the process of CPU time for the duration d.
-func (p *simProcess) pauseFor(d time.Duration) {
-	if until := p.cluster.now + d; until > p.pausedUntil {
-		p.totalPauseTime += until - max(p.pausedUntil, p.cluster.now)
-		p.pausedUntil = until
+// stallFor starves the process of CPU time for the duration d.
+func (p *simProcess) stallFor(d time.Duration) {
+	if until := p.cluster.now + d; until > p.stalledUntil {
+		p.totalStallTime += until - max(p.stalledUntil, p.cluster.now)
+		p.stalledUntil = until
 	}
 	if !p.wakeupQueued {
 		p.wakeupQueued = true
-		p.cluster.scheduleAt(p.pausedUntil, (*pauseEndHandler)(p), 0, 0)
+		p.cluster.scheduleAt(p.stalledUntil, (*stallEndHandler)(p), 0, 0)
 	}
 }
 
-// pauseEndHandler wakes a process at the end of a pause.
-type pauseEndHandler simProcess
+// stallEndHandler wakes a process at the end of a stall.
+type stallEndHandler simProcess
 
-func (k *pauseEndHandler) handle(int, int64) {
+func (k *stallEndHandler) handle(int, int64) {
 	p := (*simProcess)(k)
-	if p.pausedUntil > p.cluster.now {
-		p.cluster.scheduleAt(p.pausedUntil, k, 0, 0)
+	if p.stalledUntil > p.cluster.now {
+		p.cluster.scheduleAt(p.stalledUntil, k, 0, 0)
 		return
 	}
 	p.wakeupQueued = false
@@ -88,7 +88,7 @@ func (p *simProcess) replayDeferredEvents() {
 }
 
 func (p *simProcess) markDead() {
-	p.dead, p.diedAt, p.suspended, p.pausedUntil, p.deferredEvents = true, p.cluster.now, false, 0, nil
+	p.dead, p.diedAt, p.suspended, p.stalledUntil, p.deferredEvents = true, p.cluster.now, false, 0, nil
 }
 
 func (p *simProcess) markStarted() {

@@ -64,7 +64,7 @@ func (o *runChecker) checkNewFailover(r *assess.Result, fo *v1alpha1.Failover) {
 		o.noteViolation(InvariantTwoObserversAgree, fmt.Sprintf("only %v do", v.EvidenceSources))
 	}
 	out, old := 1, 0 // out starts at 1 to count the server of the new Failover
-	for i, x := range pop.PlanServerStates {
+	for i, x := range pop.PlanPodStates {
 		switch {
 		case x.OutOfService && x.Verdict.IsOldFailure:
 			old++
@@ -90,18 +90,18 @@ func (o *runChecker) checkNewFailover(r *assess.Result, fo *v1alpha1.Failover) {
 func (o *runChecker) targetsHaveRoom(pop *assess.MemberGroup, fo *v1alpha1.Failover) bool {
 	incoming, leaving := map[string]float64{}, map[string]bool{fo.Namespace + "/" + fo.Spec.Server: true}
 	for _, a := range pop.ActiveFailovers {
-		leaving[a.Server] = leaving[a.Server] || a.Reason != plan.ReasonServerReturned && a.Reason != plan.ReasonRebalance
+		leaving[a.Pod] = leaving[a.Pod] || a.Reason != plan.ReasonServerReturned && a.Reason != plan.ReasonRebalance
 		weights := 0
 		for _, t := range a.Targets {
 			weights += t.Weight
 		}
 		for _, t := range a.Targets {
-			incoming[t.Server] += float64(a.PendingClients*t.Weight) / float64(max(weights, 1))
+			incoming[t.Pod] += float64(a.PendingClients*t.Weight) / float64(max(weights, 1))
 		}
 	}
-	byName := map[string]*plan.ServerState{}
-	for i := range pop.PlanServerStates {
-		byName[pop.PlanServerStates[i].Name] = &pop.PlanServerStates[i]
+	byName := map[string]*plan.PodState{}
+	for i := range pop.PlanPodStates {
+		byName[pop.PlanPodStates[i].Name] = &pop.PlanPodStates[i]
 	}
 	clients := float64(byName[fo.Namespace+"/"+fo.Spec.Server].Sessions) // clients that haven't left yet
 	total, receivers := clients, 0.0

@@ -173,13 +173,13 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		},
 		InvariantFewServersOutOfService: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
-			pop.PlanServerStates[1].OutOfService, pop.PlanServerStates[2].OutOfService = true, true
+			pop.PlanPodStates[1].OutOfService, pop.PlanPodStates[2].OutOfService = true, true
 			fo.Spec.Targets = nil
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
 		InvariantHalfOfServersInService: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
-			pop.PlanServerStates[1].OutOfService, pop.PlanServerStates[1].Verdict.IsOldFailure = true, true
+			pop.PlanPodStates[1].OutOfService, pop.PlanPodStates[1].Verdict.IsOldFailure = true, true
 			fo.Spec.Targets = fo.Spec.Targets[1:]
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},

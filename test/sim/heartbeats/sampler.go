@@ -28,7 +28,7 @@ type cgroupSampler struct {
 
 func (k *cgroupSampler) handle(int, int64) {
 	cl := k.server.cluster
-	throttled := k.server.totalPauseTime - max(k.server.pausedUntil-cl.now, 0)
+	throttled := k.server.totalStallTime - max(k.server.stalledUntil-cl.now, 0)
 	pressure := k.meter.Observe(epoch.Add(cl.now),
 		cgroup.Counters{CPUTimeUsed: cl.now - throttled, CPUThrottled: throttled}, samplerWindow, k.lastPressure.Kind)
 	if pressure.Kind != k.lastPressure.Kind {

@@ -33,7 +33,7 @@ func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
 		throttled   bool // the severer reports the server as throttled
 	}{
 		{"a tenth of a CPU", "10s starve server-0 run=10ms period=100ms for=30s", true},
-		{"pauses of 400 ms", "10s starve server-0 run=1600ms period=2s for=40s", false},
+		{"stalls of 400 ms", "10s starve server-0 run=1600ms period=2s for=40s", false},
 		{"nothing", "", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -15,10 +15,10 @@ type Result struct {
 	Harmed int
 	// EarlyResets counts the connections that were reset before a stall had lasted for the deadline.
 	EarlyResets int
-	// LostBegun counts the requests that the server had read, and that Rollcall reset before a stall had lasted for a
+	// LostBegun counts the requests that the application had read, and that Rollcall reset before a stall had lasted for a
 	// minute.
 	LostBegun int
-	// ClosedServed counts the connections that Rollcall has closed while their server served them.
+	// ClosedServed counts the connections that Rollcall has closed while their application served them.
 	ClosedServed int
 }
 

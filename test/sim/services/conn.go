@@ -46,24 +46,24 @@ type conn struct {
 	// hasFIN is true after the caller has closed its sending side. hasCallerLeft is true after the caller has closed
 	// the whole connection, and so reads no answer.
 	hasFIN, hasCallerLeft bool
-	// wasStalled is true if the connection was reset while a fault kept its server from serving it.
+	// wasStalled is true if the connection was reset while a fault kept its application from serving it.
 	wasStalled         bool
 	isClosedByRollcall bool
-	// wasRefused is true if the server didn't listen.
+	// wasRefused is true if the application didn't listen.
 	wasRefused bool
-	// stallAtReset is how long the server had stalled when the connection was reset.
+	// stallAtReset is how long the application had stalled when the connection was reset.
 	stallAtReset time.Duration
 
-	// relay is set while the severer has the connection in place of the server. isOpen is then false.
+	// relay is set while the severer has the connection in place of the application. isOpen is then false.
 	relay *relay
 	// splice is set while the severer waits for the next answer, to add "Connection: close".
 	splice *splice
-	// isDraining is true after a GOAWAY or "Connection: close", from the severer or from a server that shuts down. The
+	// isDraining is true after a GOAWAY or "Connection: close", from the severer or from an application that shuts down. The
 	// caller then sends no more requests.
 	isDraining bool
 
 	owner *process // nil in the accept queue
-	// unread is the request that the server has yet to read, and serving the one that it works on.
+	// unread is the request that the application has yet to read, and serving the one that it works on.
 	unread, serving *request
 
 	unreadBytes, segmentsReceived, segmentsSent uint32
@@ -167,10 +167,10 @@ func (c *conn) write(r *request, size uint64) {
 	c.bytesSent, c.lastSendAt = c.bytesSent+size, c.pod.sim.now
 	c.segmentsSent++
 	status := cmp.Or(r.errorStatus, http.StatusOK)
-	if c.pod.sim.world.Server.HidesStatus {
+	if c.pod.sim.world.Application.HidesStatus {
 		status = 0
 	}
-	c.pod.tap.onServerData(c.pod.sim.now, c.remote, status)
+	c.pod.tap.onApplicationData(c.pod.sim.now, c.remote, status)
 	c.splice.onAnswer(r)
 	c.deliverAnswer(r)
 }
@@ -188,14 +188,14 @@ func (c *conn) close() {
 	if !c.isOpen {
 		return
 	}
-	c.pod.tap.onServerEnd(c.pod.sim.now, c.remote)
+	c.pod.tap.onApplicationEnd(c.pod.sim.now, c.remote)
 	all := c.pod.conns
 	last := all[len(all)-1]
 	all[c.indexInPod], last.indexInPod = last, c.indexInPod
 	c.pod.conns, c.isOpen = all[:len(all)-1], false
 }
 
-// reset aborts the connection. As on Linux, the server can still read a request that has arrived.
+// reset aborts the connection. As on Linux, the application can still read a request that has arrived.
 func (c *conn) reset() {
 	c.wasStalled, c.stallAtReset = c.pod.isStalledFor(c), c.pod.stallLength(c)
 	c.close()

@@ -16,13 +16,13 @@ const (
 const (
 	// containerStartTime is how long the runtime takes to start a container.
 	containerStartTime = time.Second
-	// shutdownInterval is how often a server that shuts down looks for idle connections.
+	// shutdownInterval is how often an application that shuts down looks for idle connections.
 	shutdownInterval = 100 * time.Millisecond
 )
 
 // container is the state of a pod's only container.
 type container struct {
-	// A container runs before its server listens. isTerminating is true from SIGTERM until the server has exited.
+	// A container runs before its application listens. isTerminating is true from SIGTERM until the application has exited.
 	isRunning, isListening, isTerminating bool
 	// terminations counts the SIGTERMs, and restarts the starts that have followed them.
 	terminations, restarts       int
@@ -31,7 +31,7 @@ type container struct {
 }
 
 // terminate is what the kubelet does after a failed liveness probe. The pod stays ready until its readiness probe
-// fails, or until the server has exited.
+// fails, or until the application has exited.
 func (p *pod) terminate() {
 	p.sim.note("kubelet: %s has failed its liveness probe, and gets SIGTERM", p)
 	p.isTerminating = true
@@ -39,12 +39,13 @@ func (p *pod) terminate() {
 	p.shutDown(p.sim.now + gracePeriod)
 }
 
-// shutDown lets the server end gracefully, as soon as it can handle the signal. The server closes its port, its streams
-// and its idle connections, and finishes the requests on the other connections. That is the harder case for Rollcall: if
-// the server exited at once, these requests would fail in the twin, and a reset of them wouldn't count as harm.
+// shutDown lets the application end gracefully, as soon as it can handle the signal. The application closes its port,
+// its streams and its idle connections, and finishes the requests on the other connections. That is the harder case for
+// Rollcall: if the application exited at once, these requests would fail in the twin, and a reset of them wouldn't
+// count as harm.
 func (p *pod) shutDown(killAt time.Duration) {
 	all := p.processes()
-	isStuck := func(w *process) bool { return w.isPaused() || w.isInLongRequest }
+	isStuck := func(w *process) bool { return w.isStalled() || w.isInLongRequest }
 	if !isStuck(all[len(all)-1]) {
 		p.closeListener()
 		for _, c := range slices.Clone(p.conns) {
@@ -53,7 +54,7 @@ func (p *pod) shutDown(killAt time.Duration) {
 			}
 		}
 	}
-	hasFinished := len(p.conns) == 0 && !slices.ContainsFunc(all, func(w *process) bool { return w.isPaused() || w.isBusy })
+	hasFinished := len(p.conns) == 0 && !slices.ContainsFunc(all, func(w *process) bool { return w.isStalled() || w.isBusy })
 	if hasFinished || p.sim.now >= killAt {
 		p.exit()
 		return
@@ -82,7 +83,7 @@ func (p *pod) exit() {
 	}
 	wait := p.nextBackOff()
 	p.sim.note("kubelet: %s has exited, and restarts after a back-off of %v", p, wait)
-	p.server, p.isRunning, p.isTerminating, p.exitedAt = server{}, false, false, p.sim.now
+	p.application, p.isRunning, p.isTerminating, p.exitedAt = application{}, false, false, p.sim.now
 	p.publishContainer(false)
 	p.sim.after(wait+containerStartTime, p.restart)
 }
@@ -106,11 +107,11 @@ func (p *pod) nextBackOff() (wait time.Duration) {
 	return wait
 }
 
-// restart starts a new server. Without a readiness probe, the pod is ready before that server listens.
+// restart starts a new application. Without a readiness probe, the pod is ready before that application listens.
 func (p *pod) restart() {
 	p.isRunning, p.startedAt = true, p.sim.now
 	p.restarts++
-	p.startServer()
+	p.startApplication()
 	if p.hasOutsideFault {
 		p.setFault(p.sim.world.Fault, true)
 	}

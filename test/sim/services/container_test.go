@@ -25,7 +25,7 @@ func (s *simulation) runUntilTrue(t *testing.T, what string, holds func() bool) 
 	return s.now
 }
 
-func TestAStoppedServerIsKilledAfterItsGracePeriodAndThenWorks(t *testing.T) {
+func TestAStoppedApplicationIsKilledAfterItsGracePeriodAndThenWorks(t *testing.T) {
 	s := newSimulation(livenessWorld(Stop, Forever), nil)
 	p := s.victim()
 	terminatedAt := s.runUntilTrue(t, "SIGTERM", func() bool { return p.isTerminating })
@@ -49,7 +49,7 @@ func TestAStoppedServerIsKilledAfterItsGracePeriodAndThenWorks(t *testing.T) {
 	}
 }
 
-func TestAServerThatWakesInItsGracePeriodFinishesItsRequests(t *testing.T) {
+func TestAnApplicationThatWakesInItsGracePeriodFinishesItsRequests(t *testing.T) {
 	w := livenessWorld(Block, 40*time.Second)
 	w.Clients = append(w.Clients, Clients{Kind: Stream, Count: 3, Every: time.Second})
 	s, score := runTwin(w)
@@ -82,7 +82,7 @@ func TestALivenessProbeMissesTheseFaults(t *testing.T) {
 		"quick refusals":                       func(w *World) { w.Fault.Kind, w.Fault.Status = Refusals, 401 },
 		"a stop that outlasts only two probes": func(w *World) { w.Fault.Length = 20 * time.Second },
 		"a stop, if the probe merely connects": func(w *World) { w.Liveness = tcpProbe },
-		"a stop of one of several event loops": func(w *World) { w.Server.Workers, w.Fault.HitsOneWorker = 3, true },
+		"a stop of one of several event loops": func(w *World) { w.Application.Workers, w.Fault.HitsOneWorker = 3, true },
 	} {
 		w := livenessWorld(Stop, Forever)
 		change(&w)

@@ -19,9 +19,9 @@
 //
 // These are models:
 //
-//   - The pods: accept queue, TCP counters, processes, and three kinds of server.
+//   - The pods: accept queue, TCP counters, processes, and three kinds of application.
 //   - The clients, the faults, and kube-proxy.
-//   - The kubelet: its readiness and liveness probes, and restarts with their grace period and back-off. A server
+//   - The kubelet: its readiness and liveness probes, and restarts with their grace period and back-off. An application
 //     shuts down gracefully if it can. A restart ends a fault, unless the pod is slow or the fault is its node's.
 //   - The Kubernetes API, etcd, the controller's executor, and the delivery of reports and probe lists. They only
 //     add a fixed delay, and never fail.
@@ -32,7 +32,7 @@
 //     time. It has no limit for returned connections, and doesn't call Order.Dial.
 //   - The severer's loop around the Tracker.
 //
-// These are left out: cgroups and CPU limits, servers that compete for a processor, packet loss, failed nodes,
+// These are left out: cgroups and CPU limits, applications that compete for a processor, packet loss, failed nodes,
 // sidecars, TLS, concurrent calls on one connection, startup probes, evictions, and clients that repeat a failed request.
 //
 // The twin gets the same random draws: the same requests and routes, the same refusals of a limited tenant, and the

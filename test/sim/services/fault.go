@@ -27,9 +27,9 @@ func (s *simulation) scheduleFault() {
 	}
 }
 
-// stallLength returns the longest time for which a stall can have kept the server from serving a connection. The
-// time counts from the beginning of the fault, or from the server's start or last work if that is later. Only the score
-// uses this knowledge. Rollcall doesn't get it.
+// stallLength returns the longest time for which a stall can have kept the application from serving a connection. The
+// time counts from the beginning of the fault, or from the application's start or last work if that is later. Only the
+// score uses this knowledge. Rollcall doesn't get it.
 func (p *pod) stallLength(c *conn) time.Duration {
 	f, now := p.sim.world.Fault, p.sim.now
 	beganAt := f.At
@@ -61,7 +61,7 @@ func (p *pod) setFault(f Fault, isOn bool) {
 			hit = p.processes()
 		}
 		for _, w := range hit {
-			w.setPaused(isOn && f.Kind == Stop, isOn && f.Kind == Block)
+			w.setStalled(isOn && f.Kind == Stop, isOn && f.Kind == Block)
 		}
 	case LongRequests:
 		for i := 0; isOn && i < f.Size; i++ {

@@ -21,16 +21,16 @@ func TestEventsHappenInTheOrderOfTheirTimes(t *testing.T) {
 }
 
 // onePod returns a world with one pod, and without a kubelet's probe.
-func onePod(server Server, fault Fault, clients Clients, duration time.Duration) World {
-	return World{Seed: 1, Nodes: 1, Pods: 1, Server: server, Fault: fault, Clients: []Clients{clients}, Duration: duration}
+func onePod(app Application, fault Fault, clients Clients, duration time.Duration) World {
+	return World{Seed: 1, Nodes: 1, Pods: 1, Application: app, Fault: fault, Clients: []Clients{clients}, Duration: duration}
 }
 
 // Many independent clients and exponential work make an M/M/1 queue. At 50 % load, its mean wait equals the
 // mean work.
 func TestOneWorkerQueuesAsTheoryPredicts(t *testing.T) {
 	const work = 20 * time.Millisecond
-	for _, kind := range []ServerKind{EventLoop, SyncWorkers, Goroutines} {
-		s := newSimulation(onePod(Server{Kind: kind, Workers: 1, Backlog: 511}, Fault{Kind: NoFault},
+	for _, kind := range []ApplicationKind{EventLoop, SyncWorkers, Goroutines} {
+		s := newSimulation(onePod(Application{Kind: kind, Workers: 1, Backlog: 511}, Fault{Kind: NoFault},
 			Clients{Kind: Fresh, Count: 500, Every: 20 * time.Second, Compute: work, Varies: true}, 15*time.Minute), nil)
 		s.run()
 		score := s.finish()
@@ -40,8 +40,8 @@ func TestOneWorkerQueuesAsTheoryPredicts(t *testing.T) {
 	}
 }
 
-func TestKernelAcceptsAndReceivesForAStoppedServer(t *testing.T) {
-	s := newSimulation(onePod(Server{Kind: EventLoop, Workers: 1, Backlog: 4}, Fault{Kind: Stop, Length: 5 * time.Second},
+func TestKernelAcceptsAndReceivesForAStoppedApplication(t *testing.T) {
+	s := newSimulation(onePod(Application{Kind: EventLoop, Workers: 1, Backlog: 4}, Fault{Kind: Stop, Length: 5 * time.Second},
 		Clients{Kind: Fresh, Count: 8, Every: time.Second, Compute: quickRequest}, 5*time.Second), nil)
 	s.runUntil(4 * time.Second)
 	p := s.victim()
@@ -91,7 +91,7 @@ func runTwin(w World) (*simulation, Score) {
 }
 
 func TestAFaultOfANodeMakesAllOfItsPodsRefuseAtOnce(t *testing.T) {
-	w := onePod(goServer, Fault{Kind: Refusals, Status: 500, HitsNode: true, At: 5 * time.Second, Length: 5 * time.Second},
+	w := onePod(goApplication, Fault{Kind: Refusals, Status: 500, HitsNode: true, At: 5 * time.Second, Length: 5 * time.Second},
 		Clients{Kind: Fresh, Count: 30, Every: time.Second, Wait: 200 * time.Millisecond}, 15*time.Second)
 	w.Nodes, w.Pods = 3, 6
 	s, score := runTwin(w)
@@ -163,7 +163,7 @@ func TestVerdict(t *testing.T) {
 }
 
 func TestTheCallsOfAChannelWithoutAConnectionFail(t *testing.T) {
-	s := newSimulation(onePod(Server{Kind: Goroutines, Workers: 1, Backlog: 511}, Fault{Kind: NoFault},
+	s := newSimulation(onePod(Application{Kind: Goroutines, Workers: 1, Backlog: 511}, Fault{Kind: NoFault},
 		Clients{Kind: Channel, Count: 1, Every: 100 * time.Millisecond, Compute: quickRequest}, 5*time.Second), nil)
 	s.runUntil(2 * time.Second)
 	s.service.routed = nil

@@ -82,7 +82,7 @@ func TestAFailoverSaysWhatItHasDoneForTheClients(t *testing.T) {
 
 func TestAMoveIsUndoneLongAfterItsFailoverHasFinished(t *testing.T) {
 	forSlowPodWorlds(t, func(w *World) {
-		w.Pods, w.Server.Workers, w.Fault = 2, 1, Fault{Kind: Draining, At: slowFrom, Length: Forever}
+		w.Pods, w.Application.Workers, w.Fault = 2, 1, Fault{Kind: Draining, At: slowFrom, Length: Forever}
 		w.Clients[0].Kind, w.Clients[0].Compute = Fresh, 10*time.Millisecond
 	}, func(s *simulation) {
 		s.runUntil(5 * time.Minute)

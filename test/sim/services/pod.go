@@ -8,12 +8,12 @@ import (
 )
 
 const (
-	serverPort = 8080
-	// podStartTime is how long a new pod takes to be ready, and a restarted server to listen.
+	appPort = 8080
+	// podStartTime is how long a new pod takes to be ready, and a restarted application to listen.
 	podStartTime = 5 * time.Second
 )
 
-// pod is one pod of the Service, with its kernel's sockets and its server.
+// pod is one pod of the Service, with its kernel's sockets and its application.
 type pod struct {
 	sim                       *simulation
 	name                      string
@@ -33,7 +33,7 @@ type pod struct {
 	hasOutsideFault bool
 
 	container
-	server
+	application
 }
 
 // addPod adds a pod that isn't ready.
@@ -43,7 +43,7 @@ func (s *simulation) addPod(revision int) *pod {
 	s.pods = append(s.pods, p)
 	p.container = container{isRunning: true, isListening: true, startedAt: s.now}
 	p.createdAt, p.readyChangedAt = s.now, s.now
-	p.startServer()
+	p.startApplication()
 	p.startKubeletProbes()
 	return p
 }
@@ -79,7 +79,7 @@ func (s *simulation) podAt(address netip.Addr) *pod {
 	return s.pods[slices.IndexFunc(s.pods, func(p *pod) bool { return p.address == address })]
 }
 
-func (p *pod) isAcceptQueueFull() bool { return len(p.acceptQueue) > p.sim.world.Server.Backlog }
+func (p *pod) isAcceptQueueFull() bool { return len(p.acceptQueue) > p.sim.world.Application.Backlog }
 
 // isReachable reports whether a handshake with the pod would succeed now.
 func (p *pod) isReachable() bool { return !p.isDeleted && p.isListening && !p.isAcceptQueueFull() }

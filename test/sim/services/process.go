@@ -2,7 +2,7 @@ package services
 
 import "time"
 
-// process is a process of a server. It runs one task at a time, in the order of their arrival.
+// process is a process of an application. It runs one task at a time, in the order of their arrival.
 type process struct {
 	sim   *simulation
 	tasks []func()
@@ -27,7 +27,7 @@ type process struct {
 	wakeups               uint64
 }
 
-func (p *process) isPaused() bool { return p.isStopped || p.isBlocked || p.hasExited }
+func (p *process) isStalled() bool { return p.isStopped || p.isBlocked || p.hasExited }
 
 func (p *process) enqueue(task func()) {
 	p.tasks = append(p.tasks, task)
@@ -35,7 +35,7 @@ func (p *process) enqueue(task func()) {
 }
 
 func (p *process) runTasks() {
-	for len(p.tasks) > 0 && !p.isInTask && !p.isBusy && !p.isPaused() {
+	for len(p.tasks) > 0 && !p.isInTask && !p.isBusy && !p.isStalled() {
 		task := p.tasks[0]
 		p.tasks = p.tasks[:copy(p.tasks, p.tasks[1:])]
 		p.wakeups++
@@ -51,10 +51,10 @@ func (p *process) release() {
 	p.runTasks()
 }
 
-// after calls do when d has passed and the process isn't paused.
+// after calls do when d has passed and the process isn't stalled.
 func (p *process) after(d time.Duration, do func()) {
 	p.sim.after(d, func() {
-		if p.isPaused() {
+		if p.isStalled() {
 			p.overdue = append(p.overdue, do)
 			return
 		}
@@ -73,11 +73,11 @@ func (p *process) compute(d time.Duration, do func()) {
 	})
 }
 
-// setPaused stops, blocks or resumes the process.
-func (p *process) setPaused(isStopped, isBlocked bool) {
+// setStalled stops, blocks or resumes the process.
+func (p *process) setStalled(isStopped, isBlocked bool) {
 	p.countCPUTime()
 	p.isStopped, p.isBlocked = isStopped, isBlocked
-	if p.isPaused() {
+	if p.isStalled() {
 		return
 	}
 	for _, do := range p.overdue {

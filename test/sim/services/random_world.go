@@ -44,17 +44,17 @@ const (
 func randomWorld(seed uint64, given Fault) World {
 	d := dice{newRandom(seed, forWorld, 0)}
 	w := World{
-		Seed: seed, Nodes: oneOf(d, 3, 3, 4), Pods: d.pods(), Server: d.server(),
+		Seed: seed, Nodes: oneOf(d, 3, 3, 4), Pods: d.pods(), Application: d.application(),
 		ProxyDelay: d.duration(50*time.Millisecond, time.Second),
 		AgentDelay: oneOf(d, 0, d.duration(time.Millisecond, 20*time.Millisecond)),
 	}
 	w.Readiness, w.Liveness = d.probes()
-	w.Clients, w.Fault = d.clients(w), d.fault(w.Server, given)
+	w.Clients, w.Fault = d.clients(w), d.fault(w.Application, given)
 	if f := &w.Fault; given.Kind == "" && w.Pods > w.Nodes && (f.Kind == Slow || f.Kind == Deadlock || f.Kind == Refusals) {
 		f.HitsNode = d.IntN(3) > 0
 	}
 	if w.Fault.Kind == Refusals {
-		w.Fault.Status, w.Server.HidesStatus = http.StatusUnauthorized, d.IntN(4) == 0
+		w.Fault.Status, w.Application.HidesStatus = http.StatusUnauthorized, d.IntN(4) == 0
 		if w.Fault.HitsNode {
 			w.Fault.Status = http.StatusInternalServerError
 		}
@@ -62,7 +62,7 @@ func randomWorld(seed uint64, given Fault) World {
 	w.Duration = w.Fault.At + w.Fault.Length + afterFault
 	if w.Fault.Length == Forever {
 		w.Duration = w.Fault.At + afterHang
-	} else if w.Fault.Kind == LongRequests && w.Fault.Size > w.Server.Workers {
+	} else if w.Fault.Kind == LongRequests && w.Fault.Size > w.Application.Workers {
 		w.Duration += w.Fault.Length
 	}
 	return w
@@ -73,7 +73,7 @@ func randomWorld(seed uint64, given Fault) World {
 func RecurringWorld(seed uint64) World {
 	w, d := RandomWorld(seed), dice{newRandom(seed, forWorld, 1)}
 	for w.Fault.Length == Forever || w.Fault.HitsNode || !w.Fault.isStall() {
-		w.Fault = d.fault(w.Server, Fault{})
+		w.Fault = d.fault(w.Application, Fault{})
 	}
 	f := &w.Fault
 	f.Repeats, f.Every = 1+d.IntN(5), f.Length+d.duration(time.Second, 30*time.Second)
@@ -108,7 +108,7 @@ func ImpatientWorld(seed uint64) World {
 func RetryWorld(seed uint64) World {
 	d := dice{newRandom(seed, forWorld, 5)}
 	return World{
-		Seed: seed, Nodes: 3, Pods: 2 + int(seed%2), Server: uvicorn, Readiness: httpProbe, Liveness: httpProbe,
+		Seed: seed, Nodes: 3, Pods: 2 + int(seed%2), Application: uvicorn, Readiness: httpProbe, Liveness: httpProbe,
 		ProxyDelay: d.duration(50*time.Millisecond, time.Second), Duration: 100 * time.Second,
 		Clients: []Clients{{Kind: oneOf(d, KeptAlive, Pool, Fresh), Count: 12, Every: time.Second, Compute: quickRequest, Timeout: 10 * time.Second}},
 		Fault:   Fault{Kind: RetriedRequest, At: d.duration(15*time.Second, 25*time.Second), Length: Forever, Repeats: 2, Every: oneOf(d, 3*time.Second, 5*time.Second, 10*time.Second)},
@@ -119,8 +119,8 @@ func RetryWorld(seed uint64) World {
 // connections, as after a scale-up. They ask for 105 to 200 % of that pod's time, and at most 70 % of the Service's.
 func HotWorld(seed uint64) World {
 	w, d := FaultlessWorld(seed), dice{newRandom(seed, forWorld, 3)}
-	for w.Server.Kind == SyncWorkers { // these keep no connection
-		w.Server = d.server()
+	for w.Application.Kind == SyncWorkers { // these keep no connection
+		w.Application = d.application()
 	}
 	for w.Pods == 1 {
 		w.Pods = d.pods()
@@ -134,7 +134,7 @@ func HotWorld(seed uint64) World {
 	hotCount := int(all) - others.Count
 	onVictim := float64(hotCount) + float64(others.Count)/float64(w.Pods)
 	victimLoad := d.logUniform(1.05, min(2, 0.7*float64(w.Pods)*onVictim/all))
-	others.Compute = scale(others.Every, victimLoad*float64(w.Server.Workers)/onVictim)
+	others.Compute = scale(others.Every, victimLoad*float64(w.Application.Workers)/onVictim)
 	hot := others
 	hot.Count, hot.StartsOnVictim = hotCount, true
 	w.Clients, w.Duration = []Clients{hot, others}, afterHang
@@ -174,8 +174,8 @@ func (d dice) probes() (readiness, liveness Probe) {
 	return readiness, liveness
 }
 
-func (d dice) server() Server {
-	s := Server{Kind: oneOf(d, EventLoop, SyncWorkers, Goroutines), Backlog: oneOf(d, 128, 511, 2048)}
+func (d dice) application() Application {
+	s := Application{Kind: oneOf(d, EventLoop, SyncWorkers, Goroutines), Backlog: oneOf(d, 128, 511, 2048)}
 	switch s.Kind {
 	case EventLoop:
 		s.Workers = oneOf(d, 1, 1, 1, 3)
@@ -191,7 +191,7 @@ func (d dice) server() Server {
 func (d dice) clients(w World) (groups []Clients) {
 	load := oneOf(d, d.logUniform(0.02, 0.3), 0.3+0.8*d.Float64())
 	timeout := oneOf(d, 0, 0, 10*time.Second, 30*time.Second)
-	if w.Server.Kind != SyncWorkers && d.IntN(5) == 0 {
+	if w.Application.Kind != SyncWorkers && d.IntN(5) == 0 {
 		return []Clients{d.fewConnections(w, load, timeout)}
 	}
 	groups = d.manyClients(w, load, timeout)
@@ -210,7 +210,7 @@ func (d dice) clients(w World) (groups []Clients) {
 func (d dice) fewConnections(w World, load float64, timeout time.Duration) Clients {
 	c := Clients{Kind: oneOf(d, KeptAlive, Pool, Channel), Count: w.Pods * oneOf(d, 1, 2, 3), Varies: oneOf(d, true, false), StartsInTurn: true}
 	c.Every = max(d.duration(50*time.Millisecond, 500*time.Millisecond), scale(time.Second, float64(c.Count)/maxRequestRate))
-	c.Compute = scale(c.Every, min(0.8, load*float64(w.Pods*w.Server.Workers)/float64(c.Count)))
+	c.Compute = scale(c.Every, min(0.8, load*float64(w.Pods*w.Application.Workers)/float64(c.Count)))
 	if c.Kind != Channel {
 		c.Timeout = timeout
 	}
@@ -232,15 +232,15 @@ func (d dice) manyClients(w World, load float64, timeout time.Duration) (groups 
 		}
 		c.Count = max(1, int(d.logUniform(10, maxRequestRate)/float64(n)*c.Every.Seconds()))
 		// work is the time per request with which this group causes its share of the load: see World.Load.
-		work := scale(c.Every, load/float64(n)*float64(w.Pods*w.Server.Workers)/float64(c.Count))
+		work := scale(c.Every, load/float64(n)*float64(w.Pods*w.Application.Workers)/float64(c.Count))
 		c.Compute, c.Wait = work, oneOf(d, 0, d.duration(5*time.Millisecond, 500*time.Millisecond))
-		if w.Server.Kind == SyncWorkers {
+		if w.Application.Kind == SyncWorkers {
 			c.Wait = min(c.Wait, work/2)
 			c.Compute -= c.Wait
 		}
 		groups = append(groups, c)
 	}
-	if w.Server.Kind != SyncWorkers && d.IntN(3) == 0 {
+	if w.Application.Kind != SyncWorkers && d.IntN(3) == 0 {
 		groups = append(groups, Clients{Kind: Stream, Count: 5 + d.IntN(25), Every: d.duration(time.Second, 10*time.Second), Compute: time.Millisecond})
 	}
 	return groups
@@ -248,7 +248,7 @@ func (d dice) manyClients(w World, load float64, timeout time.Duration) (groups 
 
 // fault returns a fault of 1 to 59 s, or in one of four worlds one that doesn't end. The Kind and the Length of
 // given replace the random ones, unless they are zero.
-func (d dice) fault(s Server, given Fault) Fault {
+func (d dice) fault(s Application, given Fault) Fault {
 	f := Fault{
 		Kind: oneOf(d, NoFault, Stop, Block, LongRequests, Deadlock, Slow, Draining, Refusals), At: d.duration(15*time.Second, 30*time.Second),
 		Length: d.duration(time.Second, longestStall-time.Second),

@@ -10,7 +10,7 @@ func TestSlowAndFaultlessWorldsDifferOnlyInTheirFault(t *testing.T) {
 	for seed := range uint64(500) {
 		slow, faultless := SlowWorld(seed), FaultlessWorld(seed)
 		if f := slow.Fault; f.Kind != Slow || f.Length != Forever || f.Size < 2 || faultless.Fault.Kind != NoFault ||
-			slow.Server != faultless.Server || !slices.Equal(slow.Clients, faultless.Clients) {
+			slow.Application != faultless.Application || !slices.Equal(slow.Clients, faultless.Clients) {
 			t.Errorf("seed %d:\n%s\n%s", seed, slow, faultless)
 		}
 	}

@@ -64,7 +64,7 @@ func Rebalance(ctx context.Context, change PodChange, seed uint64, watchFor time
 
 func rebalanceWorld(seed uint64, pods int, clients Clients) World {
 	return World{
-		Seed: seed, Nodes: 4, Pods: pods, Server: goServer, ProxyDelay: 100 * time.Millisecond,
+		Seed: seed, Nodes: 4, Pods: pods, Application: goApplication, ProxyDelay: 100 * time.Millisecond,
 		Clients: []Clients{clients}, Fault: Fault{Kind: NoFault}, Duration: Forever, Presence: rebalancePresence,
 	}
 }

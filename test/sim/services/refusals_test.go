@@ -78,7 +78,7 @@ func TestAQuickRefusalThatNoStatusShowsMakesNoPodSlow(t *testing.T) {
 	} {
 		for _, kind := range []ClientKind{Fresh, Pool} {
 			forLabelledWorlds(t, fmt.Sprintf("%s, %s clients", name, kind), func(w *World) {
-				w.Pods, w.Server.HidesStatus, w.HandsOver, w.Clients[0].Kind = 2, true, false, kind
+				w.Pods, w.Application.HidesStatus, w.HandsOver, w.Clients[0].Kind = 2, true, false, kind
 			}, func(t *testing.T, s *simulation) {
 				happen(s)
 				checkOnlyOut(t, s, 3*time.Minute)
@@ -89,12 +89,12 @@ func TestAQuickRefusalThatNoStatusShowsMakesNoPodSlow(t *testing.T) {
 
 func TestATrialEndsIfThePeerBeginsToRefuse(t *testing.T) {
 	t.Parallel()
-	for name, server := range map[string]struct {
+	for name, app := range map[string]struct {
 		work        time.Duration
 		hidesStatus bool
 	}{"its status shows that": {2 * time.Millisecond, false}, "its speed shows that": {20 * time.Millisecond, true}} {
 		forLabelledWorlds(t, name, func(w *World) {
-			w.Pods, w.Server.HidesStatus, w.Clients[0].Kind, w.Clients[0].Compute = 2, server.hidesStatus, Fresh, server.work
+			w.Pods, w.Application.HidesStatus, w.Clients[0].Kind, w.Clients[0].Compute = 2, app.hidesStatus, Fresh, app.work
 		}, func(t *testing.T, s *simulation) {
 			s.victim().slowness = 75
 			checkOnlyOut(t, s, 20*time.Second, s.victim())

@@ -22,7 +22,7 @@ const (
 	wasReset   outcome = "connection reset"
 	timedOut   outcome = "timeout"
 	gotError   outcome = "error status"
-	// refused means that the Service had no endpoint, or that the server did not listen.
+	// refused means that the Service had no endpoint, or that the application did not listen.
 	refused outcome = "connection refused"
 )
 
@@ -46,13 +46,13 @@ type request struct {
 	conn            *conn
 	outcome         outcome
 	sentAt, endedAt time.Duration
-	// isRead is true if the server has read the request while its client still waited.
+	// isRead is true if the application has read the request while its client still waited.
 	isRead bool
 	// errorStatus is zero if the answer is a good one.
 	errorStatus int
-	// wasStalled is true if the request ended without an answer while a fault kept its server from serving it.
+	// wasStalled is true if the request ended without an answer while a fault kept its application from serving it.
 	wasStalled bool
-	// rescuedAt is when the severer took the unread request from a server that a fault held up, or zero.
+	// rescuedAt is when the severer took the unread request from an application that a fault held up, or zero.
 	rescuedAt time.Duration
 	// firstAnswerAt is zero without an answer. For a stream, nextEventAt is when the next event is due.
 	firstAnswerAt, nextEventAt time.Duration
@@ -76,8 +76,8 @@ func (r *request) finish(how outcome, now time.Duration) {
 		r.waited = now - r.sentAt
 	}
 	if c := r.conn; c != nil && how != answered {
-		for c.relay != nil && c.relay.server != nil {
-			c = c.relay.server
+		for c.relay != nil && c.relay.upstream != nil {
+			c = c.relay.upstream
 		}
 		r.wasStalled = c.wasStalled || how != wasReset && c.pod.isStalledFor(c)
 	}

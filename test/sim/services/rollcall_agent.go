@@ -75,7 +75,7 @@ func (a *agent) startProbing(p *pod, index, observers int) {
 		return
 	}
 	in, cfg, pp := a.in, a.base, &podProber{agent: a, pod: p}
-	cfg.Pod, cfg.Address, cfg.IntervalOffset = serverName(p), netip.AddrPortFrom(p.address, serverPort).String(), in.source.DurationN(cfg.Interval)
+	cfg.Pod, cfg.Address, cfg.IntervalOffset = podKey(p), netip.AddrPortFrom(p.address, appPort).String(), in.source.DurationN(cfg.Interval)
 	cfg.Rare.ObserverIndex = func() (int, int) { return index, observers }
 	cfg.OnObservation = func(o wire.Observation) {
 		o.Incarnation = p.name
@@ -95,7 +95,7 @@ func (a *agent) stopProbing(p *pod) {
 	if pp := a.probers[p]; pp != nil {
 		pp.nextStep.set(time.Time{})
 		delete(a.probers, p)
-		a.collector.RemovePod(serverName(p))
+		a.collector.RemovePod(podKey(p))
 		a.reportChanges()
 	}
 }

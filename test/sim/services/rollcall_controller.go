@@ -101,7 +101,7 @@ func (c *controller) decide() {
 		switch e := e.(type) {
 		case effect.Event:
 		case effect.StateChanged:
-			c.in.sim.note("controller: %s is %s: %s", e.Server, e.NewState, e.Evidence)
+			c.in.sim.note("controller: %s is %s: %s", e.Pod, e.NewState, e.Evidence)
 		default:
 			c.in.sim.after(writeDelay, func() {
 				if c.term == term {
@@ -121,7 +121,7 @@ func (c *controller) assignProbes(r *assess.Result) {
 		return
 	}
 	for _, p := range c.in.sim.pods {
-		observers := group.Evidence[serverName(p)].AssignedObservers
+		observers := group.Evidence[podKey(p)].AssignedObservers
 		for i, observer := range observers {
 			for _, a := range c.in.agents {
 				if a.name == observer.Name && !p.isDeleted {

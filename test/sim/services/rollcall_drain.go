@@ -35,22 +35,22 @@ func (n *nodeHandover) Protocol(_ types.UID, s sockets.Socket) handover.Protocol
 	return handover.HTTP1
 }
 
-// Drain sends a GOAWAY to each Channel that the server has accepted, and splices the other connections. If the server is
-// silent, it holds the idle ones instead.
+// Drain sends a GOAWAY to each Channel that the application has accepted, and splices the other connections. If the
+// application is silent, it holds the idle ones instead.
 func (n *nodeHandover) Drain(_ context.Context, o handover.Order, conns []sockets.Socket) (drained []uint64, err error) {
 	h := n.forPod(o.UID)
 	h.holdsUntil, h.splicesUntil = 0, n.sim.now+handover.MaxOrderAge
-	if o.Receivers[serverPort].IsValid() {
+	if o.Receivers[appPort].IsValid() {
 		h.holdOrder, h.holdsUntil = o, n.sim.now+handover.MaxOrderAge
 	}
-	isSilent := o.SilentPorts[serverPort]
+	isSilent := o.SilentPorts[appPort]
 	for _, s := range conns {
 		switch c := n.sim.connOf(s); {
 		case c.splice != nil && isSilent:
 			c.splice.end()
 		case len(drained) >= o.Limit, !c.isOpen, c.hasFIN, c.owner == nil, c.isProbe(), c.isDraining, c.splice != nil:
 		case c.isChannel():
-			h.pausedAt = epoch.Add(n.sim.now)
+			h.suspendedAt = epoch.Add(n.sim.now)
 			h.sendGoAway(c)
 			drained = append(drained, s.Cookie)
 		case !isSilent && h.held < handover.MaxHeld && h.relays < handover.MaxRelays:
@@ -73,7 +73,7 @@ func (h *podHandover) canHold(c *conn) bool {
 }
 
 func (h *podHandover) takeHeldSlot(o handover.Order) error {
-	receiver := o.Receivers[serverPort]
+	receiver := o.Receivers[appPort]
 	if !receiver.IsValid() || h.held == handover.MaxHeld {
 		return errNotNow
 	}
@@ -94,7 +94,7 @@ func (h *podHandover) hold(c *conn, o handover.Order) {
 	}).awaitRequest(h.sim.now, o.MaxHold)
 }
 
-// splice ends a connection with the next answer of its own server. The model needs no socket filter, because its
+// splice ends a connection with the next answer of its own application. The model needs no socket filter, because its
 // splices meet no race. The methods onAnswer and end accept nil.
 type splice struct {
 	handover *podHandover
@@ -119,7 +119,7 @@ func (x *splice) onAnswer(r *request) {
 	}
 }
 
-// supervise leaves the connection to its server when the order ends, or closes it if it has stayed idle.
+// supervise leaves the connection to its application when the order ends, or closes it if it has stayed idle.
 func (x *splice) supervise() {
 	s, c := x.handover.sim, x.conn
 	switch isOverdue := s.now > x.giveUpAt; {
@@ -160,13 +160,13 @@ func (h *podHandover) checkReachable(to netip.AddrPort) error {
 	return nil
 }
 
-// awaitRequest closes a held connection that has no request after maxHold, or when the order or the server has ended.
+// awaitRequest closes a held connection that has no request after maxHold, or when the order or the application has ended.
 func (x *relay) awaitRequest(heldAt, maxHold time.Duration) {
 	s := x.handover.sim
 	s.after(handover.HoldCheckInterval, func() {
-		switch hasServerEnded := x.client.owner.hasExited && s.now-heldAt > handover.MinHold; {
+		switch hasApplicationEnded := x.client.owner.hasExited && s.now-heldAt > handover.MinHold; {
 		case x.hasEnded(), x.request != nil:
-		case s.now < x.handover.holdsUntil && s.now-heldAt <= maxHold && !hasServerEnded:
+		case s.now < x.handover.holdsUntil && s.now-heldAt <= maxHold && !hasApplicationEnded:
 			x.awaitRequest(heldAt, maxHold)
 		default:
 			s.note("severer: closes a held connection of %s", x.client.pod)

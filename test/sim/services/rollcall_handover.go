@@ -34,7 +34,7 @@ type nodeHandover struct {
 // podHandover is the state of a nodeHandover for one pod.
 type podHandover struct {
 	*nodeHandover
-	dequeuedAt, pausedAt time.Time
+	dequeuedAt, suspendedAt time.Time
 	// standstillSince is since when rounds find requests and take none, or zero.
 	standstillSince, lastRoundAt time.Duration
 	// Idle connections are held until holdsUntil, and their requests go to the receiver of holdOrder.
@@ -60,7 +60,7 @@ func (n *nodeHandover) forPod(uid types.UID) *podHandover {
 
 func (n *nodeHandover) Problem(types.UID) error             { return nil }
 func (n *nodeHandover) DequeuedAt(uid types.UID) time.Time  { return n.forPod(uid).dequeuedAt }
-func (n *nodeHandover) SuspendedAt(uid types.UID) time.Time { return n.forPod(uid).pausedAt }
+func (n *nodeHandover) SuspendedAt(uid types.UID) time.Time { return n.forPod(uid).suspendedAt }
 
 func (n *nodeHandover) HasSuspects(uid types.UID) bool {
 	repeat := &request{kind: longRequest, sentAt: n.sim.now}
@@ -114,7 +114,7 @@ func (p *pod) suspects(r *request) bool {
 // Round hands over the requests in the accept queue, and then those on accepted connections, the oldest first.
 func (n *nodeHandover) Round(ctx context.Context, o handover.Order) (begun int, err error) {
 	h, p := n.forPod(o.UID), n.sim.podAt(o.Pod.Addresses[0])
-	if !o.Receivers[serverPort].IsValid() {
+	if !o.Receivers[appPort].IsValid() {
 		return 0, h.checkStandstill(false)
 	}
 	movable := findMovable(ctx, p, o)
@@ -135,7 +135,7 @@ func (n *nodeHandover) Round(ctx context.Context, o handover.Order) (begun int, 
 			break
 		}
 		begun++
-		if to := h.dialReceiver(o.Receivers[serverPort]); to != nil {
+		if to := h.dialReceiver(o.Receivers[appPort]); to != nil {
 			h.handOver(c, to, o)
 		}
 	}
@@ -143,7 +143,7 @@ func (n *nodeHandover) Round(ctx context.Context, o handover.Order) (begun int, 
 }
 
 func callerOf(c *conn) handover.Caller {
-	return handover.Caller{Local: netip.AddrPortFrom(c.pod.address, serverPort), Remote: c.remote}
+	return handover.Caller{Local: netip.AddrPortFrom(c.pod.address, appPort), Remote: c.remote}
 }
 
 // findMovable returns the connections whose unread requests may go to the receiver. A relay's request goes no further.
@@ -183,12 +183,12 @@ func countReachableRequests(p *pod, o handover.Order, movable map[*conn]bool) (c
 	return count
 }
 
-// dequeue accepts connections in place of the server, until it has handed over count waiting clients. A returned
-// connection looks the same to the server and to the severer, so the model only moves it to the end of the queue.
+// dequeue accepts connections in place of the application, until it has handed over count waiting clients. A returned
+// connection looks the same to the application and to the severer, so the model only moves it to the end of the queue.
 func (h *podHandover) dequeue(ctx context.Context, p *pod, o handover.Order, movable map[*conn]bool, count int) {
 	for count > 0 && h.relays < handover.MaxRelays {
 		h.dequeuedAt = epoch.Add(h.sim.now)
-		to := h.dialReceiver(o.Receivers[serverPort])
+		to := h.dialReceiver(o.Receivers[appPort])
 		if to == nil {
 			return
 		}

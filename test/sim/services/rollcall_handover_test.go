@@ -123,11 +123,11 @@ type handoverFixture struct {
 }
 
 func newHandoverFixture() *handoverFixture {
-	s := newSimulation(World{Nodes: 1, Pods: 2, Server: uvicorn, Fault: Fault{Kind: NoFault}}, nil)
+	s := newSimulation(World{Nodes: 1, Pods: 2, Application: uvicorn, Fault: Fault{Kind: NoFault}}, nil)
 	f := &handoverFixture{simulation: s, node: newNodeHandover(s)}
 	f.order = handover.Order{
 		Pod:       podconns.Pod{Addresses: []netip.Addr{s.victim().address}},
-		Receivers: map[uint16]netip.AddrPort{serverPort: netip.AddrPortFrom(s.pods[1].address, serverPort)},
+		Receivers: map[uint16]netip.AddrPort{appPort: netip.AddrPortFrom(s.pods[1].address, appPort)},
 		Limit:     1000, MaxSilence: time.Minute, MaxHold: time.Minute, OnTaken: func() {}, OnEnd: func(err error) { f.ends = append(f.ends, err) },
 		MayMove: func(_ context.Context, callers []handover.Caller) []bool {
 			return slices.Repeat([]bool{true}, len(callers))
@@ -147,7 +147,7 @@ func (f *handoverFixture) addClients(count int) {
 
 func TestHoldsAreLimitedAndEndWithTheirOrder(t *testing.T) {
 	f := newHandoverFixture()
-	f.order.SilentPorts = map[uint16]bool{serverPort: true}
+	f.order.SilentPorts = map[uint16]bool{appPort: true}
 	f.addClients(handover.MaxHeld + 10)
 	var conns []sockets.Socket
 	for _, c := range f.conns {
@@ -180,7 +180,7 @@ func TestABusyConnectionMovesAfterItsAnswer(t *testing.T) {
 		{"unless the order ends before the answer", false, 10 * time.Second, false},
 	} {
 		f := newHandoverFixture()
-		f.order.SilentPorts = map[uint16]bool{serverPort: c.isSilent}
+		f.order.SilentPorts = map[uint16]bool{appPort: c.isSilent}
 		busy := f.addClient(Clients{Kind: KeptAlive, StartsOnVictim: true})
 		busy.send(&request{client: busy, compute: c.answerTime})
 		busy.pending = &request{client: busy}

@@ -82,13 +82,13 @@ func (n namespace) CountRequests(t outcomes.Target) (outcomes.Tap, error) {
 
 func (n namespace) List(_ context.Context, q sockets.Query, visit func(sockets.Socket) error) error {
 	p := n.pod
-	if q.LocalPort != 0 && q.LocalPort != serverPort {
+	if q.LocalPort != 0 && q.LocalPort != appPort {
 		return nil
 	}
 	if p.isListening && slices.Contains(q.States, sockets.Listen) {
 		err := visit(sockets.Socket{
-			State: sockets.Listen, Local: netip.AddrPortFrom(netip.IPv4Unspecified(), serverPort), Cookie: uint64(p.listenerID()), Inode: p.listenerID(),
-			ReadQueue: uint32(len(p.acceptQueue)), WriteQueue: uint32(p.sim.world.Server.Backlog),
+			State: sockets.Listen, Local: netip.AddrPortFrom(netip.IPv4Unspecified(), appPort), Cookie: uint64(p.listenerID()), Inode: p.listenerID(),
+			ReadQueue: uint32(len(p.acceptQueue)), WriteQueue: uint32(p.sim.world.Application.Backlog),
 		})
 		if err != nil || len(q.States) == 1 {
 			return err
@@ -132,7 +132,7 @@ func (n namespace) Destroy(_ context.Context, s sockets.Socket) error {
 func (n namespace) CanDiscard() bool           { return true }
 func (n namespace) Peek(sockets.Socket) []byte { return nil }
 
-// Discard equals Destroy, because no simulated server reads from a connection that was reset.
+// Discard equals Destroy, because no simulated application reads from a connection that was reset.
 func (n namespace) Discard(ctx context.Context, _ types.UID, s sockets.Socket) error {
 	return n.Destroy(ctx, s)
 }
@@ -148,7 +148,7 @@ func stateOf(c *conn) sockets.State {
 
 func socketOf(c *conn, withTCPInfo bool) sockets.Socket {
 	s := sockets.Socket{
-		State: stateOf(c), Local: netip.AddrPortFrom(c.pod.address, serverPort), Remote: c.remote,
+		State: stateOf(c), Local: netip.AddrPortFrom(c.pod.address, appPort), Remote: c.remote,
 		ReadQueue: c.unreadBytes, Cookie: uint64(c.number + firstConnID),
 	}
 	if c.owner != nil {
@@ -199,7 +199,7 @@ func (t processTable) Activity(id int) (a hungprocess.Activity, _ error) {
 	}
 	w := all[i]
 	a.IsMainThreadRunning = w.isRunning()
-	if !w.isBusy && !w.isPaused() {
+	if !w.isBusy && !w.isStalled() {
 		a.IsEventLoopIdle, a.NetworkWakeups = t.pod.kind() != SyncWorkers, w.wakeups
 	}
 	return a, nil

@@ -21,8 +21,8 @@ const appNamespace, appName = "shop", "web"
 
 func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 
-// serverName returns the name under which Rollcall knows a pod.
-func serverName(p *pod) string { return appNamespace + "/" + p.name }
+// podKey returns the name under which Rollcall knows a pod.
+func podKey(p *pod) string { return appNamespace + "/" + p.name }
 
 func podUID(p *pod) types.UID { return types.UID(p.name) }
 
@@ -59,7 +59,7 @@ func podObject(p *pod) *corev1.Pod {
 	o.CreationTimestamp = metav1.NewTime(epoch.Add(p.createdAt).Truncate(time.Second))
 	o.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web-" + revision, UID: types.UID("set-" + revision), Controller: new(true)}}
 	o.Spec.Containers = []corev1.Container{{
-		Name: "app", Ports: []corev1.ContainerPort{{ContainerPort: serverPort}},
+		Name: "app", Ports: []corev1.ContainerPort{{ContainerPort: appPort}},
 		ReadinessProbe: probeObject(p.sim.world.Readiness, "/"), LivenessProbe: probeObject(p.sim.world.Liveness, "/live"),
 	}}
 	status := corev1.ContainerStatus{
@@ -82,19 +82,19 @@ func probeObject(p Probe, path string) *corev1.Probe {
 	}
 	o := &corev1.Probe{PeriodSeconds: int32(p.Period.Seconds()), TimeoutSeconds: int32(p.Timeout.Seconds()), FailureThreshold: int32(p.FailureThreshold)}
 	if p.IsHTTP {
-		o.HTTPGet = &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(serverPort)}
+		o.HTTPGet = &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(appPort)}
 	} else {
-		o.TCPSocket = &corev1.TCPSocketAction{Port: intstr.FromInt32(serverPort)}
+		o.TCPSocket = &corev1.TCPSocketAction{Port: intstr.FromInt32(appPort)}
 	}
 	return o
 }
 
-var serviceAddress = netip.AddrPortFrom(netip.MustParseAddr("10.96.0.7"), serverPort)
+var serviceAddress = netip.AddrPortFrom(netip.MustParseAddr("10.96.0.7"), appPort)
 
 func serviceObject(w World) *corev1.Service {
 	s := &corev1.Service{ObjectMeta: objectMeta(appNamespace, appName, nil), Spec: corev1.ServiceSpec{
 		ClusterIP: serviceAddress.Addr().String(), Selector: map[string]string{"app": appName},
-		Ports: []corev1.ServicePort{{Port: serverPort, TargetPort: intstr.FromInt32(serverPort), Protocol: corev1.ProtocolTCP}},
+		Ports: []corev1.ServicePort{{Port: appPort, TargetPort: intstr.FromInt32(appPort), Protocol: corev1.ProtocolTCP}},
 	}}
 	if w.IsLabelled() {
 		s.Labels = map[string]string{v1alpha1.ModeLabel: string(v1alpha1.ModeAutomatic)}
@@ -106,7 +106,7 @@ func endpointSliceObject(members []*pod) *discoveryv1.EndpointSlice {
 	labels := map[string]string{discoveryv1.LabelServiceName: appName, discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io"}
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta: objectMeta(appNamespace, appName, labels), AddressType: discoveryv1.AddressTypeIPv4,
-		Ports: []discoveryv1.EndpointPort{{Port: new(int32(serverPort)), Protocol: new(corev1.ProtocolTCP)}},
+		Ports: []discoveryv1.EndpointPort{{Port: new(int32(appPort)), Protocol: new(corev1.ProtocolTCP)}},
 	}
 	for _, p := range members {
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{

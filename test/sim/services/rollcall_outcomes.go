@@ -10,8 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 )
 
-// This file models the eBPF program of package outcomes, but only for protocols in which client and server take turns,
-// and without TLS. Tests run the model and the program on the same traces, those of package outcomestest.
+// This file models the eBPF program of package outcomes, but only for protocols in which client and application take
+// turns, and without TLS. Tests run the model and the program on the same traces, those of package outcomestest.
 
 // The eBPF program defines these constants in C. A test compares them.
 const (
@@ -34,17 +34,17 @@ type tap struct {
 
 // tappedConn is what a tap knows about one connection.
 type tappedConn struct {
-	// askedAt is when the client's last request began. sentAt is when the server last sent data, or else when the tap
+	// askedAt is when the client's last request began. sentAt is when the application last sent data, or else when the tap
 	// first saw the connection.
 	askedAt, sentAt time.Duration
 	// receivedAt is when the client last sent data. An answer's wait begins there.
 	receivedAt time.Duration
 	// waits is true while the last request has no answer. isShort is true if that request may be only a ping. isReply
-	// is true if it is short, and came within burstTime after the server's data. It then probably needs no answer.
+	// is true if it is short, and came within burstTime after the application's data. It then probably needs no answer.
 	waits, isShort, isReply bool
-	// isNew is true from the handshake until the server first sends data. isOneWay is true once the client has sent a
+	// isNew is true from the handshake until the application first sends data. isOneWay is true once the client has sent a
 	// request while an earlier one had no answer, as a publisher does.
-	isNew, isOneWay, isClosedByServer bool
+	isNew, isOneWay, isClosedByApplication bool
 	// isAbandoned is true if the client has left without its answer. askedAt is then the time at which it left.
 	isAbandoned bool
 }
@@ -66,7 +66,7 @@ func (t *tap) Waits(uint16) (outcomes.Waits, error) {
 	now := *t.clock
 	w := outcomes.Waits{SinceAnswer: now - t.answeredAt, HasAnswered: t.answeredAt > 0}
 	for _, c := range t.conns {
-		if c.waitsAt(now) && !c.isReply && !c.isClosedByServer {
+		if c.waitsAt(now) && !c.isReply && !c.isClosedByApplication {
 			w.Open = append(w.Open, now-c.askedAt)
 		} else if c.isAbandoned && now-c.askedAt <= policy.MaxWait {
 			w.Unfinished++
@@ -90,7 +90,7 @@ func (t *tap) ignores(client netip.AddrPort) bool {
 
 // connOf returns nil unless the tap follows a connection.
 func (t *tap) connOf(client netip.AddrPort) *tappedConn {
-	if t == nil || t.conns[client] == nil || t.conns[client].isClosedByServer {
+	if t == nil || t.conns[client] == nil || t.conns[client].isClosedByApplication {
 		return nil
 	}
 	return t.conns[client]
@@ -121,8 +121,8 @@ func (t *tap) onClientData(now time.Duration, client netip.AddrPort, size int) {
 	}
 }
 
-// onServerData notes that the server has sent data. status is that of an HTTP answer, or 0 for other data.
-func (t *tap) onServerData(now time.Duration, client netip.AddrPort, status int) {
+// onApplicationData notes that the application has sent data. status is that of an HTTP answer, or 0 for other data.
+func (t *tap) onApplicationData(now time.Duration, client netip.AddrPort, status int) {
 	c := t.connOf(client)
 	if c == nil {
 		return
@@ -130,7 +130,7 @@ func (t *tap) onServerData(now time.Duration, client netip.AddrPort, status int)
 	switch wait := now - c.askedAt; {
 	case c.isAbandoned:
 		delete(t.conns, client)
-		// A late answer shows that the server works. An answer right after the client has left is only the error of a
+		// A late answer shows that the application works. An answer right after the client has left is only the error of a
 		// cancelled handler.
 		if wait > burstTime {
 			t.answeredAt = now
@@ -164,7 +164,7 @@ func (t *tap) onClientEnd(now time.Duration, client netip.AddrPort) {
 	c.waits, c.isAbandoned, c.askedAt = false, true, now
 }
 
-func (t *tap) onServerEnd(now time.Duration, client netip.AddrPort) {
+func (t *tap) onApplicationEnd(now time.Duration, client netip.AddrPort) {
 	c := t.connOf(client)
 	if c == nil {
 		return
@@ -173,12 +173,12 @@ func (t *tap) onServerEnd(now time.Duration, client netip.AddrPort) {
 		delete(t.conns, client)
 		return
 	}
-	// A server without file descriptors closes a new connection before its request arrives. That counts as dropped.
+	// An application without file descriptors closes a new connection before its request arrives. That counts as dropped.
 	if isRefusal := c.isNew && now-c.sentAt < time.Second; isRefusal && !c.isOneWay || c.waitsAt(now) && !c.isShort {
 		t.counts.Dropped++
 		t.countByAddressAndConn(client, 0, true)
 	}
-	c.isClosedByServer = true
+	c.isClosedByApplication = true
 }
 
 func (t *tap) countAnswer(client netip.AddrPort, wait time.Duration, status int) {

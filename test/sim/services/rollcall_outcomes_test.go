@@ -25,7 +25,7 @@ func TestTheModelCountsAsTheKernelsProgramDoes(t *testing.T) {
 		}
 	}
 	for _, trace := range outcomestest.Waits() {
-		if waits, _ := runTrace(trace.Steps).Waits(serverPort); outcomestest.WaitResultOf(waits) != trace.Want {
+		if waits, _ := runTrace(trace.Steps).Waits(appPort); outcomestest.WaitResultOf(waits) != trace.Want {
 			t.Errorf("%s: got %+v, want %+v", trace.Name, waits, trace.Want)
 		}
 	}
@@ -59,12 +59,12 @@ func runTrace(steps []outcomestest.Step) *tap {
 			for message := range strings.SplitSeq(strings.TrimSpace(step.Data), "\r\n\r\n") {
 				status := 0
 				fmt.Sscanf(message, "HTTP/1.1 %d", &status)
-				model.onServerData(now, client, status)
+				model.onApplicationData(now, client, status)
 			}
 		case outcomestest.ClientCloses:
 			model.onClientEnd(now, client)
 		case outcomestest.AppCloses:
-			model.onServerEnd(now, client)
+			model.onApplicationEnd(now, client)
 		}
 	}
 	return model

@@ -50,7 +50,7 @@ func plainPresence(servers string) (*v1alpha1.Presence, error) {
 	if err != nil {
 		return nil, err
 	}
-	spec.Selector, spec.Port = metav1.LabelSelector{MatchLabels: map[string]string{"app": appName}}, intstr.FromInt32(serverPort)
+	spec.Selector, spec.Port = metav1.LabelSelector{MatchLabels: map[string]string{"app": appName}}, intstr.FromInt32(appPort)
 	return &v1alpha1.Presence{ObjectMeta: objectMeta(appNamespace, appName, nil), Spec: v1alpha1.PresenceSpec{Servers: spec}}, nil
 }
 

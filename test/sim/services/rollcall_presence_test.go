@@ -10,7 +10,7 @@ import (
 // labelledWorld has three healthy pods with the label, and Kubernetes' readiness probe.
 func labelledWorld(fault Fault) World {
 	return World{
-		Seed: 1, Nodes: 4, Pods: 3, Server: goServer, Readiness: httpProbe, ProxyDelay: 100 * time.Millisecond, Fault: fault, Duration: Forever,
+		Seed: 1, Nodes: 4, Pods: 3, Application: goApplication, Readiness: httpProbe, ProxyDelay: 100 * time.Millisecond, Fault: fault, Duration: Forever,
 		Clients: []Clients{{Kind: KeptAlive, Count: 30, Every: time.Second, Compute: quickRequest}},
 	}
 }

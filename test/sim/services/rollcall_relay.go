@@ -8,13 +8,13 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/handover"
 )
 
-// relay is the severer's end of a connection that it has taken from a server. It passes one request on, and returns the
-// answer with "Connection: close".
+// relay is the severer's end of a connection that it has taken from an application. It passes one request on, and
+// returns the answer with "Connection: close".
 type relay struct {
 	handover *podHandover
-	// server and request are nil while the relay holds an idle connection.
-	client, server *conn
-	request        *request
+	// application and request are nil while the relay holds an idle connection.
+	client, upstream *conn
+	request          *request
 	// Both connections get a reset if no data has passed for maxSilence after lastDataAt.
 	maxSilence, lastDataAt time.Duration
 	onEnd                  func(error)
@@ -27,7 +27,7 @@ func (h *podHandover) take(c *conn, maxSilence time.Duration, onEnd func(error))
 	return c.relay
 }
 
-// detach takes a connection from its server, with its unread request. The sampler and the tap no longer see it.
+// detach takes a connection from its application, with its unread request. The sampler and the tap no longer see it.
 func (c *conn) detach() {
 	c.pod.tap.ignore(c.remote)
 	c.unread = nil
@@ -37,7 +37,7 @@ func (c *conn) detach() {
 // ignore stops counting a connection.
 func (t *tap) ignore(client netip.AddrPort) {
 	if t != nil {
-		t.conns[client] = &tappedConn{isClosedByServer: true}
+		t.conns[client] = &tappedConn{isClosedByApplication: true}
 	}
 }
 
@@ -45,8 +45,8 @@ func (x *relay) hasEnded() bool { return x.client.relay == nil }
 
 // dial connects from the client's address.
 func (x *relay) dial(to *pod) {
-	x.server = to.sim.dial(x.client.remote.Addr(), to, x)
-	x.server.route = x.client.route
+	x.upstream = to.sim.dial(x.client.remote.Addr(), to, x)
+	x.upstream.route = x.client.route
 	x.restartSilence()
 }
 
@@ -55,7 +55,7 @@ func (x *relay) restartSilence() {
 	x.lastDataAt = s.now
 	s.after(x.maxSilence, func() {
 		if c := x.client; !x.hasEnded() && s.now-x.lastDataAt >= x.maxSilence {
-			c.isClosedByRollcall, c.wasStalled, c.stallAtReset = true, x.server.pod.isStalledFor(x.server), x.maxSilence
+			c.isClosedByRollcall, c.wasStalled, c.stallAtReset = true, x.upstream.pod.isStalledFor(x.upstream), x.maxSilence
 			x.end(errUnfinished)
 		}
 	})
@@ -66,7 +66,7 @@ func (x *relay) onRequest(r *request) {
 	h, o := x.handover, x.handover.holdOrder
 	x.request = r
 	isWanted := h.sim.now < h.holdsUntil || x.client.owner.hasExited
-	if to := h.dialReceiver(o.Receivers[serverPort]); to != nil && isWanted && mayMove(context.Background(), x.client, r, o) {
+	if to := h.dialReceiver(o.Receivers[appPort]); to != nil && isWanted && mayMove(context.Background(), x.client, r, o) {
 		x.dial(to)
 		return
 	}
@@ -78,17 +78,17 @@ func (x *relay) onRequest(r *request) {
 
 // onClientEnd passes the client's FIN on.
 func (x *relay) onClientEnd() {
-	if x.server == nil {
+	if x.upstream == nil {
 		x.end(handover.ErrNoHandover)
 		return
 	}
-	x.server.closeWrite()
+	x.upstream.closeWrite()
 	x.restartSilence()
 }
 
-func (x *relay) onConnected(server *conn) {
-	server.pod.tap.ignore(server.remote) // its packets don't pass the pod's interface
-	server.send(x.request)
+func (x *relay) onConnected(upstream *conn) {
+	upstream.pod.tap.ignore(upstream.remote) // its packets don't pass the pod's interface
+	upstream.send(x.request)
 	if x.client.hasFIN {
 		x.onClientEnd()
 	}
@@ -104,9 +104,9 @@ func (x *relay) onAnswer(_ *conn, r *request) {
 	x.end(nil)
 }
 
-func (x *relay) onLost(server *conn) {
+func (x *relay) onLost(upstream *conn) {
 	c := x.client
-	c.isClosedByRollcall, c.wasStalled, c.stallAtReset = server.isClosedByRollcall, server.wasStalled, server.stallAtReset
+	c.isClosedByRollcall, c.wasStalled, c.stallAtReset = upstream.isClosedByRollcall, upstream.wasStalled, upstream.stallAtReset
 	x.end(errUnfinished)
 }
 
@@ -114,8 +114,8 @@ func (x *relay) onLost(server *conn) {
 func (x *relay) end(err error) {
 	x.client.relay = nil
 	x.handover.relays--
-	if x.server != nil {
-		x.server.leave()
+	if x.upstream != nil {
+		x.upstream.leave()
 	}
 	if err != nil {
 		x.client.deliverLoss()

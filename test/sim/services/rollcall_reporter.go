@@ -35,7 +35,7 @@ func (r *reporter) send() {
 	}
 	u := core.ObservationUpdate{Put: map[record.ObservationKey]record.Observation{}}
 	for _, p := range r.in.sim.pods {
-		key := record.ObservationKey{Pod: serverName(p), Observer: r.name}
+		key := record.ObservationKey{Pod: podKey(p), Observer: r.name}
 		o, isObserved := next.Observations[key.Pod]
 		if _, wasObserved := r.last.Observations[key.Pod]; wasObserved && !isObserved {
 			u.Deleted = append(u.Deleted, key)

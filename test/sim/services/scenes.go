@@ -10,12 +10,12 @@ type Scene struct {
 	World
 }
 
-// The servers of the scenes, with their default backlogs.
+// The applications of the scenes, with their default backlogs.
 var (
-	nodeJS   = Server{Kind: EventLoop, Workers: 1, Backlog: 511}
-	uvicorn  = Server{Kind: EventLoop, Workers: 1, Backlog: 2048}
-	gunicorn = Server{Kind: SyncWorkers, Workers: 5, Backlog: 2048}
-	goServer = Server{Kind: Goroutines, Workers: 2, Backlog: 4096}
+	nodeJS        = Application{Kind: EventLoop, Workers: 1, Backlog: 511}
+	uvicorn       = Application{Kind: EventLoop, Workers: 1, Backlog: 2048}
+	gunicorn      = Application{Kind: SyncWorkers, Workers: 5, Backlog: 2048}
+	goApplication = Application{Kind: Goroutines, Workers: 2, Backlog: 4096}
 )
 
 // quickRequest is how long a trivial handler computes.
@@ -30,7 +30,7 @@ func Scenes(seed uint64) []Scene {
 	}
 	sixtyPercent := func(agentDelay time.Duration) World {
 		return World{
-			Pods: 2, Server: nodeJS, AgentDelay: agentDelay, Clients: []Clients{
+			Pods: 2, Application: nodeJS, AgentDelay: agentDelay, Clients: []Clients{
 				{Kind: KeptAlive, Count: 30, Every: 2 * s, Compute: 40 * time.Millisecond},
 				{Kind: Fresh, Count: 30, Every: 2 * s, Compute: 40 * time.Millisecond},
 			},
@@ -39,29 +39,29 @@ func Scenes(seed uint64) []Scene {
 	}
 	scenes := []Scene{
 		{"long-request", "one request blocks uvicorn for 20 s", World{
-			Server: uvicorn, Readiness: httpProbe, Clients: everySecond(KeptAlive, 30),
+			Application: uvicorn, Readiness: httpProbe, Clients: everySecond(KeptAlive, 30),
 			Fault: Fault{Kind: LongRequests, Size: 1, At: 12 * s, Length: 20 * s}, Duration: 37 * s,
 		}},
 		{"burst", "six requests of 10 s reach five gunicorn workers", World{
-			Server: gunicorn, Readiness: Probe{IsHTTP: true, Period: 10 * s, Timeout: 3 * s, FailureThreshold: 5}, Clients: everySecond(Fresh, 10),
+			Application: gunicorn, Readiness: Probe{IsHTTP: true, Period: 10 * s, Timeout: 3 * s, FailureThreshold: 5}, Clients: everySecond(Fresh, 10),
 			Fault: Fault{Kind: LongRequests, Size: 6, At: 12 * s, Length: 10 * s}, Duration: 35 * s,
 		}},
 		{"draining", "a pod with ten streams says 503 on purpose for 40 s", World{
-			Server: nodeJS, Readiness: httpProbe, Clients: []Clients{{Kind: Stream, Count: 10, Every: 2 * s, Compute: quickRequest, StartsOnVictim: true}},
+			Application: nodeJS, Readiness: httpProbe, Clients: []Clients{{Kind: Stream, Count: 10, Every: 2 * s, Compute: quickRequest, StartsOnVictim: true}},
 			Fault: Fault{Kind: Draining, At: 13 * s, Length: 40 * s}, Duration: 53 * s,
 		}},
 		{"deadlock", "a Go server answers only its health check", World{
-			Server: goServer, Readiness: httpProbe, Clients: []Clients{{Kind: KeptAlive, Count: 90, Every: 2 * s, Compute: quickRequest}},
+			Application: goApplication, Readiness: httpProbe, Clients: []Clients{{Kind: KeptAlive, Count: 90, Every: 2 * s, Compute: quickRequest}},
 			Fault: Fault{Kind: Deadlock, At: 20 * s, Length: Forever}, Duration: 95 * s,
 		}},
 		{"sixty-percent", "two Node pods have 60 % load, and one pauses for 8 s", sixtyPercent(0)},
 		{"sixty-percent-crowded", "the same, while agents wait 10 ms for a processor", sixtyPercent(10 * time.Millisecond)},
 		{"stopped", "a Node pod is stopped, with `sever.after: 4s`", World{
-			Server: nodeJS, Readiness: labProbe, Clients: everySecond(KeptAlive, 60),
+			Application: nodeJS, Readiness: labProbe, Clients: everySecond(KeptAlive, 60),
 			Fault: Fault{Kind: Stop, At: 15 * s, Length: Forever}, Duration: 45 * s, SeverAfter: 4 * s,
 		}},
 		{"pause", "a Node pod pauses for 2 s", World{
-			Server: nodeJS, Readiness: labProbe, Clients: everySecond(KeptAlive, 90),
+			Application: nodeJS, Readiness: labProbe, Clients: everySecond(KeptAlive, 90),
 			Fault: Fault{Kind: Block, At: 15 * s, Length: 2 * s}, Duration: 40 * s,
 		}},
 	}

@@ -62,7 +62,7 @@ func TestSlowRequestsOfSyncWorkersCauseOneFailoverAtMost(t *testing.T) {
 	t.Parallel()
 	for seed := range testsize.Choose[uint64](1, 5) {
 		w := scene(t, "burst", seed)
-		w.Server.Workers, w.Fault, w.Duration = 2, Fault{Kind: NoFault}, 3*time.Minute
+		w.Application.Workers, w.Fault, w.Duration = 2, Fault{Kind: NoFault}, 3*time.Minute
 		w.Clients = append(w.Clients, Clients{Kind: Fresh, Count: 8, Every: 12 * time.Second, Wait: 3 * time.Second})
 		if r := compare(t, w); r.Failovers > 1 || r.With.Errors() > 0 {
 			t.Errorf("seed %d:\n%s", seed, r)
@@ -98,7 +98,7 @@ func TestAHangBesideStreamsEndsAndBreaksNoStream(t *testing.T) {
 	t.Parallel()
 	for seed, kind := range []ClientKind{KeptAlive, Fresh, Pool} {
 		w := scene(t, "deadlock", uint64(seed))
-		w.Fault.Kind, w.Fault.Size, w.Duration = LongRequests, w.Server.Workers, 105*time.Second
+		w.Fault.Kind, w.Fault.Size, w.Duration = LongRequests, w.Application.Workers, 105*time.Second
 		w.Clients[0].Kind = kind
 		w.Clients = append(w.Clients, Clients{Kind: Stream, Count: 30, Every: time.Second})
 		if r := compare(t, w); r.With.HangEndedAfter == 0 || r.With.HangEndedAfter > 75*time.Second || r.With.BrokenStreams+r.ClosedServed > 0 || r.Failovers != 1 {
@@ -110,7 +110,7 @@ func TestAHangBesideStreamsEndsAndBreaksNoStream(t *testing.T) {
 func TestRequestsThatWaitForTheEndOfStreamsFinish(t *testing.T) {
 	t.Parallel()
 	w := scene(t, "deadlock", 1)
-	w.Fault.Kind, w.Fault.Size, w.Fault.Length = LongRequests, w.Server.Workers, 50*time.Second
+	w.Fault.Kind, w.Fault.Size, w.Fault.Length = LongRequests, w.Application.Workers, 50*time.Second
 	w.Clients = append(w.Clients, Clients{Kind: Stream, Count: 30, Every: time.Second})
 	if r := compare(t, w); r.With.Errors() > 0 || r.With.LongestWait < 45*time.Second {
 		t.Error(r)
@@ -121,7 +121,7 @@ func TestALongRequestInOneOfSeveralProcessesFailsNoOther(t *testing.T) {
 	t.Parallel()
 	for seed := range testsize.Choose[uint64](1, 3) {
 		w := scene(t, "long-request", seed)
-		w.Server.Workers, w.Clients[0].Count, w.Fault.Length = 3, 90, 11*time.Second
+		w.Application.Workers, w.Clients[0].Count, w.Fault.Length = 3, 90, 11*time.Second
 		if r := compare(t, w); r.With.Errors() > 0 || r.With.LongestWait < 10*time.Second {
 			t.Errorf("seed %d:\n%s", seed, r)
 		}
@@ -139,7 +139,7 @@ func busyPair(t *testing.T, hasMaxLoad bool) World {
 	return w
 }
 
-func TestAPauseOfABusyPodDoesNotOverloadItsPeer(t *testing.T) {
+func TestAStallOfABusyPodDoesNotOverloadItsPeer(t *testing.T) {
 	w := busyPair(t, false)
 	w.Fault, w.Duration = Fault{Kind: Block, At: 40 * time.Second, Length: 8 * time.Second}, 80*time.Second
 	if r := compare(t, w); r.Failovers > 0 || r.Verdict() == Worse {
@@ -175,7 +175,7 @@ func TestAPodThatIsBackInServiceStaysThereWhileItRecovers(t *testing.T) {
 
 func TestStoppedWorkerLosesOnlyItsOwnConnections(t *testing.T) {
 	w := scene(t, "stopped", 1)
-	w.Server.Workers, w.Fault.HitsOneWorker = 3, true
+	w.Application.Workers, w.Fault.HitsOneWorker = 3, true
 	var timeline strings.Builder
 	r, err := Compare(t.Context(), w, &timeline)
 	if err != nil || r.With.HangEndedAfter == 0 || r.With.HangEndedAfter > 12*time.Second || r.ClosedServed > 0 || strings.Contains(timeline.String(), "kube-proxy") {

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// A fault that keeps a server from answering is a stall if it is shorter than longestStall. Otherwise it is a real
+	// A fault that keeps an application from answering is a stall if it is shorter than longestStall. Otherwise it is a real
 	// hang.
 	longestStall = time.Minute
 	// maxEventDelay is how late the next event of a stream may be at the end of a run. If the event is later, the
@@ -166,8 +166,8 @@ func (s *simulation) countResets(matches func(*conn) bool) (resets int) {
 	return resets
 }
 
-// countLostBegun counts the requests that the server had read, and that Rollcall reset before the stall had lasted for
-// longestStall. Streams don't count, because a server never finishes them.
+// countLostBegun counts the requests that the application had read, and that Rollcall reset before the stall had lasted
+// for longestStall. Streams don't count, because an application never finishes them.
 func (s *simulation) countLostBegun() (lost int) {
 	for _, c := range s.clients {
 		for _, r := range c.sent {

@@ -18,7 +18,7 @@ const slowFrom = 15 * time.Second
 func slowPodWorld(seed uint64) World {
 	return World{
 		Seed: seed, Nodes: 3, Pods: 3, ProxyDelay: 100 * time.Millisecond, Presence: probedPresence, OnSlowAnswers: true, HandsOver: true,
-		Server: Server{Kind: Goroutines, Workers: 100, Backlog: 4096}, Duration: Forever,
+		Application: Application{Kind: Goroutines, Workers: 100, Backlog: 4096}, Duration: Forever,
 		Clients: []Clients{{Kind: KeptAlive, Count: 30, Every: time.Second, Compute: 20 * time.Millisecond}},
 		Fault:   Fault{Kind: Slow, Size: 75, At: slowFrom, Length: Forever},
 	}
@@ -101,7 +101,7 @@ func TestHotPodsGiveUpTheirSurplusAndStayInService(t *testing.T) {
 	for name, pods := range map[string]int{"one becomes three": 1, "two become six": 2} {
 		t.Run(name, func(t *testing.T) {
 			forSlowPodWorlds(t, func(w *World) {
-				w.Pods, w.Server.Workers, w.Fault = pods, 1, Fault{Kind: NoFault}
+				w.Pods, w.Application.Workers, w.Fault = pods, 1, Fault{Kind: NoFault}
 				w.Clients[0].Count, w.Clients[0].Compute = 45*pods, 40*time.Millisecond
 				w.Clients = append(w.Clients, streamsOnVictim())
 			}, func(s *simulation) {
@@ -223,7 +223,7 @@ func TestATrialDoesNotKeepRollcallFromHandlingAHang(t *testing.T) {
 
 func TestAClientThatSlowsEachPodIsNotChased(t *testing.T) {
 	forSlowPodWorlds(t, func(w *World) {
-		w.Server.Workers, w.Fault, w.Clients[0].Compute = 1, Fault{Kind: NoFault}, 5*time.Millisecond
+		w.Application.Workers, w.Fault, w.Clients[0].Compute = 1, Fault{Kind: NoFault}, 5*time.Millisecond
 		w.Clients = append(w.Clients, Clients{Kind: KeptAlive, Count: 1, Every: 500 * time.Millisecond, Compute: 800 * time.Millisecond})
 	}, func(s *simulation) {
 		if s.runUntil(5 * time.Minute); s.rollcall.api.failoversCreated > 3 {
@@ -233,7 +233,7 @@ func TestAClientThatSlowsEachPodIsNotChased(t *testing.T) {
 	})
 }
 
-func TestTheLateAnswersAfterAPauseMakeNoSlowPod(t *testing.T) {
+func TestTheLateAnswersAfterAStallMakeNoSlowPod(t *testing.T) {
 	forSlowPodWorlds(t, func(w *World) {
 		w.Clients[0].Kind, w.HandsOver, w.Fault = Fresh, false, Fault{Kind: Stop, At: slowFrom, Length: 12 * time.Second}
 	}, func(s *simulation) {

@@ -13,7 +13,7 @@ type World struct {
 	// Seed decides everything that is random while the world runs.
 	Seed        uint64
 	Nodes, Pods int
-	Server      Server
+	Application Application
 	// Readiness and Liveness are the kubelet's probes. The twin has them too.
 	Readiness, Liveness Probe
 	// ProxyDelay is how long kube-proxy takes to follow a change of the endpoints.
@@ -46,22 +46,22 @@ const defaultDeadline = 30 * time.Second
 // Deadline returns how long a stall must last before Rollcall may reset a connection.
 func (w World) Deadline() time.Duration { return cmp.Or(w.SeverAfter, defaultDeadline) }
 
-// ServerKind is how a server divides its work.
-type ServerKind string
+// ApplicationKind is how an application divides its work.
+type ApplicationKind string
 
-// The kinds of servers.
+// The kinds of applications.
 const (
 	// EventLoop has processes that each do one thing at a time, for many connections, as Node and uvicorn do.
-	EventLoop ServerKind = "event loop"
+	EventLoop ApplicationKind = "event loop"
 	// SyncWorkers has processes that each accept a connection, answer one request, and close it, as gunicorn does.
-	SyncWorkers ServerKind = "sync workers"
+	SyncWorkers ApplicationKind = "sync workers"
 	// Goroutines has one process that accepts and reads at once. Its health check doesn't wait for other work.
-	Goroutines ServerKind = "goroutines"
+	Goroutines ApplicationKind = "goroutines"
 )
 
-// Server is the program in each pod.
-type Server struct {
-	Kind ServerKind
+// Application is the program in each pod.
+type Application struct {
+	Kind ApplicationKind
 	// Workers is the number of processes. For Goroutines, it is the number of requests that compute at once.
 	Workers int
 	// Backlog is the limit of the accept queue. As on Linux, the queue holds one connection more than that.
@@ -112,7 +112,7 @@ type Clients struct {
 	// Concurrency is how many requests a client may have open. Zero means one. At that limit, it skips requests.
 	Concurrency int
 	// Compute is how long a request occupies a worker. Wait is how long the request then waits, as for a database.
-	// A sync worker stays occupied during Wait. The other kinds of server are free for other requests.
+	// A sync worker stays occupied during Wait. The other kinds of application are free for other requests.
 	Compute, Wait time.Duration
 	// Varies makes both times random for each request. They are exponentially distributed, with Compute and Wait as
 	// their means.
@@ -160,7 +160,7 @@ const (
 	Slow FaultKind = "slow"
 	// Draining makes the health check say 503, while everything else works. The liveness probe still passes.
 	Draining FaultKind = "503 on purpose"
-	// Refusals makes the server answer all requests at once with Fault.Status. Its health check and its streams work.
+	// Refusals makes the application answer all requests at once with Fault.Status. Its health check and its streams work.
 	Refusals FaultKind = "quick refusals"
 )
 
@@ -187,7 +187,7 @@ type Fault struct {
 	Every   time.Duration
 }
 
-// isStall reports whether the fault keeps a server from answering at all.
+// isStall reports whether the fault keeps an application from answering at all.
 func (f Fault) isStall() bool {
 	return f.Kind == Stop || f.Kind == Block || f.Kind == LongRequests || f.Kind == RetriedRequest || f.Kind == Deadlock
 }
@@ -224,14 +224,14 @@ func (f Fault) String() string {
 func (w World) Load() (load float64) {
 	for _, c := range w.Clients {
 		if c.Kind != Stream && c.Every > 0 {
-			load += float64(c.Count) * float64(100-c.Limit.Percent) / 100 * float64(w.Server.workerTimePerRequest(c)) / float64(c.Every)
+			load += float64(c.Count) * float64(100-c.Limit.Percent) / 100 * float64(w.Application.workerTimePerRequest(c)) / float64(c.Every)
 		}
 	}
-	return load / float64(w.Pods*w.Server.Workers)
+	return load / float64(w.Pods*w.Application.Workers)
 }
 
 // workerTimePerRequest returns how long one request occupies a worker.
-func (s Server) workerTimePerRequest(c Clients) time.Duration {
+func (s Application) workerTimePerRequest(c Clients) time.Duration {
 	if s.Kind == SyncWorkers {
 		return c.Compute + c.Wait
 	}
@@ -274,14 +274,14 @@ func (w World) String() string {
 		pods = "1 pod"
 	}
 	text := fmt.Sprintf("%s; %s, %s ×%d, %.0f %% load; clients: %s", w.Fault,
-		pods, w.Server.Kind, w.Server.Workers, 100*w.Load(), strings.Join(clients, ", "))
+		pods, w.Application.Kind, w.Application.Workers, 100*w.Load(), strings.Join(clients, ", "))
 	if !w.IsProbed() {
 		text += "; probe.kernel"
 	}
 	if w.Liveness.Period > 0 {
 		text += "; liveness probe"
 	}
-	if w.Server.HidesStatus {
+	if w.Application.HidesStatus {
 		text += "; no status shows errors"
 	}
 	return text

@@ -11,16 +11,16 @@ import (
 // watchedService is a service with three observers, judged again and again.
 type watchedService struct {
 	now      time.Time
-	evidence verdict.ServerEvidence
+	evidence verdict.PodEvidence
 	verdict.Verdict
 }
 
 func newWatchedService() *watchedService {
-	s := &watchedService{now: epoch, evidence: verdict.ServerEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: true}}
+	s := &watchedService{now: epoch, evidence: verdict.PodEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", IsServicePod: true}}
 	for _, zone := range []string{"a", "b", "c"} {
 		o := verdict.Observer{Name: "node-" + zone, Zone: zone}
 		s.evidence.AssignedObservers = append(s.evidence.AssignedObservers, o)
-		s.evidence.Observations = append(s.evidence.Observations, verdict.Observation{Observer: o, ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: true})
+		s.evidence.Observations = append(s.evidence.Observations, verdict.Observation{Observer: o, ObserverHealthy: true, ObserverOnline: true, PodHasAnswered: true})
 	}
 	s.setResults(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
 	return s
@@ -39,7 +39,7 @@ func (s *watchedService) setResults(results ...wire.ProbeResult) {
 func (s *watchedService) advance(d time.Duration) {
 	s.now = s.now.Add(d)
 	last := map[string]verdict.Verdict{s.evidence.Name: s.Verdict}
-	s.Verdict = judgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.evidence}, last, verdict.Brake{}).Verdicts[s.evidence.Name]
+	s.Verdict = judgeByKind(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.PodPolicy{}, []verdict.PodEvidence{s.evidence}, last, verdict.Brake{}).Verdicts[s.evidence.Name]
 }
 
 // stallFor stalls the service for d. Observers notice the stall after wire.MinHangTimeout.
@@ -50,7 +50,7 @@ func (s *watchedService) stallFor(d time.Duration) {
 	s.setResults(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
 }
 
-func TestAServerIsStalledWhileMostObserversGetNoAnswer(t *testing.T) {
+func TestAPodIsStalledWhileMostObserversGetNoAnswer(t *testing.T) {
 	const hung, slow, ok = wire.ProbeHung, wire.ProbeSlow, wire.ProbeOK
 	s := newWatchedService()
 	for i, step := range []struct {
@@ -83,8 +83,8 @@ func TestOnlyLongFailuresOfAServiceKeepItOutOfService(t *testing.T) {
 		withNode   bool
 		suppressed bool
 	}{
-		{"pauses of 2 s", 2 * time.Second, false, false},
-		{"pauses of 14 s", 14 * time.Second, false, false},
+		{"stalls of 2 s", 2 * time.Second, false, false},
+		{"stalls of 14 s", 14 * time.Second, false, false},
 		{"hangs of 30 s", 30 * time.Second, false, true},
 		{"hangs of 30 s of the whole node", 30 * time.Second, true, false},
 	} {

@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// trackStall sets StalledSince of a failed server. It stays zero for ReasonRequestsFail, because failed requests alone
+// trackStall sets StalledSince of a failed pod. It stays zero for ReasonRequestsFail, because failed requests alone
 // show no stall. Without a stall, the severer resets no connection.
 func (j *podJudge) trackStall(v *Verdict, last Verdict) {
 	if !v.State.IsFailed() || v.Reason == ReasonRequestsFail {
@@ -21,7 +21,7 @@ func (j *podJudge) trackStall(v *Verdict, last Verdict) {
 	}
 }
 
-// stalledSince returns the time by which the server had stopped answering. It returns zero unless more
+// stalledSince returns the time by which the pod had stopped answering. It returns zero unless more
 // observers get no answer than get one. last is the result of the previous call.
 func (j *voteJudge) stalledSince(last time.Time) time.Time {
 	var silent []time.Time

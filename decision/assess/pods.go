@@ -14,9 +14,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// assessServers gathers the evidence on the servers of one Presence. It asks package verdict for their states, and
+// assessPods gathers the evidence on the pods of one Presence. It asks package verdict for their states, and
 // package plan for what to do, and writes both into the group. failovers are those of the Presence.
-func (j *Judge) assessServers(r *Result, in Input, group *MemberGroup, failovers []*v1alpha1.Failover) {
+func (j *Judge) assessPods(r *Result, in Input, group *MemberGroup, failovers []*v1alpha1.Failover) {
 	if group.Diversion.DivertMode == v1alpha1.DivertReadinessGate {
 		group.Diversion.ModeUnavailable = in.PodStatusWriteForbidden
 	}
@@ -26,13 +26,13 @@ func (j *Judge) assessServers(r *Result, in Input, group *MemberGroup, failovers
 	for _, pod := range group.Pods {
 		group.Members = append(group.Members, pod.Name)
 	}
-	steps := groupSteps{Judge: j, result: r, input: in, group: group, spec: group.Presence.Spec.Servers, failoversByServer: groupByServer(failovers)}
+	steps := groupSteps{Judge: j, result: r, input: in, group: group, spec: group.Presence.Spec.Servers, failoversByPod: groupByPod(failovers)}
 	if steps.spec.Probe.Heartbeats() {
 		(&heartbeatAssessor{steps}).assess(failovers)
 	} else {
 		(&podAssessor{steps}).assess(failovers)
 	}
-	j.serverJudgements[group.Key()] = group.Judgement
+	j.podJudgements[group.Key()] = group.Judgement
 }
 
 // groupSteps has the steps that heartbeatAssessor and podAssessor share.
@@ -42,19 +42,19 @@ type groupSteps struct {
 	input  Input
 	group  *MemberGroup
 	spec   *v1alpha1.ServersSpec
-	// failoversByServer has the Presence's Failovers, without those that only close stuck connections.
-	failoversByServer map[string][]*v1alpha1.Failover
+	// failoversByPod has the Presence's Failovers, without those that only close stuck connections.
+	failoversByPod map[string][]*v1alpha1.Failover
 }
 
-// nodeOf returns the node of a server.
+// nodeOf returns the node of a pod.
 func (s *groupSteps) nodeOf(p *cluster.Pod) string {
 	return cmp.Or(p.Node, s.result.Servers[p.Name].Record.Node)
 }
 
-// assignObservers returns the observers of a server. If too few agents can observe it, it adds fallback observers.
+// assignObservers returns the observers of a pod. If too few agents can observe it, it adds fallback observers.
 func (s *groupSteps) assignObservers(p *cluster.Pod, mayUseLocalAgent bool) []verdict.Observer {
 	wanted := int(s.spec.Overload.Observers)
-	agents := s.observers.forServer(p.Name, s.nodeOf(p), wanted, mayUseLocalAgent)
+	agents := s.observers.forPod(p.Name, s.nodeOf(p), wanted, mayUseLocalAgent)
 	if len(agents) >= wanted {
 		return agents
 	}
@@ -62,11 +62,11 @@ func (s *groupSteps) assignObservers(p *cluster.Pod, mayUseLocalAgent bool) []ve
 	return s.withFallbackObservers(p.Name, agents, wanted)
 }
 
-// gatherEvidence collects what is known about a server of either kind.
-func (s *groupSteps) gatherEvidence(p *cluster.Pod, observers []verdict.Observer) verdict.ServerEvidence {
+// gatherEvidence collects what is known about a pod of either kind.
+func (s *groupSteps) gatherEvidence(p *cluster.Pod, observers []verdict.Observer) verdict.PodEvidence {
 	r, cache, node := s.result, s.cfg.Evidence, s.nodeOf(p)
 	now, server, diversion := r.Controller.Now, r.Servers[p.Name], &s.group.Diversion
-	return verdict.ServerEvidence{
+	return verdict.PodEvidence{
 		Name:         p.Name,
 		Incarnation:  server.Record.Incarnation,
 		RegisteredAt: server.RegisteredAt,
@@ -84,7 +84,7 @@ func (s *groupSteps) gatherEvidence(p *cluster.Pod, observers []verdict.Observer
 		IsBehindService:         len(diversion.DivertableServices)+len(diversion.UndivertableServices) > 0,
 
 		AssignedObservers: observers,
-		Observations:      s.markUnreliableFallbacks(cache.Observations(now, p.Name, observers, s.isServerFailing), s.input.IsLeader),
+		Observations:      s.markUnreliableFallbacks(cache.Observations(now, p.Name, observers, s.isPodFailing), s.input.IsLeader),
 		Kernel:            cache.KernelReport(now, p.Name, node, string(p.UID)),
 
 		Lease:                   server.LeaseState(),
@@ -97,40 +97,40 @@ func (s *groupSteps) gatherEvidence(p *cluster.Pod, observers []verdict.Observer
 }
 
 // verdictFunc is verdict.JudgeHeartbeatServers or verdict.JudgeServicePods.
-type verdictFunc func(verdict.ControllerState, verdict.ServerPolicy, []verdict.ServerEvidence, verdict.Judgement) verdict.Judgement
+type verdictFunc func(verdict.ControllerState, verdict.PodPolicy, []verdict.PodEvidence, verdict.Judgement) verdict.Judgement
 
 // reachVerdicts sets the group's Judgement. It also stores the inputs of the judgement in the group: the
 // controller's state, the policy and the evidence.
-func (s *groupSteps) reachVerdicts(judgeAll verdictFunc, all []verdict.ServerEvidence) {
+func (s *groupSteps) reachVerdicts(judgeAll verdictFunc, all []verdict.PodEvidence) {
 	group, spec := s.group, s.spec
 	group.ControllerState = s.result.Controller
 	if _, isPaused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; isPaused {
 		group.ControllerState.FailoverPaused = true
 	}
 	history := s.planHistories[group.Key()]
-	group.Policy = verdict.ServerPolicy{
-		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,
-		RecoveryPeriod:     spec.Overload.Recovery.Duration,
-		HandsOver:          spec.Failover.HandsOver(),
-		ActsOnErrors:       spec.Failover.OnErrors,
-		ActsOnSlowAnswers:  spec.Failover.OnSlowAnswers,
-		MayTest:            group.mayDrainClients() && !history.AreTestsPaused(group.ControllerState.Now),
-		HasTestFailed:      history.HasTroubleStayed(group.ControllerState.Now),
-		ObserversPerServer: int(spec.Overload.Observers),
-		MinHealthy:         limitOf(spec.Failover.MinHealthy, true),
-		MaxFailed:          limitOf(spec.Failover.MaxFailed, false),
+	group.Policy = verdict.PodPolicy{
+		MaxAnswerTime:       spec.Overload.AnswerTime.Duration,
+		RecoveryPeriod:      spec.Overload.Recovery.Duration,
+		HandsOver:           spec.Failover.HandsOver(),
+		ActsOnErrors:        spec.Failover.OnErrors,
+		ActsOnSlowAnswers:   spec.Failover.OnSlowAnswers,
+		MayExperiment:       group.mayDrainClients() && !history.AreExperimentsHeld(group.ControllerState.Now),
+		HasExperimentFailed: history.HasTroubleStayed(group.ControllerState.Now),
+		ObserversPerPod:     int(spec.Overload.Observers),
+		MinHealthy:          limitOf(spec.Failover.MinHealthy, true),
+		MaxFailed:           limitOf(spec.Failover.MaxFailed, false),
 	}
-	group.Judgement = judgeAll(group.ControllerState, group.Policy, all, s.serverJudgements[group.Key()])
-	group.Evidence = make(map[string]verdict.ServerEvidence, len(all))
+	group.Judgement = judgeAll(group.ControllerState, group.Policy, all, s.podJudgements[group.Key()])
+	group.Evidence = make(map[string]verdict.PodEvidence, len(all))
 	for _, e := range all {
 		group.Evidence[e.Name] = e
 	}
-	s.rememberAliveServers(all)
+	s.rememberAlivePods(all)
 }
 
-// rememberAliveServers records what is normal for the servers that are Alive: their restart counts, their clients,
+// rememberAlivePods records what is normal for the pods that are Alive: their restart counts, their clients,
 // and how long they take to answer. all is the evidence in the order of Pods.
-func (s *groupSteps) rememberAliveServers(all []verdict.ServerEvidence) {
+func (s *groupSteps) rememberAlivePods(all []verdict.PodEvidence) {
 	group, now := s.group, s.result.Controller.Now
 	var slowest time.Duration
 	for i, name := range group.Members {
@@ -149,9 +149,9 @@ func (s *groupSteps) rememberAliveServers(all []verdict.ServerEvidence) {
 	group.Judgement.RecheckAt = timing.Earliest(group.Judgement.RecheckAt, next)
 }
 
-// storedFlapPenalty returns what etcd has recorded about earlier failures of a server.
-func (j *Judge) storedFlapPenalty(server string) verdict.PenaltyCheckpoint {
-	p := j.cfg.Evidence.FlapPenalties()[server]
+// storedFlapPenalty returns what etcd has recorded about earlier failures of a pod.
+func (j *Judge) storedFlapPenalty(pod string) verdict.PenaltyCheckpoint {
+	p := j.cfg.Evidence.FlapPenalties()[pod]
 	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyUpdatedAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
 }
 
@@ -174,7 +174,7 @@ func queueDelay(s evidence.ServerInfo) time.Duration {
 	return time.Duration(s.Record.QueueDelayMillis) * time.Millisecond
 }
 
-// limitOf returns a function that turns a number or a percentage into a number of servers. It returns nil if the
+// limitOf returns a function that turns a number or a percentage into a number of pods. It returns nil if the
 // Presence doesn't set the limit.
 func limitOf(limit intstr.IntOrString, roundUp bool) func(total int) int {
 	if limit == (intstr.IntOrString{}) {

@@ -10,14 +10,14 @@ func heartbeatServer(info evidence.ServerInfo) *HeartbeatServer {
 	return &HeartbeatServer{ServerInfo: info, TakeoversFrom: func(string) record.TakeoverCounts { return record.TakeoverCounts{} }}
 }
 
-func (in *StepInput) heartbeatServer() *HeartbeatServer { return in.Server.(*HeartbeatServer) }
+func (in *StepInput) heartbeatServer() *HeartbeatServer { return in.Source.(*HeartbeatServer) }
 
-// pod returns the input's server as a pod. The first call replaces a heartbeat server with an equal pod.
+// pod returns the input's source as a *Pod. The first call replaces a heartbeat server with an equal pod.
 func (in *StepInput) pod() *Pod {
-	pod, isPod := in.Server.(*Pod)
+	pod, isPod := in.Source.(*Pod)
 	if !isPod {
-		pod = &Pod{Instance: in.Server.instance()}
-		in.Server = pod
+		pod = &Pod{Instance: in.Source.instance()}
+		in.Source = pod
 	}
 	return pod
 }

@@ -19,72 +19,72 @@ import (
 // doesn't mark the start of the hang. It has another cause, such as one observer that can never reach the pod.
 const maxTimeToProof = 10 * time.Second
 
-// hungServer is what package assess has found out about one server.
-type hungServer struct {
+// hungPod is what package assess has found out about one pod.
+type hungPod struct {
 	hangInput
 	pod     *cluster.Pod
-	state   *plan.ServerState
+	state   *plan.PodState
 	verdict *verdict.Verdict
 	// stuck is nil unless one process hangs while the others work.
-	stuck *assess.StuckServer
+	stuck *assess.StuckPod
 }
 
-// serverAt returns the server of Group.Pods[i]. Group.PlanServerStates has the same order.
-func serverAt(in hangInput, i int) hungServer {
+// podAt returns what is known about Group.Pods[i]. Group.PlanPodStates has the same order.
+func podAt(in hangInput, i int) hungPod {
 	g := in.Group
-	s := hungServer{hangInput: in, pod: &g.Pods[i], state: &g.PlanServerStates[i], verdict: &g.PlanServerStates[i].Verdict}
-	if j := slices.IndexFunc(g.StuckServers, func(stuck assess.StuckServer) bool { return stuck.Name == s.pod.Name }); j >= 0 {
-		s.stuck = &g.StuckServers[j]
+	s := hungPod{hangInput: in, pod: &g.Pods[i], state: &g.PlanPodStates[i], verdict: &g.PlanPodStates[i].Verdict}
+	if j := slices.IndexFunc(g.StuckPods, func(stuck assess.StuckPod) bool { return stuck.Name == s.pod.Name }); j >= 0 {
+		s.stuck = &g.StuckPods[j]
 	}
 	return s
 }
 
-// findServer returns the server of a pod. It returns false if Rollcall doesn't watch the pod for this Presence.
-func findServer(in hangInput, podName string) (hungServer, bool) {
+// findPod returns what is known about a pod. It returns false if Rollcall doesn't watch the pod for this Presence.
+func findPod(in hangInput, podName string) (hungPod, bool) {
 	name := in.Presence.Namespace + "/" + podName
-	for i := range in.Group.PlanServerStates {
-		if in.Group.PlanServerStates[i].Name == name {
-			return serverAt(in, i), true
+	for i := range in.Group.PlanPodStates {
+		if in.Group.PlanPodStates[i].Name == name {
+			return podAt(in, i), true
 		}
 	}
-	return hungServer{}, false
+	return hungPod{}, false
 }
 
-// hungServers returns the servers that hang according to the present evidence. It allocates nothing if there
+// hungPods returns the pods that hang according to the present evidence. It allocates nothing if there
 // are none.
-func hungServers(in hangInput) (hung []hungServer) {
-	for i := range in.Group.PlanServerStates {
-		if s := serverAt(in, i); s.isRunning() && (s.isProvenOverloaded() || s.stuck != nil && s.stateWithoutExemption() != verdict.Dead && s.verdict.RecoveringSince.IsZero()) {
+func hungPods(in hangInput) (hung []hungPod) {
+	for i := range in.Group.PlanPodStates {
+		if s := podAt(in, i); s.isRunning() && (s.isProvenOverloaded() || s.stuck != nil && s.stateWithoutExemption() != verdict.Dead && s.verdict.RecoveringSince.IsZero()) {
 			hung = append(hung, s)
 		}
 	}
 	return hung
 }
 
-func (s hungServer) now() time.Time { return s.Result.Controller.Now }
+func (s hungPod) now() time.Time { return s.Result.Controller.Now }
 
-func (s hungServer) run() podRun { return podRun{s.pod.UID, s.pod.Restarts} }
+func (s hungPod) run() podRun { return podRun{s.pod.UID, s.pod.Restarts} }
 
-func (s hungServer) podName() string {
+func (s hungPod) podName() string {
 	_, name, _ := strings.Cut(s.pod.Name, "/")
 	return name
 }
 
 // isRunning reports whether the pod has started, and isn't being deleted.
-func (s hungServer) isRunning() bool { return isRunning(s.state) }
+func (s hungPod) isRunning() bool { return isRunning(s.state) }
 
-func isRunning(s *plan.ServerState) bool { return !s.BeingReplaced && !s.Terminating }
+func isRunning(s *plan.PodState) bool { return !s.BeingReplaced && !s.Terminating }
 
-// stateWithoutExemption returns the state that the server would have if it weren't exempt from failover. A paused
+// stateWithoutExemption returns the state that the pod would have if it weren't exempt from failover. A paused
 // pod, for example, is exempt.
-func (s hungServer) stateWithoutExemption() verdict.State {
+func (s hungPod) stateWithoutExemption() verdict.State {
 	return cmp.Or(s.verdict.StateWithoutExemption, s.verdict.State)
 }
 
-// isProvenOverloaded reports whether the present evidence shows that the whole server hangs. The verdict on a
+// isProvenOverloaded reports whether the present evidence shows that the whole pod hangs. The verdict on a
 // paused pod never has FailureProven. It lists EvidenceSources only if the failure would otherwise be proven, so
 // these stand in for the proof.
-func (s hungServer) isProvenOverloaded() bool {
+func (s hungPod) isProvenOverloaded() bool {
 	if s.stateWithoutExemption() != verdict.Overloaded {
 		return false
 	}
@@ -92,8 +92,8 @@ func (s hungServer) isProvenOverloaded() bool {
 	return v.FailureProven || v.Reason == verdict.ReasonExempt && len(v.EvidenceSources) > 0
 }
 
-// hangsSince returns when the first evidence of the server's hang was seen.
-func (s hungServer) hangsSince() time.Time {
+// hangsSince returns when the first evidence of the pod's hang was seen.
+func (s hungPod) hangsSince() time.Time {
 	if !s.isProvenOverloaded() {
 		return s.now()
 	}
@@ -107,8 +107,8 @@ func (s hungServer) hangsSince() time.Time {
 	return cmp.Or(v.StalledSince, provenAt)
 }
 
-// addEvidence updates the open entry of a server that hangs.
-func (s hungServer) addEvidence(h *v1alpha1.Hang) {
+// addEvidence updates the open entry of a pod that hangs.
+func (s hungPod) addEvidence(h *v1alpha1.Hang) {
 	if n, isCounted := s.waitingClients(); isCounted && (h.WaitingClients == nil || n > *h.WaitingClients) {
 		h.WaitingClients = &n
 	}
@@ -119,14 +119,14 @@ func (s hungServer) addEvidence(h *v1alpha1.Hang) {
 	h.Outcome = nextOutcome(h.Outcome, s.outcome(h))
 }
 
-// waitingClients returns how many clients wait for the server. isCounted is false if no severer can count them.
+// waitingClients returns how many clients wait for the pod. isCounted is false if no severer can count them.
 // Severers don't look at heartbeat servers, but all clients of a hung heartbeat server wait, because they keep
 // sending heartbeats.
-func (s hungServer) waitingClients() (n int32, isCounted bool) {
+func (s hungPod) waitingClients() (n int32, isCounted bool) {
 	e := s.Group.Evidence[s.pod.Name]
 	var waiting int
 	switch k := e.Kernel; {
-	case !e.IsApplicationServer:
+	case !e.IsServicePod:
 		waiting = max(e.SessionsWhenLastHealthy, s.state.Sessions)
 	case !k.ObserverOnline || k.Result == "" || k.Result == string(wire.ProbeSocketsUnreadable):
 		return 0, false

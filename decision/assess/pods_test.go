@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// resultWithVerdicts returns a result in which one Presence selects the given servers.
+// resultWithVerdicts returns a result in which one Presence selects the given pods.
 func resultWithVerdicts(verdicts map[string]verdict.Verdict) *Result {
 	key := types.NamespacedName{Namespace: "im", Name: "servers"}
 	r := &Result{
@@ -38,14 +38,14 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 	} {
 		r := &Result{Servers: map[string]evidence.ServerInfo{"im/a": tt.s}}
 		a := heartbeatAssessor{groupSteps{Judge: j, result: r, group: &MemberGroup{}}}
-		if got := !a.describeServer(&cluster.Pod{Name: "im/a"}, &verdict.ServerEvidence{}).CannotReceive; got != tt.want {
+		if got := !a.describeServer(&cluster.Pod{Name: "im/a"}, &verdict.PodEvidence{}).CannotReceive; got != tt.want {
 			t.Errorf("%s: it can receive clients: %t, want %t", tt.name, got, tt.want)
 		}
 	}
 }
 
 // If an agent's own report of a failure invalidated its session, the verdict would oscillate: the report
-// would be ignored, the server would become Alive, and the report would be used again.
+// would be ignored, the pod would become Alive, and the report would be used again.
 func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -58,11 +58,11 @@ func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
 		{"the server answers", verdict.Verdict{State: verdict.Alive}, false},
 	} {
 		j := &Judge{lastResult: resultWithVerdicts(map[string]verdict.Verdict{"im/a": c.v})}
-		if got := j.isServerFailing("im/a", "n1"); got != c.wantFailing {
+		if got := j.isPodFailing("im/a", "n1"); got != c.wantFailing {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.wantFailing)
 		}
 	}
-	if New(Config{}, time.Now()).isServerFailing("im/a", "n1") {
+	if New(Config{}, time.Now()).isPodFailing("im/a", "n1") {
 		t.Error("a server counts as failing before the first judgement")
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// ServerState is what the plan needs to know about one server.
-type ServerState struct {
+// PodState is what the plan needs to know about one pod.
+type PodState struct {
 	Name        string // "namespace/pod"
 	Incarnation string
 	Address     string // where clients connect. Only the clients of heartbeat servers are sent there.
@@ -16,10 +16,10 @@ type ServerState struct {
 	Capacity    int    // the highest number of clients. Zero: not known.
 	Load        int    // how much of its CPU limit it uses, in percent. Zero: low, or not known.
 	Verdict     verdict.Verdict
-	// CannotReceive is true if no client would reach the server. For example, no Service routes to the pod.
+	// CannotReceive is true if no client would reach the pod. For example, no Service routes to the pod.
 	CannotReceive bool
-	// AreWaitsMeasured is true if a severer measures how long clients wait. A slow AnswerTime then doesn't keep the server
-	// from receiving the clients of a failed server. Instead, checkMoves shows afterwards whether it can handle them.
+	// AreWaitsMeasured is true if a severer measures how long clients wait. A slow AnswerTime then doesn't keep the pod
+	// from receiving the clients of a failed pod. Instead, checkMoves shows afterwards whether it can handle them.
 	AreWaitsMeasured bool
 	// Clients says what the pod's clients get. HasAnswers is true if some have recently got an answer, even a bad one.
 	Clients    policy.Experience
@@ -39,33 +39,33 @@ type ServerState struct {
 	// IsDependencyShared is true if the pod or its hung process waits for a dependency that other pods use too.
 	// IsDependencyUndecided is true while the severers find that out.
 	IsDependencyShared, IsDependencyUndecided bool
-	// BusyConnections is how many of the server's connections are long-lived and carry requests all the time.
-	// The severer counts them only for a server with few connections. Zero: none, or not known.
+	// BusyConnections is how many of the pod's connections are long-lived and carry requests all the time.
+	// The severer counts them only for a pod with few connections. Zero: none, or not known.
 	BusyConnections int
-	// RoutingNode and RoutingZone are the server's node and zone, if its Services keep clients there while they
+	// RoutingNode and RoutingZone are the pod's node and zone, if its Services keep clients there while they
 	// can. Otherwise they are empty.
 	RoutingNode string
 	RoutingZone string
-	// FailedNode is the name of the server's node, if the node is dead, cut off or frozen. All servers on
+	// FailedNode is the name of the pod's node, if the node is dead, cut off or frozen. All pods on
 	// that node count as one for Policy.MaxOutOfService.
 	FailedNode string
-	// ExemptFromFailover is true if the server is starting, terminating, or exempt by annotation. No clients move
+	// ExemptFromFailover is true if the pod is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
 	ExemptFromFailover bool
-	// IsPaused is true if a user has paused the server, or the node of a Service's pod.
+	// IsPaused is true if a user has paused the pod, or the node of a Service's pod.
 	IsPaused bool
-	// WasPutBack is true if the server has returned to service while etcd was away, so that its directive is outdated.
+	// WasPutBack is true if the pod has returned to service while etcd was away, so that its directive is outdated.
 	WasPutBack bool
 	// ServiceLacksAcceptingLabel is true if Rollcall can't remove the pod from its Services, for any reason (see
 	// cluster.Diversion.CanDivertFrom). For example, a Service doesn't select the label rollcall.dev/accepting.
-	// Rollcall then moves no clients off the server, because they would reconnect to it.
+	// Rollcall then moves no clients off the pod, because they would reconnect to it.
 	ServiceLacksAcceptingLabel bool
-	// OutOfService is true if a Failover has taken the server out of service, and it isn't back yet.
+	// OutOfService is true if a Failover has taken the pod out of service, and it isn't back yet.
 	OutOfService bool
-	// Drained is true if an operator has taken the server out of service, and that Failover still exists.
+	// Drained is true if an operator has taken the pod out of service, and that Failover still exists.
 	// Then only the operator puts it back.
 	Drained bool
-	// FailbackPending is true if the server is back in service after a Failover, and hasn't got its share of
+	// FailbackPending is true if the pod is back in service after a Failover, and hasn't got its share of
 	// clients yet.
 	FailbackPending bool
 	// HasAdvisoryFailover is true if the mode is Advise and a Failover for the present failure exists already.
@@ -79,32 +79,32 @@ type ServerState struct {
 	// IsNewestRevision is true if the pod has the newest revision. During a rollout, clients move to these pods
 	// first, because the others will be replaced soon.
 	IsNewestRevision bool
-	// ProcessNotRestarted is true if the process runs and hasn't restarted since the server was last Alive.
+	// ProcessNotRestarted is true if the process runs and hasn't restarted since the pod was last Alive.
 	ProcessNotRestarted bool
-	// BeingReplaced is true while the server starts for the first time, or is about to end.
+	// BeingReplaced is true while the pod starts for the first time, or is about to end.
 	BeingReplaced bool
 	// Terminating is true if the pod is being deleted, however long that takes.
 	Terminating bool
-	// IsLastEndpoint is true if a Service keeps routing to the server after a Failover, usually because it has
+	// IsLastEndpoint is true if a Service keeps routing to the pod after a Failover, usually because it has
 	// no other pod.
 	IsLastEndpoint bool
-	// KeepsSessionsUntil is when a failed server may leave its Services, if it has PinnedCallers or one of them has
+	// KeepsSessionsUntil is when a failed pod may leave its Services, if it has PinnedCallers or one of them has
 	// session affinity. Zero: at once.
 	KeepsSessionsUntil time.Time
 	// HasAffinity is true if a failed pod would leave a Service with session affinity.
 	HasAffinity bool
 	// WhyNotReplaced explains why no new pod would follow an eviction. Empty: one would.
 	WhyNotReplaced string
-	// MayRejectOnlyProbes is true if the server is Dead, but neither its kernel nor its readiness confirms that.
+	// MayRejectOnlyProbes is true if the pod is Dead, but neither its kernel nor its readiness confirms that.
 	// A NetworkPolicy that rejects the agents looks the same.
 	MayRejectOnlyProbes bool
 }
 
 // isHeld reports whether a pod is still in its Services in spite of its Failover.
-func (s *ServerState) isHeld() bool {
+func (s *PodState) isHeld() bool {
 	return s.isHeldForCallers() || s.BlockingRequest.HasRecovered || !s.BlockingRequest.LeavesAt.IsZero()
 }
 
-func (s *ServerState) mayWaitForSharedDependency() bool {
+func (s *PodState) mayWaitForSharedDependency() bool {
 	return s.IsDependencyShared || s.IsDependencyUndecided
 }

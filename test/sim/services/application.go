@@ -9,15 +9,15 @@ import (
 // healthCheckTime is how long a health check computes.
 const healthCheckTime = 300 * time.Microsecond
 
-// server is the state of the program in a pod.
-type server struct {
+// application is the state of the program in a pod.
+type application struct {
 	workers []*process
-	// primary holds the listening socket and serves nothing. It is nil if the server is a single process.
+	// primary holds the listening socket and serves nothing. It is nil if the application is a single process.
 	primary *process
 	// acceptedAt is when a worker last accepted a connection.
 	acceptedAt time.Duration
 
-	// These are only for Goroutines. Such a server has Server.Workers slots, and a request needs one to compute.
+	// These are only for Goroutines. Such an application has Application.Workers slots, and a request needs one to compute.
 	// longInSlots counts the taken slots that hold a longRequest.
 	takenSlots, longInSlots int
 	waitingForSlot          []func()
@@ -26,14 +26,14 @@ type server struct {
 	slowness             time.Duration // a factor
 	isLocked, isDraining bool
 	waitingForLock       []func()
-	// refuse returns the status with which the server answers a request at once, or zero. It may be nil.
+	// refuse returns the status with which the application answers a request at once, or zero. It may be nil.
 	refuse func(*request) int
 }
 
-func (p *pod) kind() ServerKind { return p.sim.world.Server.Kind }
+func (p *pod) kind() ApplicationKind { return p.sim.world.Application.Kind }
 
-func (p *pod) startServer() {
-	n := p.sim.world.Server.Workers
+func (p *pod) startApplication() {
+	n := p.sim.world.Application.Workers
 	if p.kind() == Goroutines {
 		n = 1
 	}
@@ -149,9 +149,9 @@ func (p *pod) handleExclusively(c *conn, r *request) {
 	})
 }
 
-// handleInSlot works on a request as soon as fewer than Server.Workers others compute.
+// handleInSlot works on a request as soon as fewer than Application.Workers others compute.
 func (p *pod) handleInSlot(c *conn, r *request) {
-	if p.takenSlots == p.sim.world.Server.Workers {
+	if p.takenSlots == p.sim.world.Application.Workers {
 		p.waitingForSlot = append(p.waitingForSlot, func() { p.handleInSlot(c, r) })
 		return
 	}
@@ -228,14 +228,14 @@ func (p *pod) scheduleEvent(c *conn, r *request) {
 	p.sim.after(r.client.Every, func() { c.owner.enqueue(send) })
 }
 
-// isStalledFor reports whether a fault keeps the server from serving a connection now. Only the score uses this
+// isStalledFor reports whether a fault keeps the application from serving a connection now. Only the score uses this
 // knowledge. Rollcall doesn't get it.
 func (p *pod) isStalledFor(c *conn) bool {
-	canWork := func(w *process) bool { return !w.isPaused() && !w.isInLongRequest }
+	canWork := func(w *process) bool { return !w.isStalled() && !w.isInLongRequest }
 	switch r := c.serving; {
 	case p.waitsForLock(r), p.isLocked && p.kind() == SyncWorkers, r != nil && r.kind == longRequest:
 		return true
-	case p.longInSlots == p.sim.world.Server.Workers:
+	case p.longInSlots == p.sim.world.Application.Workers:
 		return r == nil || r.kind != streamRequest
 	case c.owner != nil:
 		return !canWork(c.owner)
