@@ -23,8 +23,8 @@ import (
 const (
 	benchNodes            = 5000
 	benchPresences        = 200
-	benchPods             = 1000
-	benchPods             = 30000 // including the pods of the agents and the servers
+	benchWatchedPods      = 1000
+	benchPods             = 30000 // including the agents and the watched pods
 	installationNamespace = "rollcall-system"
 )
 
@@ -90,13 +90,13 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 			},
 		}})
 	}
-	for n := range benchPods {
+	for n := range benchWatchedPods {
 		pod("shops", benchPodName(n)[len("shops/"):], n, map[string]string{"app": fmt.Sprintf("shop-%d", n%benchPresences), v1alpha1.AcceptingLabel: "true"})
 		for key, o := range podObservations(n, wire.ProbeOK) {
 			observations[key] = o
 		}
 	}
-	for n := range benchPods - benchNodes - benchPods {
+	for n := range benchPods - benchNodes - benchWatchedPods {
 		pod(fmt.Sprintf("team-%d", n%100), fmt.Sprintf("worker-%d-%d", n/10, n%10), n, map[string]string{"app": "worker", "pod-template-hash": "6d4cf56db6"})
 	}
 	for _, in := range []core.Input{
@@ -161,7 +161,7 @@ func (l *fakeLoop) simulateZoneFailure() {
 	const steps = 50
 	for step := range steps {
 		observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
-		for n := step * 3; n < benchPods; n += steps * 3 {
+		for n := step * 3; n < benchWatchedPods; n += steps * 3 {
 			for key, o := range podObservations(n, wire.ProbeHung) {
 				observations[key] = o
 			}
