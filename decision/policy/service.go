@@ -45,7 +45,7 @@ type Pod struct {
 	IsReachable bool
 	// Waiting is the number of clients that have waited for MinWait.
 	Waiting int
-	// ShortStallEndedAt is when the pod last recovered from a failure that was only a short pause (see WasShortStall), or
+	// ShortStallEndedAt is when the pod last recovered from a failure that was only a short stall (see WasShortStall), or
 	// zero.
 	ShortStallEndedAt time.Time
 	wire.ClientWaits
