@@ -1,7 +1,7 @@
 # The image with the program rollcall. `make image` builds it, and sets the version. You can replace both base images:
-#   make image BASE_BUILD=mirror.example/golang:1.26 BASE_RUN=scratch
+#   make image BASE_BUILD=mirror.example/golang:1.27 BASE_RUN=scratch
 # They have their full names, because podman and buildah assume no registry.
-ARG BASE_BUILD=docker.io/library/golang:1.26
+ARG BASE_BUILD=docker.io/library/golang:1.27
 ARG BASE_RUN=gcr.io/distroless/static:nonroot
 # buildx sets these platforms. Debian 12's podman and buildah don't, so `make image` passes them. Docker's legacy builder
 # needs the value linux for both.

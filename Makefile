@@ -3,7 +3,7 @@
 # Only the commands that need root install Debian packages.
 
 ifeq ($(shell command -v go 2>/dev/null),)
-$(error Go isn't on the PATH. Install Go 1.26 or newer: https://go.dev/dl)
+$(error Go isn't on the PATH. Install Go 1.27 or newer: https://go.dev/dl)
 endif
 
 # hack/go-env explains these settings.
@@ -240,4 +240,4 @@ $(TOOLS)/cyclonedx-gomod: hack/release/tools/go.mod hack/release/tools/go.sum
 	@GOFLAGS=-buildvcs=false hack/build cyclonedx-gomod -C hack/release/tools -o "$(CURDIR)/$@" github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod
 
 $(TOOLS)/goreleaser:
-	GOBIN=$(CURDIR)/$(TOOLS) go install -ldflags '-s -w' github.com/goreleaser/goreleaser/v2@v2.17.0
+	GOBIN=$(CURDIR)/$(TOOLS) go install -ldflags '-s -w' github.com/goreleaser/goreleaser/v2@v2.20.7

@@ -31,12 +31,15 @@ jobs:
           fetch-depth: 0 # make verify-api and test/released read the last release
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache-dependency-path: |
             go.sum
             hack/go-env
             hack/helm/go.sum
             hack/tools/go.sum
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce # v7.2.0
+        with:
+          node-version: "26"
       - run: make verify
       - run: make test-fast
 
@@ -48,7 +51,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache-dependency-path: |
             go.sum
             hack/go-env
@@ -68,13 +71,16 @@ jobs:
           fetch-depth: 0 # make verify-api and test/released read the last release
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache-dependency-path: |
             go.sum
             hack/go-env
             hack/helm/go.sum
             hack/kube/go.sum
             ${{ matrix.part == 'e2e' && 'hack/lab/programs/go.sum' || '' }}
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce # v7.2.0
+        with:
+          node-version: "26"
       - name: Install micromamba, for the databases and the older API servers
         uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:

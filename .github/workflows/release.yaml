@@ -28,7 +28,7 @@ jobs:
           fetch-depth: 0 # make verify-release clones this checkout, and installs from the clone
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false # a release uses nothing that another job has built
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2

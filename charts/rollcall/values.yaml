@@ -303,7 +303,7 @@ etcd:
     # -- etcd's image.
     repository: gcr.io/etcd-development/etcd
     # -- At least v3.6.
-    tag: v3.7.3
+    tag: v3.7.5
     # -- sha256:… It takes precedence over the tag.
     digest: ""
     # -- Always, IfNotPresent or Never.

@@ -29,7 +29,7 @@ func writeFile(t *testing.T, path, content string) {
 func enterExampleModule(t *testing.T, body string) {
 	t.Helper()
 	t.Chdir(t.TempDir())
-	writeFile(t, "go.mod", "module "+strings.TrimSuffix(modulePrefix, "/")+"\n\ngo 1.26\n")
+	writeFile(t, "go.mod", "module "+strings.TrimSuffix(modulePrefix, "/")+"\n\ngo 1.27\n")
 	writeFile(t, "test/e2e/example_test.go", `package e2e
 		import ("os"; "testing")
 		func TestPasses(t *testing.T) { t.Log("chatter", os.Args) }

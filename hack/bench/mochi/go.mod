@@ -1,6 +1,6 @@
 module github.com/rollcall-dev/rollcall/hack/bench/mochi
 
-go 1.26
+go 1.27.0
 
 require github.com/mochi-mqtt/server/v2 v2.7.9
 

@@ -2,7 +2,7 @@
 // own, so that their dependencies are not Rollcall's.
 module github.com/rollcall-dev/rollcall/hack/release/tools
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod

@@ -17,7 +17,7 @@ const DirEnvVar = "KUBEBUILDER_ASSETS"
 
 // KubeVersion is the version of Kubernetes that hack/kube builds. A test compares it with the
 // go.mod there.
-const KubeVersion = "1.37.1"
+const KubeVersion = "1.37.3"
 
 // ErrNotInstalled is returned if no directory contains all three programs.
 var ErrNotInstalled = errors.New("kube-apiserver, kubectl and etcd aren't installed: run `make assets`, or set " + DirEnvVar)
