@@ -17,6 +17,7 @@
 //   - deadline.go says how long Rollcall waits before it does what can fail a request.
 //   - repeated_stalls.go keeps the pods of a Service in service if they stall all the time.
 //   - closing.go chooses the connections to close, and process.go does so for one hung process.
+//   - sessions.go says when WebSockets and other sessions leave their pod.
 //   - handover.go chooses the pod that receives the unread requests of hung pods.
 //   - dependency.go keeps the clients on a pod that waits for a dependency that its peers use too.
 //   - stale_gauges.go tells an idle pod from a hung one, if their metrics look the same.

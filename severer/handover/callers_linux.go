@@ -25,7 +25,7 @@ func (n *Node) CallerOf(uid types.UID, s sockets.Socket) Caller {
 	}
 	p.withFlows(func(flows *httpflow.Table) {
 		b, _ := flows.Boundary(keyOf(s)) // without a proof, no request is known
-		c.IsForwarded, c.IsMonitor = b.IsForwarded, cmp.Or(b.Next.Kind, b.Last) == httpflow.FromMonitor
+		c.IsForwarded, c.IsMonitor = flows.IsForwarded(keyOf(s)), cmp.Or(b.Next.Kind, b.Last) == httpflow.FromMonitor
 	})
 	return c
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
+	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
@@ -43,6 +44,8 @@ func (*Node) Refuse(context.Context, Order, sockets.Socket, bool) (bool, error) 
 }
 
 func (*Node) OpenRequests(types.UID, sockets.Socket) OpenRequests { return OpenRequests{} }
+func (*Node) Session(types.UID, sockets.Socket) session.Kind      { return session.None }
+func (*Node) StopCounting(sockets.Socket)                         {}
 func (*Node) NewDiscarder(*sockets.DiagConn) Discarder            { return Discarder{} }
 
 // Discarder does nothing, because it needs Linux.

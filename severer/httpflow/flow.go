@@ -9,7 +9,8 @@
 // A connection loses its proof for good if a needed packet is missing, or a message is ambiguous.
 //
 // The package also tells which requests may have blocked a pod: see Suspects. For that, it keeps a hash of each request.
-// It tells which addresses send the requests of users: see Table.UserCallers. It does no I/O.
+// It tells which addresses send the requests of users: see Table.UserCallers. It tells which connections are sessions:
+// see Table.Session. It does no I/O.
 package httpflow
 
 import (
@@ -64,7 +65,9 @@ type flow struct {
 	// unanswered are the requests without a final response, oldest first.
 	unanswered []Request
 	last       Boundary
-	body       bodyHasher
+	// answer is the last final response.
+	answer Response
+	body   bodyHasher
 	// hasClientLeft is true after the client's FIN. The flow then has no proof, and only waits for the application's
 	// answer.
 	hasClientLeft bool
@@ -153,6 +156,7 @@ func (f *flow) addResponse(head []byte, h *history, now time.Time) (bodyLength i
 		return 0, false, false
 	default:
 		f.last.Last, f.last.LastMayWrite, f.last.HasLogin = request.Kind, request.MayWrite, f.last.HasLogin || request.logsIn
+		f.answer = r
 		h.noteAnswer(*request, r.status, f.last.Since, now)
 		f.unanswered = slices.Delete(f.unanswered, 0, 1)
 	}

@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/rollcall-dev/rollcall/severer/session"
 )
 
 // MaxHeadSize limits the start line and the headers of a message together.
@@ -66,7 +68,9 @@ type Response struct {
 	// NeedsConnection is true if the client must go on with the same connection: the application switches protocols, or
 	// asks for the next step of a login.
 	NeedsConnection bool
-	status          int
+	// Session is the kind of session that the response begins.
+	Session session.Kind
+	status  int
 }
 
 var readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
@@ -117,11 +121,15 @@ func (request Request) ParseResponse(head []byte) (Response, error) {
 	if err != nil || r.ProtoMajor != 1 || isAmbiguous(head, r.Header, r.TransferEncoding != nil) {
 		return Response{}, ErrNotPlain
 	}
+	kind := session.None
+	if !request.MayWrite && !request.isHead {
+		kind = session.OfAnswer(r.StatusCode, r.Header)
+	}
 	if r.StatusCode == http.StatusSwitchingProtocols {
-		return Response{BodyLength: UntilClose, NeedsConnection: true, status: r.StatusCode}, nil
+		return Response{BodyLength: UntilClose, NeedsConnection: true, Session: kind, status: r.StatusCode}, nil
 	}
 	isChallenge := r.StatusCode == http.StatusUnauthorized || r.StatusCode == http.StatusProxyAuthRequired
-	response := Response{BodyLength: r.ContentLength, IsInterim: r.StatusCode < http.StatusOK, NeedsConnection: request.logsIn && isChallenge, status: r.StatusCode}
+	response := Response{BodyLength: r.ContentLength, IsInterim: r.StatusCode < http.StatusOK, NeedsConnection: request.logsIn && isChallenge, Session: kind, status: r.StatusCode}
 	if request.isHead {
 		response.BodyLength = 0
 	} else if r.ContentLength < 0 && r.TransferEncoding == nil {

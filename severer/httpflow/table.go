@@ -13,6 +13,7 @@ type Budget int
 // one lock.
 type Table struct {
 	flows   map[Key]*flow
+	endless map[Key]endlessSession
 	callers callers
 	budget  *Budget
 	history history
@@ -20,7 +21,7 @@ type Table struct {
 
 // NewTable returns an empty table.
 func NewTable(budget *Budget) *Table {
-	return &Table{flows: map[Key]*flow{}, callers: callers{}, budget: budget}
+	return &Table{flows: map[Key]*flow{}, endless: map[Key]endlessSession{}, callers: callers{}, budget: budget}
 }
 
 // Add adds a segment that the pod has sent or received.
@@ -31,8 +32,17 @@ func (t *Table) Add(s Segment, now time.Time) {
 		if f == nil || f.out.firstSeq != s.Seq+1 {
 			t.begin(s, now)
 		}
+	case f == nil && s.Flags&(FlagFIN|FlagRST) != 0:
+		t.forgetEndlessSession(s.Key)
 	case f == nil, s.Flags&FlagSYN != 0:
-	case s.Flags&FlagRST != 0, len(s.Data) > 0 && !t.addData(f, s, now), s.IsOutgoing && s.Flags&FlagFIN != 0:
+	case s.Flags&FlagRST != 0:
+		t.abandon(s.Key, now)
+	case len(s.Data) > 0 && !t.addData(f, s, now):
+		t.abandon(s.Key, now)
+		if s.Flags&FlagFIN == 0 {
+			t.keepEndlessSession(s.Key, f)
+		}
+	case s.IsOutgoing && s.Flags&FlagFIN != 0:
 		t.abandon(s.Key, now)
 	case s.Flags&FlagFIN != 0, f.hasClientLeft:
 		// A hung application keeps its socket, which shows whether it has read the request.
@@ -79,10 +89,11 @@ func (t *Table) Boundary(k Key) (Boundary, bool) {
 }
 
 // Len returns the number of connections.
-func (t *Table) Len() int { return len(t.flows) }
+func (t *Table) Len() int { return len(t.flows) + len(t.endless) }
 
 // Forget drops a connection. Its unanswered requests become no Suspects.
 func (t *Table) Forget(k Key) {
+	t.forgetEndlessSession(k)
 	if f := t.flows[k]; f != nil {
 		*t.budget += f.size()
 		delete(t.flows, k)
@@ -93,6 +104,11 @@ func (t *Table) Forget(k Key) {
 func (t *Table) Keep(isWanted func(Key, Boundary) bool) {
 	for k, f := range t.flows {
 		if !isWanted(k, f.boundary()) {
+			t.Forget(k)
+		}
+	}
+	for k, s := range t.endless {
+		if !isWanted(k, Boundary{Since: s.since}) {
 			t.Forget(k)
 		}
 	}

@@ -54,6 +54,9 @@ func Load() *Counter {
 	limitErr := rlimit.RemoveMemlock()
 	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
 	if err == nil {
+		err = setSignatures(spec)
+	}
+	if err == nil {
 		err = spec.LoadAndAssign(&c.kernel, nil)
 	}
 	switch {

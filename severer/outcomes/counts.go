@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
 const (
@@ -59,6 +61,10 @@ type Waits struct {
 	HasAnswered bool
 	// CountsEmptyCalls is true if the port speaks gRPC, and its calls without a message count as errors.
 	CountsEmptyCalls bool
+	// LateSessions counts those of Open that belong to sessions, and have waited for policy.LateSessionWait.
+	// SessionAnswers has the totals of the port.
+	LateSessions   int
+	SessionAnswers policy.SessionAnswers
 }
 
 // AnsweredAt returns the time of the last answer, or zero if there was none.

@@ -121,7 +121,7 @@ func (c *Counter) HasMissedStart(local, client netip.AddrPort) bool {
 	return found.IsHTTP1 && isCopied && found.CopyID != current.id
 }
 
-// Ignore stops counting a connection, because the severer answers on it instead of the application.
+// Ignore stops counting a connection, because the severer answers on it instead of the application, or closes it.
 func (c *Counter) Ignore(local, client netip.AddrPort) {
 	if key, _, isCounted := c.findConn(local, client); isCounted {
 		_ = c.kernel.Conns.Put(&key, &conn{Protocol: ignored}) // the map always makes room

@@ -1,11 +1,18 @@
 package outcomes
 
-import "time"
+import (
+	"time"
 
-// These are values of the enums protocol and request in bpf/state.h.
+	"github.com/rollcall-dev/rollcall/decision/policy"
+	"github.com/rollcall-dev/rollcall/severer/session"
+)
+
+// These are values of the enums protocol, request and subscription in bpf/state.h.
 const (
 	takesTurns, http2, abandoned, ignored = 0, 1, 2, 3
 	request, tlsHello, shortRequest       = 1, 2, 3
+	subscribing                           = 1
+	likelyRequest                         = 7
 )
 
 // These types have the layouts of bpf/state.h.
@@ -18,7 +25,8 @@ type (
 		ID                       uint32
 		DoErrorsFail, SpeaksGRPC uint16
 		Padding                  [64]byte
-		AnsweredAt               time.Duration
+		AnsweredAt, PromptAt     time.Duration
+		SessionAnswers           policy.SessionAnswers
 		Counts                   Counts
 	}
 	connKey struct {
@@ -36,8 +44,12 @@ type (
 		IsTLS, HasHandshake         bool
 		HasTrailers, HasMessage     bool
 		IsHTTP1                     bool
-		Padding                     [3]byte
+		Session                     session.Kind
+		Subscription                uint8
+		PromptAnswers               uint8
+		HeartbeatSize, MessageSize  uint16
 		CopyID                      uint32
+		Padding                     [4]byte
 		LostAt                      time.Duration
 		LastStream, OpenStreams     uint32
 		Client, Server              framing

@@ -103,7 +103,10 @@ func (t *tap) Waits(port uint16) (w Waits, err error) {
 	err = t.forEachServer(port, func(s *server) {
 		w.CountsEmptyCalls = w.CountsEmptyCalls || s.SpeaksGRPC != 0 && s.DoErrorsFail != 0
 		answeredAt = max(answeredAt, s.AnsweredAt)
-		w.Open, w.Unfinished = mergeSorted(w.Open, open[s.ID].Open), w.Unfinished+open[s.ID].Unfinished
+		own := open[s.ID].withLikely(now - age - s.PromptAt)
+		w.Open, w.Unfinished, w.LateSessions = mergeSorted(w.Open, own.Open), w.Unfinished+own.Unfinished, w.LateSessions+own.LateSessions
+		w.SessionAnswers.All += s.SessionAnswers.All
+		w.SessionAnswers.Late += s.SessionAnswers.Late
 	})
 	w.Age, w.SinceAnswer, w.HasAnswered = age, max(0, now-answeredAt), answeredAt > 0
 	return w, err

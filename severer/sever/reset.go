@@ -7,6 +7,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
+	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
@@ -86,7 +87,7 @@ func (r *resetter) peekAtMessages(s sockets.Socket, f *finding) bool {
 	if before.hasPeeked && before.peekedAt == read {
 		f.hasPeeked, f.hasMessages, f.peekedAt = true, before.hasMessages, read
 	} else if unread := r.podSockets.Peek(s); len(unread) > 0 {
-		f.hasPeeked, f.hasMessages, f.peekedAt = true, looksLikeMessages(unread), read
+		f.hasPeeked, f.hasMessages, f.peekedAt = true, session.LooksLikeMessages(unread), read
 	}
 	return f.hasMessages
 }

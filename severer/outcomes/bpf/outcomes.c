@@ -16,7 +16,7 @@
 #include <bpf/bpf_endian.h>
 
 #include "frames.h"
-#include "turns.h"
+#include "sessions.h"
 
 #define FRAGMENT_BITS 0x3fff
 // Linux puts a hop-by-hop header of this size into the largest IPv6 packets of BIG TCP (RFC 2675).
@@ -193,9 +193,9 @@ static __always_inline void on_data(struct packet *p, struct conn *c)
 	if (c->protocol == HTTP2)
 		follow_frames(p, c);
 	else if (p->from == CLIENT)
-		on_client_data(p, c);
+		follow_client(p, c, is_first);
 	else
-		on_server_data(p, c);
+		follow_server(p, c);
 	if (p->from == SERVER)
 		c->is_new = 0;
 }

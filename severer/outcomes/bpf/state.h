@@ -51,6 +51,8 @@ struct server {
 	__u8 padding[CACHE_LINE_SIZE];
 	// answered_at dates the last answer that shows work, also one that came too late for its client.
 	__u64 answered_at;
+	// prompt_at is when a session last got an answer at once. The answers to sessions are in counts too.
+	__u64 prompt_at, session_answers, late_session_answers;
 	struct counts counts;
 };
 
@@ -83,7 +85,16 @@ enum request {
 	SHORT_REPLY,
 	// HELD_ANSWER means that the server has sent either the answer or a TLS session ticket.
 	HELD_ANSWER,
+	// Only sessions have these two. A MESSAGE may expect no answer. A LIKELY_REQUEST resembles those that have got one.
+	MESSAGE,
+	LIKELY_REQUEST,
 };
+
+// These are values of session.Kind. Any upgrade of HTTP/1.x counts as a WEBSOCKET.
+enum session { NO_SESSION, WEBSOCKET };
+
+// Until the server has answered a subscription, other commands may follow it in the same packet.
+enum subscription { NO_SUBSCRIPTION, SUBSCRIBING, SUBSCRIBED };
 
 struct frame {
 	__u8 length[3], type, flags, stream[4];
@@ -131,6 +142,12 @@ struct conn {
 	__u8 has_message;
 	// is_http1 is set after a final answer of HTTP/1.x. A body can imitate that answer, so is_http1 proves nothing.
 	__u8 is_http1;
+	// session is a session.Kind, and subscription an enum subscription.
+	__u8 session, subscription;
+	// prompt_answers counts the messages of about heartbeat_size that were answered at once. message_size is that of the
+	// last MESSAGE or LIKELY_REQUEST.
+	__u8 prompt_answers;
+	__u16 heartbeat_size, message_size;
 	// copy_id is the server's value in the map copied at the handshake, or 0.
 	__u32 copy_id;
 	// lost_at is when the program last missed HTTP/2 frames of the server.

@@ -95,7 +95,11 @@ static __always_inline void on_server_data(struct packet *p, struct conn *c)
 		c->ticket_size = 0;
 	}
 	if (status)
-		c->is_http1 = status >= 200; // a WebSocket begins with the status 101
+		c->is_http1 = status >= 200;
+	if (status == 101) {
+		c->session = WEBSOCKET;
+		c->is_one_way = 0;
+	}
 	c->awaits_tickets = 0;
 	c->sent_at = p->now;
 }
@@ -112,7 +116,7 @@ static __always_inline enum request request_of(const struct packet *p, const str
 static __always_inline void on_client_end(const struct packet *p, struct conn *c)
 {
 	release_answer(p, c);
-	if (!c->is_one_way && c->request != NO_REQUEST && c->request != SHORT_REPLY) {
+	if (!c->is_one_way && (c->request == REQUEST || c->request == TLS_HELLO || c->request == SHORT_REQUEST)) {
 		count_abandoned(p, time_since(p, c->asked_at));
 		c->protocol = ABANDONED;
 		c->asked_at = p->now;

@@ -1,4 +1,4 @@
-package sever
+package session
 
 import (
 	"strings"
@@ -38,7 +38,7 @@ var messageExamples = []struct {
 
 func TestMessagesDifferFromRequests(t *testing.T) {
 	for _, c := range messageExamples {
-		if got := looksLikeMessages([]byte(c.data)); got != c.want {
+		if got := LooksLikeMessages([]byte(c.data)); got != c.want {
 			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
 		}
 	}
@@ -49,10 +49,10 @@ func FuzzRecognize(f *testing.F) {
 		f.Add([]byte(c.data))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if isChain(data, webSocketFrameSize) && !looksLikeMessages(append([]byte(webSocketText), data...)) {
+		if isChain(data, webSocketFrameSize) && !LooksLikeMessages(append([]byte(webSocketText), data...)) {
 			t.Errorf("%q isn't recognized after one more frame", data)
 		}
-		if isChain(data, mqttPacketSize) && !looksLikeMessages(append([]byte(mqttPing), data...)) {
+		if isChain(data, mqttPacketSize) && !LooksLikeMessages(append([]byte(mqttPing), data...)) {
 			t.Errorf("%q isn't recognized after one more packet", data)
 		}
 	})

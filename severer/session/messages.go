@@ -1,4 +1,4 @@
-package sever
+package session
 
 import (
 	"bytes"
@@ -11,9 +11,9 @@ import (
 //
 // It can't see through TLS.
 
-// looksLikeMessages reports whether data begins with a whole message, and has nothing but messages. The last may be cut
+// LooksLikeMessages reports whether data begins with a whole message, and has nothing but messages. The last may be cut
 // off.
-func looksLikeMessages(data []byte) bool {
+func LooksLikeMessages(data []byte) bool {
 	return isChain(data, webSocketFrameSize) || isChain(data, mqttPacketSize) || isNATS(data)
 }
 

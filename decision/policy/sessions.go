@@ -1,0 +1,107 @@
+package policy
+
+import (
+	"slices"
+	"time"
+)
+
+// A session is a long-lived connection whose client expects to reconnect: see severer/session. Closing it costs that
+// client a second or two, so sessions leave sooner than other connections. Two things must hold for that. The controller
+// has found that the pod does worse than its peers, and the severer sees that the sessions themselves suffer.
+
+const (
+	// minLagTime is how long the severer must see a lag itself, even if the controller has seen it for longer.
+	minLagTime = time.Second
+	// LateSessionWait is the wait from which a reconnect is better than staying.
+	LateSessionWait = 250 * time.Millisecond
+	// farSlowerFactor is how many times as long as on its peers the clients of a slow pod must wait.
+	farSlowerFactor = 4
+	// A lag is over after maxLagGap without a late message. Answers count toward a lag for as long.
+	maxLagGap = 2 * time.Second
+	// A lag needs a late message for one session in lateShareDivisor. Fewer aren't worth the reconnects of all others.
+	lateShareDivisor = 20
+	// The sessions of a Presence move at most maxSessionMoves times within SessionMoveMemory. More would show that
+	// the trouble follows the clients, or that all pods have it.
+	maxSessionMoves, SessionMoveMemory = 2, 10 * time.Minute
+	// Failovers that begin within sameMoveTime are one move, as those for the surpluses of several pods are.
+	sameMoveTime = 5 * time.Second
+)
+
+// IsFarSlower reports whether a pod's clients wait for so much longer than its peers' that its sessions should leave.
+func (c WaitComparison) IsFarSlower() bool {
+	return c.Own >= max(LateSessionWait, farSlowerFactor*c.Peers)
+}
+
+// LagTimeOfSlowPod returns what remains of the sessions' deadline once their pod counts as slow.
+func LagTimeOfSlowPod(deadline time.Duration) time.Duration {
+	return max(minLagTime, deadline-minSlowTime)
+}
+
+// SessionMove is a Failover that has closed sessions. BeganAt is zero for the move from an unready pod, which has none.
+type SessionMove struct{ BeganAt, LastClosedAt time.Time }
+
+// MayMoveSessions reports whether a Failover that began at beganAt may close sessions, after the other moves of its Presence.
+func MayMoveSessions(now, beganAt time.Time, others []SessionMove) bool {
+	moves := []time.Time{beganAt}
+	for _, other := range others {
+		isSame := func(at time.Time) bool { return at.Sub(other.BeganAt).Abs() <= sameMoveTime }
+		if now.Sub(other.LastClosedAt) < SessionMoveMemory && !slices.ContainsFunc(moves, isSame) {
+			moves = append(moves, other.BeganAt)
+		}
+	}
+	return len(moves) <= maxSessionMoves
+}
+
+// SessionAnswers counts the answers that the sessions of a port have got, and those of them that took LateSessionWait.
+type SessionAnswers struct{ All, Late uint64 }
+
+// SessionScan is what the severer has measured on the sessions of one port.
+type SessionScan struct {
+	At time.Time
+	// IsBlocked is true if the application has done nothing since it left input unread.
+	IsBlocked bool
+	// Sessions is their number. Waiting counts those that have waited for LateSessionWait, until the application reads or
+	// answers.
+	Sessions, Waiting int
+	// Answers has the totals.
+	Answers SessionAnswers
+}
+
+// SessionLag follows for how long most messages of a port's sessions have been served late. The zero value is ready to use.
+type SessionLag struct {
+	// recent has the scans of the last maxLagGap, the oldest first.
+	recent []SessionScan
+	// beganAt and seenAt date the first and the last scan that showed the current lag.
+	beganAt, seenAt time.Time
+}
+
+// Add adds a scan.
+func (l *SessionLag) Add(s SessionScan) {
+	// The totals begin again if the severer has entered the pod anew.
+	isOutdated := func(old SessionScan) bool { return s.At.Sub(old.At) > maxLagGap || old.Answers.All > s.Answers.All }
+	l.recent = append(slices.DeleteFunc(l.recent, isOutdated), s)
+	if s.At.Sub(l.seenAt) > maxLagGap {
+		l.beganAt, l.seenAt = time.Time{}, time.Time{}
+	}
+	if !s.IsBlocked && !l.areMostLate() {
+		return
+	}
+	if l.beganAt.IsZero() {
+		l.beganAt = s.At
+	}
+	l.seenAt = s.At
+}
+
+// areMostLate reports whether the last scan shows a late message, and most recent ones were late.
+func (l *SessionLag) areMostLate() bool {
+	first, previous, last := l.recent[0], l.recent[max(0, len(l.recent)-2)], l.recent[len(l.recent)-1]
+	lateAnswers := int(last.Answers.Late - first.Answers.Late)
+	late, prompt := lateAnswers+last.Waiting, int(last.Answers.All-first.Answers.All)-lateAnswers
+	isCurrent := last.Waiting > 0 || last.Answers.Late > previous.Answers.Late
+	return isCurrent && late >= max(MinUnreadRequests, last.Sessions/lateShareDivisor) && late > prompt
+}
+
+// HasLasted reports whether the last scan has shown a lag that began at least d earlier.
+func (l *SessionLag) HasLasted(d time.Duration) bool {
+	return !l.seenAt.IsZero() && l.seenAt.Equal(l.recent[len(l.recent)-1].At) && l.seenAt.Sub(l.beganAt) >= d
+}

@@ -1,0 +1,72 @@
+package policy
+
+import (
+	"testing"
+	"time"
+)
+
+func TestOnlyALagOfMostSessionsLasts(t *testing.T) {
+	const step, deadline = 200 * time.Millisecond, 4 * time.Second
+	// Each case says what the scan at a time shows, with the answers since the scan before.
+	for want, cases := range map[bool]map[string]func(at time.Duration) SessionScan{
+		true: {
+			"an application stays blocked": func(time.Duration) SessionScan { return SessionScan{IsBlocked: true} },
+			"heartbeats stay unanswered":   func(time.Duration) SessionScan { return SessionScan{Waiting: 8} },
+			"most answers are late":        func(time.Duration) SessionScan { return SessionScan{Answers: SessionAnswers{All: 3, Late: 2}} },
+			"an event loop runs for a moment every 3 s": func(at time.Duration) SessionScan {
+				return SessionScan{IsBlocked: at%(3*time.Second) > 2*step}
+			},
+		},
+		false: {
+			"a stall of 3 s, with its late answers": func(at time.Duration) SessionScan {
+				if at == 3*time.Second {
+					return SessionScan{Answers: SessionAnswers{All: 50, Late: 50}}
+				}
+				return SessionScan{IsBlocked: at < 3*time.Second}
+			},
+			"a stall of 3 s every 6 s":   func(at time.Duration) SessionScan { return SessionScan{IsBlocked: at%(6*time.Second) < 3*time.Second} },
+			"one client waits":           func(time.Duration) SessionScan { return SessionScan{Waiting: 1} },
+			"a few have long jobs":       func(time.Duration) SessionScan { return SessionScan{Waiting: 3, Answers: SessionAnswers{All: 2}} },
+			"two of many listeners wait": func(time.Duration) SessionScan { return SessionScan{Sessions: 5000, Waiting: 2} },
+			"all are idle":               func(time.Duration) SessionScan { return SessionScan{} },
+		},
+	} {
+		for name, scanAt := range cases {
+			var lag SessionLag
+			var total SessionAnswers
+			got := false
+			for at := time.Duration(0); at < time.Minute; at += step {
+				s := scanAt(at)
+				total = SessionAnswers{All: total.All + s.Answers.All, Late: total.Late + s.Answers.Late}
+				s.At, s.Answers = time.Unix(1e9, 0).Add(at), total
+				lag.Add(s)
+				got = got || lag.HasLasted(deadline)
+			}
+			if got != want {
+				t.Errorf("%s: the lag has lasted: %t, want %t", name, got, want)
+			}
+		}
+	}
+}
+
+func TestSessionsMoveAtMostTwiceInTenMinutes(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for name, c := range map[string]struct {
+		ago  []time.Duration
+		want bool
+	}{
+		"the first move":                    {nil, true},
+		"the second":                        {[]time.Duration{time.Minute}, true},
+		"the third":                         {[]time.Duration{time.Minute, 9 * time.Minute}, false},
+		"the third, after the first is old": {[]time.Duration{time.Minute, 10 * time.Minute}, true},
+		"the second round of several pods":  {[]time.Duration{0, time.Second, time.Minute, time.Minute + time.Second}, true},
+	} {
+		var others []SessionMove
+		for _, ago := range c.ago {
+			others = append(others, SessionMove{BeganAt: now.Add(-ago), LastClosedAt: now.Add(-ago)})
+		}
+		if got := MayMoveSessions(now, now, others); got != c.want {
+			t.Errorf("%s is allowed: %t, want %t", name, got, c.want)
+		}
+	}
+}
