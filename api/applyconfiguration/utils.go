@@ -110,6 +110,8 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.ServiceSettingsApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("SessionAffinity"):
 		return &apiv1alpha1.SessionAffinityApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("SessionOrder"):
+		return &apiv1alpha1.SessionOrderApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("Severed"):
 		return &apiv1alpha1.SeveredApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("SeverOrder"):

@@ -325,6 +325,19 @@ type DrainOrder struct {
 	ToAnyPod bool `json:"toAnyPod,omitempty"`
 }
 
+// SessionOrder asks the severer to close the sessions of a pod, such as its WebSockets.
+type SessionOrder struct {
+	// Sessions to close per second.
+	// +kubebuilder:validation:Minimum=0
+	PerSecond int32 `json:"perSecond"`
+	// How long the severer must see that most sessions are served late. Absent: they close at once.
+	// +optional
+	After *metav1.Duration `json:"after,omitempty"`
+	// True if the pod has answered nothing for that long. The sessions then close unless its sockets show progress.
+	// +optional
+	HasStalled bool `json:"hasStalled,omitempty"`
+}
+
 // MovedBy counts the moved clients by what made them leave.
 type MovedBy struct {
 	// Clients that the server told to leave.
@@ -394,6 +407,9 @@ type SeverOrder struct {
 	// How fast the severer drains HTTP connections. Absent: it drains none.
 	// +optional
 	Drain DrainOrder `json:"drain,omitempty,omitzero"`
+	// When and how fast the severer closes sessions (failover.moveSessions). Absent: they count as other connections.
+	// +optional
+	Sessions SessionOrder `json:"sessions,omitempty,omitzero"`
 	// True if any pod can serve any caller: see servers.interchangeable of the Presence.
 	// +optional
 	Interchangeable bool `json:"interchangeable,omitempty"`
@@ -429,6 +445,10 @@ type Severed struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Drained int32 `json:"drained,omitempty"`
+	// How many of them were closed as sessions (failover.moveSessions).
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Sessions int32 `json:"sessions,omitempty"`
 	// How many were reset with unread data, because a handover wasn't proven safe.
 	// +kubebuilder:validation:Minimum=0
 	// +optional

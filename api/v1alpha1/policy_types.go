@@ -1,6 +1,8 @@
 package v1alpha1
 
 import (
+	"time"
+
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
@@ -73,11 +75,16 @@ type FailoverPolicy struct {
 	// statuses. Not for heartbeat servers.
 	// +optional
 	OnErrors bool `json:"onErrors,omitempty"`
-	// Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no reset and no
-	// eviction: open connections move only with failover.handover. Absent: Rollcall only reports such a pod. Not for
-	// heartbeat servers.
+	// Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no eviction. Open
+	// connections move only with failover.handover, and only failover.moveSessions resets any. Absent: Rollcall only reports
+	// such a pod. Not for heartbeat servers.
 	// +optional
 	OnSlowAnswers bool `json:"onSlowAnswers,omitempty"`
+	// Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
+	// WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless sever.after is set.
+	// Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
+	// +optional
+	MoveSessions bool `json:"moveSessions,omitempty"`
 	// Lets the last pod that works get the requests of a hung pod, so that a Service with two pods has a handover.
 	// Rollcall hands over no repeat of an HTTP/1.x request that the hung pod has read and not answered. If another request
 	// blocks the last pod too, the whole Service is down. Absent: a handover needs two pods that work.
@@ -206,6 +213,14 @@ type SeverPolicy struct {
 
 // Severs reports whether the policy lets Rollcall close the client connections of a hung server.
 func (p SeverPolicy) Severs() bool { return p.Mode != SeverOff }
+
+// SessionDeadline returns how long sessions bear a hang or a lag, with FailoverPolicy.MoveSessions.
+func (p SeverPolicy) SessionDeadline() time.Duration {
+	if p.After == nil {
+		return 4 * time.Second
+	}
+	return p.After.Duration
+}
 
 // RebalancePolicy closes surplus connections of servers that have more than their share, so that the
 // clients reconnect through their Service. The severer must run on the servers' nodes

@@ -22,7 +22,8 @@ func (p *plugin) drainCommand() *cobra.Command {
 		Long: `Create a Failover with the reason Drain. Services then send no new clients to the
 server. A heartbeat server also sends its clients to other servers, at a rate that
 those can handle. Connections of other servers stay open until the clients close them.
-With failover.handover, their HTTP and gRPC clients are sent elsewhere.
+With failover.handover, their HTTP and gRPC clients are sent elsewhere. With
+failover.moveSessions, their WebSockets and other sessions are closed.
 
 The server stays out of service until its pod is replaced (a heartbeat server: until
 its process restarts) or you delete the Failover. Deleting it earlier cancels the drain.`,

@@ -1086,6 +1086,26 @@ spec:
                     description: 'The same for a request that the server has read. Absent:
                       60s for a GET or a HEAD. The others stay open.'
                     type: string
+                  sessions:
+                    description: 'When and how fast the severer closes sessions (failover.moveSessions).
+                      Absent: they count as other connections.'
+                    properties:
+                      after:
+                        description: 'How long the severer must see that most sessions
+                          are served late. Absent: they close at once.'
+                        type: string
+                      hasStalled:
+                        description: True if the pod has answered nothing for that long.
+                          The sessions then close unless its sockets show progress.
+                        type: boolean
+                      perSecond:
+                        description: Sessions to close per second.
+                        format: int32
+                        minimum: 0
+                        type: integer
+                    required:
+                    - perSecond
+                    type: object
                   stuckAfter:
                     description: |-
                       How long connections must wait for a hung process before the severer closes them, although other
@@ -1150,6 +1170,11 @@ spec:
                   remaining:
                     description: How many client connections were left at the severer's
                       last check.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  sessions:
+                    description: How many of them were closed as sessions (failover.moveSessions).
                     format: int32
                     minimum: 0
                     type: integer
@@ -1660,6 +1685,12 @@ spec:
                         - "Off"
                         - false
                         x-kubernetes-preserve-unknown-fields: true
+                      moveSessions:
+                        description: |-
+                          Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
+                          WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless sever.after is set.
+                          Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
+                        type: boolean
                       onErrors:
                         description: |-
                           Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
@@ -1669,9 +1700,9 @@ spec:
                         type: boolean
                       onSlowAnswers:
                         description: |-
-                          Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no reset and no
-                          eviction: open connections move only with failover.handover. Absent: Rollcall only reports such a pod. Not for
-                          heartbeat servers.
+                          Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no eviction. Open
+                          connections move only with failover.handover, and only failover.moveSessions resets any. Absent: Rollcall only reports
+                          such a pod. Not for heartbeat servers.
                         type: boolean
                       restart:
                         description: 'Evicts a server that keeps hanging. Absent: never.'
@@ -5153,7 +5184,7 @@ spec:
       initContainers:
         # Pulls the image first, because a new member must start soon after it is added to etcd.
         - name: etcd-image
-          image: "gcr.io/etcd-development/etcd:v3.7.3"
+          image: "gcr.io/etcd-development/etcd:v3.7.5"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -5185,7 +5216,7 @@ spec:
             - {name: data, mountPath: /var/lib/etcd}
             - {name: etcd-tls, mountPath: /etc/etcd/tls, readOnly: true}
         - name: etcd
-          image: "gcr.io/etcd-development/etcd:v3.7.3"
+          image: "gcr.io/etcd-development/etcd:v3.7.5"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -5327,7 +5358,7 @@ spec:
             - --namespace=$(POD_NAMESPACE)
             - --default-installation=true
             - --watch-services
-            - "--derived-settings={\"failover\":{\"handover\":\"HTTP\",\"handoverToLastPod\":true,\"onErrors\":true,\"onSlowAnswers\":true},\"followEndpoints\":{}}"
+            - "--derived-settings={\"failover\":{\"handover\":\"HTTP\",\"handoverToLastPod\":true,\"moveSessions\":true,\"onErrors\":true,\"onSlowAnswers\":true},\"followEndpoints\":{}}"
             - --prestop-delay=5s
             - --divert-in-slices
             - --webhook-listen=:10250

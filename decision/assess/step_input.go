@@ -108,6 +108,7 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		in.Sever.Rule = group.PlanDecision.Rulings[podKey].Rule
 		in.Sever.IsInterchangeable, in.Sever.RoutedServices = group.IsInterchangeable(), group.RoutedServices()
 		in.Sever.AnswersWithErrors = v.Reason == verdict.ReasonRequestsFail && v.Outlier.Proof.AreMostFailuresErrors()
+		in.Sever.Sessions = s.sessionInput(group, fo, &v)
 		in.Sever.FailsNearlyAll = v.FailsNearlyAll()
 		in.Sever.IsPodWithdrawing = (pod.Terminating || !pod.Ready) && !v.State.IsFailed() && !readsNothing(group.Evidence[podKey].Kernel)
 	}

@@ -224,7 +224,7 @@ func (c *Cache) KernelReport(now time.Time, pod, node, incarnation string) verdi
 		CannotCloseConnections: report.CannotCloseConnections, CannotCloseDetail: report.CannotCloseDetail, CPULoadPercent: report.Load,
 		OtherPortConnections: report.OtherPortConnections, Stuck: report.Stuck, CannotHandOver: report.CannotHandOver,
 		Requests: report.Requests, CannotCountRequests: report.CannotCountRequests, UnmovableConnections: report.UnmovableConnections,
-		AreClientsMovable: report.AreClientsMovable, Callers: report.Callers,
+		AreClientsMovable: report.AreClientsMovable, Callers: report.Callers, HasRecentResets: report.HasRecentResets,
 		HasPinnedCallers: report.HasPinnedCallers, HasDirectHTTP2Callers: report.HasDirectHTTP2Callers, CannotTellOrigins: report.CannotTellOrigins,
 	}
 	if report.Connections != nil {

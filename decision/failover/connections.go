@@ -242,7 +242,7 @@ func (s podStep) describeMove(in StepInput, clients, gained int) string {
 func (s Step) describeLosslessMoves(in StepInput) (text string) {
 	d := in.SevererReport
 	switch {
-	case d == nil || d.HandedOver+d.Drained == 0:
+	case d == nil || d.HandedOver+d.Drained+d.Sessions == 0:
 		return ""
 	case d.HandedOver > 0 && s.Status.Handover.ReceiverFailed:
 		text = fmt.Sprintf(" The requests of %d were handed over to another pod, which then failed too.", d.HandedOver)
@@ -252,8 +252,14 @@ func (s Step) describeLosslessMoves(in StepInput) (text string) {
 	if d.Drained > 0 {
 		text += fmt.Sprintf(" The severer drained %d, so their clients send the next requests elsewhere.", d.Drained)
 	}
-	if reset := d.Connections - d.HandedOver - d.Drained; reset > 0 {
+	if d.Sessions > 0 {
+		text += fmt.Sprintf(" The severer closed %d sessions, so that their clients reconnect.", d.Sessions)
+	}
+	switch reset := d.Connections - d.HandedOver - d.Drained - d.Sessions; {
+	case reset > 0:
 		return text + fmt.Sprintf(" The severer reset %d.", reset)
+	case d.Sessions > 0:
+		return text
 	}
 	return text + " None was reset."
 }

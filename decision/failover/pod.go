@@ -66,7 +66,8 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 	order := in.newSeverOrder(rate)
 	if onlyDrains {
 		drain := v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}
-		return s.setSeverOrder(in, v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Drain: drain})
+		sessions := in.sessionOrder(fo, order.ClientsPerSecond)
+		return s.setSeverOrder(in, v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Drain: drain, Sessions: sessions})
 	}
 	return s.limitSeverOrder(fo, in, order)
 }
@@ -89,6 +90,8 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	if in.Sever.HasHungProcess {
 		order.GentlePerSecond = order.ClientsPerSecond
 	}
+	order.Sessions = in.sessionOrder(fo, order.ClientsPerSecond)
+	s.recheckForSessions(in)
 	message, wait := movingMessage, pod.TimeToRecover(in.Now)
 	if wait > 0 {
 		s.RequeueAfter = min(s.RequeueAfter, wait)
@@ -98,6 +101,9 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	}
 	if order.ClientsPerSecond == 0 || in.Sever.SeveringReason == v1alpha1.ReasonServerProgresses {
 		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it answers no client for %v.", in.Sever.SeverAfter)
+		if after := order.Sessions.After; after != nil {
+			message += fmt.Sprintf(" Sessions close if it hangs or lags for %v.", after.Duration)
+		}
 	}
 	if in.Sever.SeveringReason == v1alpha1.ReasonCallersPickedPod {
 		message = "The server is out of service. Its remaining callers have picked it by its address, so their connections stay open. " +

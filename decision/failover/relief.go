@@ -13,7 +13,7 @@ const maxDrainGap = 10 * time.Second
 
 const trialMessage = "The server is out of service on trial. It keeps the connections that can't be drained."
 
-// IsTrial reports whether a Failover takes a slow pod out of service on trial. It never resets a connection.
+// IsTrial reports whether a Failover takes a slow pod out of service on trial. It resets only sessions.
 func IsTrial(fo *v1alpha1.Failover) bool { return fo.Spec.Reason == v1alpha1.FailoverSlow }
 
 // IsRelief reports whether a Failover moves clients only because their pod is slow or busy.
@@ -34,6 +34,8 @@ func (s Step) isSurplusDrained(in StepInput) bool {
 // endSurplusMove ends the move of a slow pod's surplus.
 func (s Step) endSurplusMove(fo *v1alpha1.Failover, in StepInput, drained, left int) Step {
 	switch holdReason := s.Progress.Pace.HoldReason; {
+	case closedSessions(fo) > 0:
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has %d connections left.%s", left, s.describeLosslessMoves(in)))
 	case drained > 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %d connections, and the server has %d left.", drained, left))
 	case holdReason != "":

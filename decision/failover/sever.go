@@ -73,6 +73,7 @@ type SeverInput struct {
 	// IsPodWithdrawing is true if the pod terminates or isn't ready, and doesn't hang. Such a pod may refuse its probes,
 	// so a drain doesn't wait until it is Alive.
 	IsPodWithdrawing bool
+	Sessions         SessionInput
 }
 
 // SeveringReason returns the reason of a Failover's condition Severing, or "".
@@ -180,6 +181,7 @@ func (s Step) setSeverOrder(in StepInput, order v1alpha1.SeverOrder) Step {
 	order.Interchangeable, order.RoutedServices = in.Sever.IsInterchangeable, in.Sever.RoutedServices
 	if limit := int32(in.Check.DrainsPerSecond); limit > 0 {
 		order.Drain.ConnectionsPerSecond = min(order.Drain.ConnectionsPerSecond, limit)
+		order.Sessions.PerSecond = min(order.Sessions.PerSecond, limit)
 	}
 	order.RunningRequestsAfter = in.Sever.Policy.RunningRequestsAfter
 	if last := s.Status.Sever; last != nil && in.Now.Sub(last.RenewedAt.Time) < severOrderRenewInterval && !last.RenewedAt.After(in.Now) {

@@ -163,8 +163,9 @@ func (s Step) orderClosingSurplusConns(fo *v1alpha1.Failover, in StepInput) Step
 	}
 	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))}
 	switch {
-	case IsRelief(fo): // without ClientsPerSecond, the severer resets no connection
-		order = v1alpha1.SeverOrder{Drain: v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}}
+	case IsRelief(fo): // without ClientsPerSecond, the severer resets only sessions
+		drain := v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}
+		order = v1alpha1.SeverOrder{Drain: drain, Sessions: in.sessionOrder(fo, order.ClientsPerSecond)}
 	case in.Sever.DrainsConnections:
 		order.Drain = v1alpha1.DrainOrder{ConnectionsPerSecond: max(1, order.ClientsPerSecond), ToAnyPod: true}
 	}

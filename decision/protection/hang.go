@@ -86,11 +86,11 @@ func (f *Facts) afterLeavingService() outcome {
 	reset := "open ones get a reset after " + deadline + f.forRunningRequests()
 	switch l := f.handoverLimit(); {
 	case l.because != "":
-		return outcome{tagged("reset at "+deadline, l.tag), "new connections go to other pods, and " + reset + ", because " + l.because, mostUseful(l.step, f.shorterDeadline())}
+		return outcome{tagged("reset at "+deadline, l.tag), "new connections go to other pods, and " + reset + ", because " + l.because + f.forSessions(), mostUseful(l.step, f.shorterDeadline())}
 	case f.HasOldConnections, f.hasPodsFromBeforeLabel():
 		return outcome{briefHandoverIfNew, handsOver + ", but connections that are older than the label or the severer get a reset after " + deadline + " or more", rollOutOnce}
 	}
-	return outcome{brief: briefHandover, clause: handsOver + ". Others can fail, also those that a proxy in the pod has read"}
+	return outcome{brief: briefHandover, clause: handsOver + ". Others can fail, also those that a proxy in the pod has read" + f.forSessions()}
 }
 
 // withPinnedCallers returns the outcome for a pod that stays in service until its deadline.
@@ -130,6 +130,14 @@ func (f *Facts) deadline() time.Duration {
 		return after.Duration
 	}
 	return policy.DefaultDeadline
+}
+
+// forSessions returns a sentence about failover.moveSessions, or "".
+func (f *Facts) forSessions() string {
+	if settings := &f.Settings.Failover; settings.MoveSessions && settings.HandsOver() {
+		return ". Sessions, such as WebSockets, close after " + formatDuration(settings.Sever.SessionDeadline())
+	}
+	return ""
 }
 
 // forRunningRequests returns the exception to the deadline, or "".

@@ -71,6 +71,9 @@ type Observation struct {
 	// HasDirectHTTP2Callers is the same for callers with cleartext HTTP/2. They balance if a headless Service selects the
 	// pod, which only the controller knows.
 	HasDirectHTTP2Callers bool `json:"directHTTP2Callers,omitempty"`
+	// HasRecentResets is true for policy.SessionMoveMemory after the severer has reset clients of the pod without a
+	// Failover, because Kubernetes had taken the pod out of a Service.
+	HasRecentResets bool `json:"recentResets,omitempty"`
 	// UnmovableConnections is about how many clients with cleartext HTTP can't be handed over or drained, because they
 	// connected before the severer followed the pod. It covers all ports, and leaves out TLS and WebSockets. A connection
 	// counts from its next request on. Only the severer reports it, and only with failover.handover.
@@ -122,6 +125,8 @@ type ClientWaits struct {
 	QueuePercent int `json:"queuePercent,omitempty"`
 	// HasTraffic is true if the pod has worked on a request within the last minutes.
 	HasTraffic bool `json:"traffic,omitempty"`
+	// HasFallenSilent is true for a few seconds after a pod has stopped sending to its sessions, if it used to send all the time.
+	HasFallenSilent bool `json:"fallenSilent,omitempty"`
 	// LongRequests is zero unless the pod has had such requests within the last minutes.
 	LongRequests LongRequests `json:"longRequests,omitzero"`
 }

@@ -118,8 +118,10 @@ type watch struct {
 	// hasFreedWorker is true if the current scan shows that the application has taken input that had to wait. servedAt then
 	// equals Meter.now. Begin resets it.
 	hasFreedWorker bool
-	reader         reader
-	queue          queue
+	// While Port.IsStopped is true, stoppedAt is the time of the first scan of this watch that showed it.
+	stoppedAt time.Time
+	reader    reader
+	queue     queue
 }
 
 // watchState says what a Meter knows about the time before its first scan.
@@ -255,6 +257,9 @@ func (m *Meter) End(port Port) {
 	if m.port.IsStopped && !port.IsStopped {
 		// The application was stopped and runs again, which counts as work.
 		m.noteTaken(time.Time{})
+	}
+	if !m.port.IsStopped || m.stoppedAt.IsZero() {
+		m.stoppedAt = m.now
 	}
 	m.followQueue(port)
 	m.port = port

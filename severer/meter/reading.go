@@ -98,8 +98,8 @@ type Reading struct {
 }
 
 // provesNotReading reports whether enough requests of clients have been ignored for long enough. A running application
-// must have ignored policy.MinUnreadRequests. For a stopped application one is enough, and none is needed if the
-// controller already doubts it.
+// must have ignored policy.MinUnreadRequests. A stopped application needs only one, or a client that may only
+// listen. It needs neither if the controller already doubts it.
 func (m *Meter) provesNotReading(r Reading) bool {
 	if m.port.IsStopped && r.IsSuspect {
 		return true
@@ -120,9 +120,18 @@ func (m *Meter) provesNotReading(r Reading) bool {
 	case m.now.Sub(m.startedAt) < policy.MinWatchTime:
 		return false
 	case m.port.IsStopped:
-		return queued > 0
+		return queued > 0 || m.hasClients() && m.now.Sub(m.stoppedAt) >= r.Timeout
 	}
 	return queued+accepted >= policy.MinUnreadRequests && !m.mayBeStarting()
+}
+
+func (m *Meter) hasClients() bool {
+	for _, c := range m.conns {
+		if c.isClient() && !c.HasCallerLeft {
+			return true
+		}
+	}
+	return false
 }
 
 // hasIgnoredInput reports whether a request or a probe has waited for PromptTime while the application did no I/O.

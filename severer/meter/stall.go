@@ -35,6 +35,9 @@ func (m *Meter) IsActive(within time.Duration) bool {
 	return !m.reader.isBlocked() && m.now.Sub(m.reader.lastIOAt) < within
 }
 
+// IsBlocked reports whether the application has done nothing since it left input unread, or since a signal stopped it.
+func (m *Meter) IsBlocked() bool { return m.reader.isBlocked() }
+
 // hasReadRequest reports whether the application has read a request on a connection, and hasn't finished its answer.
 func (m *Meter) hasReadRequest(c trackedConn) bool {
 	if m.reader.isBlocked() && c.arrivedAt.Sub(m.reader.lastRequestAt) >= kernelTick && c.state != Transfer {

@@ -37,7 +37,8 @@ type Waits struct {
 	HasFreedWorker bool
 	// QueueStuckFor is how long the application has left its accept queue alone.
 	QueueStuckFor time.Duration
-	// IsUrgent is true if the next scan may change a decision: input waits, or IsBacklogged or IsNotReading is true.
+	// IsUrgent is true if the next scan may change a decision: input waits, the application is stopped and has clients, or
+	// IsBacklogged or IsNotReading is true.
 	IsUrgent bool
 }
 
@@ -60,7 +61,7 @@ func (m *Meter) Waits(r Reading) Waits {
 		}
 	}
 	w.IsBacklogged = hasClients && m.now.Sub(m.backloggedAt) < backlogMemory && m.now.Sub(m.servedAt) < r.Timeout
-	w.IsUrgent = w.IsBacklogged || w.IsNotReading || hasNewInput || m.port.QueueLength > 0
+	w.IsUrgent = w.IsBacklogged || w.IsNotReading || hasNewInput || m.port.QueueLength > 0 || m.port.IsStopped && m.hasClients()
 	return w
 }
 

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/affinity"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -59,6 +60,8 @@ type membership struct {
 	joinedAt time.Time
 	// leftAt is when the membership got its cause. returnedAt is when the pod last became ready again.
 	leftAt, returnedAt time.Time
+	// peerFailedAt is when a peer last became unready.
+	peerFailedAt time.Time
 	// steadyAt has the peers that have been ready, and from when their readiness counts as steady.
 	steadyAt map[types.UID]time.Time
 	// Each scan sets obstacle and movesAt. clearedAt is when the last obstacle went away.
@@ -77,7 +80,7 @@ func (m *membership) update(now time.Time, pod *corev1.Pod) {
 		*m = membership{isRemoved: true}
 		return
 	}
-	m.PortName, m.frontend = all[i].PortName, all[i].frontend
+	m.PortName, m.frontend, m.HasOnlySessions = all[i].PortName, all[i].frontend, all[i].HasOnlySessions
 	m.setPeers(now, all[i].Peers)
 	_, m.isRouted = m.service.Find(pod)
 	cause := causeOf(pod, m.service)
@@ -95,6 +98,9 @@ func (m *membership) update(now time.Time, pod *corev1.Pod) {
 func (m *membership) setPeers(now time.Time, peers map[types.UID]Peer) {
 	steadyAt := map[types.UID]time.Time{}
 	for id, p := range peers {
+		if m.Peers[id].IsReady && !p.IsReady {
+			m.peerFailedAt = now
+		}
 		switch at, hasBeenReady := m.steadyAt[id]; {
 		case hasBeenReady && p.IsReady && !m.Peers[id].IsReady:
 			steadyAt[id] = now.Add(flapWindow)
@@ -137,6 +143,18 @@ func (m *membership) closesAt(settings Settings) time.Time {
 		return time.Time{}
 	}
 	return timing.Latest(m.movesAt, m.leftAt.Add(*settings.CloseAfter))
+}
+
+// endsSessions reports whether the sessions of this route must leave, because the pod stays unready.
+//
+// No controller checks this move. So they stay if the pod has recently been unready before, or if a peer has. Then
+// the load or one of the clients may be the cause, and would move with them.
+func (m *membership) endsSessions(now time.Time, settings Settings) bool {
+	if settings.SessionDeadline == nil || m.cause != Unready {
+		return false
+	}
+	isOnlyTrouble := now.Sub(timing.Latest(m.returnedAt, m.peerFailedAt)) >= policy.SessionMoveMemory
+	return isOnlyTrouble && now.Sub(m.leftAt) >= *settings.SessionDeadline
 }
 
 // delay returns how long the clients stay after the pod has left.

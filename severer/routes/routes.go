@@ -19,6 +19,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/severer/session"
 )
 
 // Service is a Service with its EndpointSlices. A deleted Service has only its name.
@@ -36,6 +37,8 @@ type Route struct {
 	// Peers are the other pods of the route, except terminating ones. An endpoint without a pod has its address as
 	// the key.
 	Peers map[types.UID]Peer
+	// HasOnlySessions is true if the port's appProtocol names a kind of session.
+	HasOnlySessions bool
 	// isNodeLocal is true if the Service has a traffic policy Local.
 	isNodeLocal bool
 	isHeadless  bool
@@ -106,6 +109,7 @@ func (s Service) Routes(pod *corev1.Pod) (all []Route) {
 		r := Route{
 			Service: s.Name, PortName: port.Name, Peers: map[types.UID]Peer{}, frontend: frontendOf(s.Service, port),
 			isNodeLocal: pods.HasLocalTrafficPolicy(s.Service), isHeadless: s.Spec.ClusterIP == corev1.ClusterIPNone,
+			HasOnlySessions: session.OfAppProtocol(ptr.Deref(port.AppProtocol, "")) != session.None,
 		}
 		r.Port, _ = pods.TCPTargetPort(port, pod)
 		for i := range s.Slices {

@@ -37,6 +37,8 @@ type Settings struct {
 	Callers    Callers
 	// CloseAfter is nil if no connection may be closed.
 	CloseAfter *time.Duration
+	// SessionDeadline is how long sessions stay with an unready pod. It is nil without failover.moveSessions.
+	SessionDeadline *time.Duration
 	// IgnoresOtherServices is followEndpoints.ignoreOtherServices.
 	IgnoresOtherServices bool
 }
@@ -89,6 +91,9 @@ type recentReset struct {
 type Fate struct {
 	// MayDrain is true if the connection should move. MayClose is true if it may be closed, unless it can be drained.
 	MayDrain, MayClose bool
+	// EndsSession is true if the connection should be closed, if it is a session. IsDeclaredSession is true if the
+	// appProtocol of its Services says that it is one.
+	EndsSession, IsDeclaredSession bool
 	// Obstacle says why the connection stays. Service has caused that.
 	Obstacle Obstacle
 	Service  string
@@ -243,13 +248,15 @@ func (c client) decide(now time.Time, settings Settings) Fate {
 	if c.isPinned && settings.CloseAfter == nil {
 		return Fate{Obstacle: PickedPod}
 	}
-	fate := Fate{MayDrain: !c.isPinned, MayClose: settings.CloseAfter != nil}
+	fate := Fate{MayDrain: !c.isPinned, MayClose: settings.CloseAfter != nil, EndsSession: !c.isPinned}
 	for _, m := range c.routes {
 		if m.obstacle != "" {
 			return Fate{Obstacle: m.obstacle, Service: m.service.Name}
 		}
 		fate.MayClose = fate.MayClose && (m.cause == "" || !now.Before(c.closesAt(m, settings)))
+		fate.EndsSession = fate.EndsSession && (m.cause == "" || m.endsSessions(now, settings))
 	}
+	fate.IsDeclaredSession = fate.EndsSession && !slices.ContainsFunc(c.routes, func(m *membership) bool { return !m.HasOnlySessions })
 	return fate
 }
 

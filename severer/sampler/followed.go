@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
@@ -35,13 +36,13 @@ type followedPods struct {
 // resetEffectTime outlasts the time between a reset and the next reading of the pod's requests.
 const resetEffectTime = 3 * time.Second
 
-// hasRecentResets reports whether followEndpoints.closeAfter has just closed connections of a pod.
-func (f *followedPods) hasRecentResets(pod types.UID) bool {
+// hasResetWithin reports whether a pod's follower has recently closed connections.
+func (f *followedPods) hasResetWithin(pod types.UID, d time.Duration) bool {
 	if f == nil {
 		return false
 	}
 	at, isKnown := f.resetAt.Load(pod)
-	return isKnown && time.Since(at.(time.Time)) < resetEffectTime
+	return isKnown && time.Since(at.(time.Time)) < d
 }
 
 // Followed returns the pods with servers.followEndpoints.
@@ -94,7 +95,7 @@ func (k *KubeCluster) refreshFollowed(targets []Target, presences []v1alpha1.Pre
 		}
 	}
 	for uid := range k.followed.resetAt.Range {
-		if !k.followed.hasRecentResets(uid.(types.UID)) {
+		if !k.followed.hasResetWithin(uid.(types.UID), policy.SessionMoveMemory) {
 			k.followed.resetAt.Delete(uid)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 )
 
@@ -67,6 +68,16 @@ func (h *history) BackendWait(pod types.UID, port uint16) (workedAt time.Time, i
 	var counts outcomes.Counts
 	err := known.tap.Read(port, &counts) // the pod's watcher reports the error
 	return known.backendWait.workedAt, err == nil && counts.Answered == known.backendWait.judgedAnswers, true
+}
+
+// SessionWaits implements sever.History.
+func (h *history) SessionWaits(pod types.UID, port uint16) (answers policy.SessionAnswers, late int) {
+	tap := h.get(pod).tap
+	if tap == nil {
+		return answers, 0
+	}
+	waits, _ := tap.Waits(port) // the pod's watcher reports the error
+	return waits.SessionAnswers, waits.LateSessions
 }
 
 // AnsweredAt implements sever.History.

@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/severer/handover"
+	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
@@ -15,6 +16,7 @@ type handoverReader interface {
 	Problem(types.UID) error
 	Protocol(types.UID, sockets.Socket) handover.Protocol
 	CallerOf(types.UID, sockets.Socket) handover.Caller
+	Session(types.UID, sockets.Socket) session.Kind
 	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time
 	SuspendedAt(types.UID) time.Time

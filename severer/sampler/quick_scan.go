@@ -34,6 +34,8 @@ type connSample struct {
 	// lastSendAt is when the application last sent anything on a sampled connection. lastAnswerAt is when it last answered
 	// a request. Data that it sends later, as on a stream, doesn't count as an answer.
 	lastSendAt, lastAnswerAt time.Time
+	// stopCheckedAt is when a quick scan last looked for a stopped process.
+	stopCheckedAt time.Time
 }
 
 // add offers a connection to the sample. active keeps the connections that have received data most recently, and spare
@@ -67,7 +69,7 @@ func (s *connSample) nextSpares() []sockets.Socket {
 }
 
 // runQuickScan looks at the accept queue and the sampled connections. It asks for a full scan if nothing listens, if
-// input waits for the application, or if an outdated sample may hide clients that wait.
+// input waits for the application, if it may be stopped, or if an outdated sample may hide clients that wait.
 func (w *podWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFullScan bool, err error) {
 	listeners, err := w.refreshListeners(ctx)
 	if err != nil || len(listeners.Inodes) == 0 {
@@ -108,7 +110,20 @@ func (w *podWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFull
 	s.hadInput = hasInput
 	w.noteQueue(now, hasQueue)
 	mayMissClients := isDoubtful() && (!w.requests.coversCurrentClients(now) || w.stuckFinder.hasSeveralProcesses())
-	return inputWaits || mayMissClients && w.isSampleOutdated(sinceFullScan), err
+	w.steadySender.follow(now, s.lastSendAt, w.hasSessions)
+	w.mayBeStopped = w.hasStoppedSending(now)
+	return inputWaits || w.mayBeStopped || mayMissClients && w.isSampleOutdated(sinceFullScan), err
+}
+
+// hasStoppedSending reports whether the application has fallen silent, and one of its processes is stopped. Its clients
+// may only listen, so that no input would show this. It looks at the processes once in each silence.
+func (w *podWatcher) hasStoppedSending(now time.Time) bool {
+	s, processes := &w.sample, w.stuckFinder.processes
+	if processes == nil || s.lastSendAt.IsZero() || now.Sub(s.lastSendAt) < maxRecentAnswerAge || s.stopCheckedAt.After(s.lastSendAt) {
+		return false
+	}
+	s.stopCheckedAt = now
+	return processes.IsAnyStopped()
 }
 
 // isSampleOutdated reports whether the connections have changed since the last full scan.

@@ -98,6 +98,6 @@ func (r *requestState) coversCurrentClients(now time.Time) bool {
 // mayGetResets reports whether the severer may close the connections of this pod now. Its resets look like
 // requests that the pod has dropped, so drops don't count in that time.
 func (w *podWatcher) mayGetResets() bool {
-	return w.followed.hasRecentResets(w.target.UID) ||
+	return w.followed.hasResetWithin(w.target.UID, resetEffectTime) ||
 		w.isMovingClients() && (w.isPodSuspect() || w.target.rebalances || w.stuckFinder.found.Process != "")
 }

@@ -39,10 +39,11 @@ func (w *podWatcher) endMeasurement(now time.Time) meter.Waits {
 		port.AwaitsBackend, port.AnsweredAt = true, backends.WorkedAt()
 	}
 	reading := meter.Reading{Timeout: w.readTimeout(), IsSuspect: isSuspect}
-	if processes := w.stuckFinder.processes; processes != nil && (isSuspect || w.needsContinuousScans()) {
+	if processes := w.stuckFinder.processes; processes != nil && (isSuspect || w.mayBeStopped || w.needsContinuousScans()) {
 		port.IsStopped = w.stopCheck.IsStopped(processes, w.listeners.Inodes, now)
 		reading.HasProcessPerConn = processes.Count() >= w.clients.onMainPort+sandboxAndListener
 	}
+	w.mayBeStopped = false
 	port.SuspendedAt = w.handover.SuspendedAt(t.UID)
 	w.meter.End(port)
 	return w.meter.Waits(reading)
@@ -94,7 +95,7 @@ func (w *podWatcher) updateWaitReport(now time.Time) {
 	r.setWaiting(now, max(count, w.waits.Unread), max(longest, w.waits.Longest), w.waits.IsUrgent || isProven || r.IsBehindProxy)
 
 	r.IsMeasured, r.HasTraffic = true, now.Sub(silence.WorkedAt()) < trafficMemory
-	r.QueuePercent = w.queueShare.reported
+	r.QueuePercent, r.HasFallenSilent = w.queueShare.reported, w.steadySender.hasFallenSilent(now)
 	r.IsRemembered = w.waits.IsRemembered || silence.State() == outcomes.Remembered && !w.waits.IsNotReading
 	if r.IsBehindProxy {
 		r.IsRemembered = w.backendStall.IsRemembered

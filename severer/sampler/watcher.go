@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/severer/backend"
@@ -115,7 +116,9 @@ type podWatcher struct {
 	stuckFinder       stuckConnFinder
 	meter             meter.Meter
 	stopCheck         hungprocess.StopCheck
-	causeFinder       causeFinder
+	// mayBeStopped is true from a quick scan that has found a stopped process, until the next full scan.
+	mayBeStopped bool
+	causeFinder  causeFinder
 	// listeners, waits, backendStall, clients and movableCounts are from the last full scan.
 	listeners     podconns.Listeners
 	waits         meter.Waits
@@ -132,6 +135,7 @@ type podWatcher struct {
 	busyConns               podconns.BusyCounter
 	waitReport              waitReport
 	queueShare              queueShare
+	steadySender            steadySender
 	callers                 callerList
 	requests                requestState
 	podTap                  podTap
@@ -230,6 +234,7 @@ func (w *podWatcher) copyReadingsTo(o *wire.Observation) {
 	o.Stuck, o.Hang = w.stuckFinder.found, w.causeFinder.findings()
 	o.WaitingConnections, o.Waits = w.waitReport.count, w.waitReport.ClientWaits
 	o.Requests, o.CannotCountRequests = w.requests.reported, w.requests.problem
+	o.HasRecentResets = w.followed.hasResetWithin(w.target.UID, policy.SessionMoveMemory)
 	callers := w.pinnedCallers.findings(&w.target)
 	o.HasPinnedCallers, o.HasDirectHTTP2Callers, o.CannotTellOrigins = callers.hasPinned, callers.hasHTTP2, callers.problem
 }

@@ -59,7 +59,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
 	j.keptConns = keptConns{withObstacle: map[string]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
 	j.resetter.beginListing(j.target.Pod)
-	j.forwarded = map[uint16]*forwardedRequests{}
+	j.forwarded, j.sessions.open, j.sessions.leaving = map[uint16]*forwardedRequests{}, 0, 0
 	// undecided are the clients whose fate depends on their origin, or on the pod's progress. Both are known only
 	// after the whole scan.
 	var undecided []podconns.Conn
@@ -95,11 +95,17 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 			j.resetter.spareQueue(c.Local.Port())
 		}
 	}
+	var closedSessions map[uint64]bool
 	if checksProgress {
 		j.drainClients(ctx, order, undecided, ways, now)
+		if closedSessions, err = j.moveSessions(ctx, order, undecided, ways, now); err != nil {
+			return err
+		}
 	}
 	for i, c := range undecided {
-		j.classifyClient(ctx, c, ways[i], order)
+		if !closedSessions[c.Cookie] {
+			j.classifyClient(ctx, c, ways[i], order)
+		}
 	}
 	if !checksProgress && !isForHeartbeatServer(order) {
 		for _, s := range slices.Concat(j.sampledClientConns.items, j.reconnectedConns) {
@@ -162,6 +168,8 @@ func (j *severJob) findSeparatePorts(ctx context.Context) map[uint16]bool {
 func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConns int) {
 	c := severCondition{status: metav1.ConditionFalse}
 	switch obstacles := slices.Sorted(maps.Keys(j.keptConns.withObstacle)); {
+	case j.sessions.leaving > 0:
+		c = severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Closing the sessions on " + describePorts(j.target.Pod) + ", so that their clients reconnect."}
 	case len(obstacles) > 0:
 		c.reason, c.message = v1alpha1.ReasonNotDiverted, obstacles[0]
 	case j.keptConns.byFate[policy.Served] > 0:

@@ -283,6 +283,9 @@ func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s
 	if s.Drained > 0 {
 		severed.WithDrained(s.Drained)
 	}
+	if s.Sessions > 0 {
+		severed.WithSessions(s.Sessions)
+	}
 	if s.HandoverProblem != "" {
 		severed.WithHandoverProblem(s.HandoverProblem)
 	}

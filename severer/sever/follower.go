@@ -177,7 +177,9 @@ func (f *podFollower) clientsPerSecond() int32 {
 type leavingClients struct {
 	toDrain []podconns.Conn
 	toClose []podconns.Conn
-	staying map[stayReason]int
+	// sessions has the cookies of those of toClose that leave as sessions.
+	sessions map[uint64]bool
+	staying  map[stayReason]int
 }
 
 // add files a connection whose pod has left its Service.
@@ -256,10 +258,14 @@ func (f *podFollower) scan(ctx context.Context, mayAct bool, now time.Time) (fou
 	if err != nil {
 		return found, err
 	}
-	found.staying = map[stayReason]int{}
+	found.staying, found.sessions = map[stayReason]int{}, map[uint64]bool{}
 	conns := f.severer.trace(ctx, f.Pod.UID, clients, originPatience)
 	for i, fate := range f.tracker.Scan(now, f.settings(), conns, len(clients) == maxSampledConns) {
-		if c := clients[i]; mayAct && fate != (routes.Fate{}) {
+		switch c := clients[i]; {
+		case !mayAct || fate == (routes.Fate{}):
+		case fate.EndsSession && isListening[c.Port] && f.severer.isSession(f.Pod.UID, c, fate.IsDeclaredSession):
+			found.toClose, found.sessions[c.Cookie] = append(found.toClose, c), true
+		default:
 			found.add(c, fate, f.isDrainable(c), isListening[c.Port])
 		}
 	}
@@ -274,6 +280,9 @@ func (f *podFollower) settings() routes.Settings {
 	}
 	if after := spec.FollowEndpoints.CloseAfter; after != nil {
 		settings.CloseAfter = &after.Duration
+	}
+	if spec.Failover.MoveSessions && spec.Failover.HandsOver() {
+		settings.SessionDeadline = new(spec.Failover.Sever.SessionDeadline())
 	}
 	return settings
 }

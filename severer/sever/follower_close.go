@@ -25,9 +25,12 @@ const (
 	maxReplicasAge = 30 * time.Second
 	// podsPerPage limits the memory for listing a large namespace.
 	podsPerPage = 200
+	// The sessions of an unready pod leave within sessionMoveSeconds, but at least minSessionsPerSecond do. So the move
+	// can stop halfway, if the pod recovers or a peer becomes unready.
+	sessionMoveSeconds, minSessionsPerSecond = 10, 5
 )
 
-// closingState is the part of a podFollower for followEndpoints.closeAfter.
+// closingState is the part of a podFollower for followEndpoints.closeAfter, and for the sessions of an unready pod.
 type closingState struct {
 	limiter tokenBucket
 	// replicas has the addresses of the pod's replicas. Their links stay open.
@@ -36,6 +39,8 @@ type closingState struct {
 	hasWork        bool
 	// waitsSince is since when only connections with a running request are left.
 	waitsSince time.Time
+	// mostSessions is the highest number of sessions that had to leave.
+	mostSessions int
 }
 
 // closeOverdue resets connections as fast as the rate allows. Those with a running request come last, and then get
@@ -51,7 +56,12 @@ func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, n
 	if s.hasWork && now.Sub(s.replicasReadAt) >= maxReplicasAge {
 		return f.readReplicas(ctx, now) // that takes time, so the next scan must show which requests run
 	}
-	allowed := s.limiter.refill(now, float64(f.clientsPerSecond()), 0)
+	rate := int(f.clientsPerSecond())
+	s.mostSessions = max(s.mostSessions, len(found.sessions))
+	if len(found.sessions) == len(found.toClose) {
+		rate = min(rate, max(minSessionsPerSecond, s.mostSessions/sessionMoveSeconds))
+	}
+	allowed := s.limiter.refill(now, float64(rate), 0)
 	resetter := f.severer.newResetter(f.Pod.UID, f.Conns, f.podSockets)
 	for _, c := range found.toClose {
 		if !isClient(c) {
@@ -65,7 +75,9 @@ func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, n
 			s.waitsSince = now
 		}
 		f.OnReset()
-		resetter.examineOnce(ctx, c.Socket) // closeAfter resets running requests too, but unread ones must not run
+		if !found.sessions[c.Cookie] { // the unread messages of a session stay in its socket
+			resetter.examineOnce(ctx, c.Socket) // closeAfter resets running requests too, but unread ones must not run
+		}
 		switch err := resetter.reset(ctx, c.Socket); {
 		case err == nil:
 			f.tracker.NoteReset(now, routes.Conn{Flow: origin.Flow{Local: netip.AddrPortFrom(c.Local.Addr(), c.Port), Remote: c.Remote, Cookie: c.Cookie}})

@@ -15,6 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/severer/handover"
 	"github.com/rollcall-dev/rollcall/severer/meter"
+	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
@@ -36,6 +37,8 @@ type requestTaker interface {
 	Prospect(types.UID, sockets.Socket) handover.Prospect
 	OpenRequests(types.UID, sockets.Socket) handover.OpenRequests
 	CallerOf(types.UID, sockets.Socket) handover.Caller
+	Session(types.UID, sockets.Socket) session.Kind
+	StopCounting(sockets.Socket)
 	Problem(types.UID) error
 	Protocol(types.UID, sockets.Socket) handover.Protocol
 	Drain(context.Context, handover.Order, []sockets.Socket) ([]uint64, error)

@@ -18,6 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/severer/handover"
 	"github.com/rollcall-dev/rollcall/severer/routes"
+	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
@@ -32,6 +33,9 @@ type fakeTaker struct {
 
 func (fakeTaker) DequeuedAt(types.UID) time.Time  { return time.Time{} }
 func (fakeTaker) SuspendedAt(types.UID) time.Time { return time.Time{} }
+
+func (fakeTaker) Session(types.UID, sockets.Socket) session.Kind { return session.None }
+func (fakeTaker) StopCounting(sockets.Socket)                    {}
 
 func (f fakeTaker) CallerOf(_ types.UID, s sockets.Socket) handover.Caller {
 	return handover.Caller{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie, IsMonitor: s.Remote == f.monitor}

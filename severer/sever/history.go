@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
 // History knows what a pod did before the severer got an order for it, and between the severer's own scans. Each method
@@ -19,6 +21,9 @@ type History interface {
 	// takes the place of AnsweredAt, and leaves out the proxy's errors. isCurrent is false if there are newer answers,
 	// which may be good ones.
 	BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool)
+	// SessionWaits returns the totals of the answers to the sessions of a port. late counts the sessions that have waited
+	// for policy.LateSessionWait, and still do.
+	SessionWaits(pod types.UID, port uint16) (answers policy.SessionAnswers, late int)
 }
 
 // noHistory knows nothing.
@@ -27,6 +32,9 @@ type noHistory struct{}
 func (noHistory) WorkedAt(types.UID) time.Time                      { return time.Time{} }
 func (noHistory) SilentSince(types.UID) time.Time                   { return time.Time{} }
 func (noHistory) AnsweredAt(types.UID, uint16, time.Time) time.Time { return time.Time{} }
+func (noHistory) SessionWaits(types.UID, uint16) (policy.SessionAnswers, int) {
+	return policy.SessionAnswers{}, 0
+}
 func (noHistory) BackendWait(types.UID, uint16) (time.Time, bool, bool) {
 	return time.Time{}, false, false
 }

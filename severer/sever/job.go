@@ -111,6 +111,7 @@ type severJob struct {
 	stall                   stallState
 	handover                handoverState
 	drain                   *drainer
+	sessions                sessionState
 	unroutedSince           time.Time // when the severer first saw that no Service routes to the pod
 	isInService             bool      // HandoverOrder.InService of the last order
 	retryAt                 time.Time // after an error, the job does nothing before this time
@@ -127,6 +128,7 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 		statusReporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
 		drain:          newDrainer(s),
 		stall:          stallState{metersByPort: map[uint16]*meter.Meter{}},
+		sessions:       sessionState{lagByPort: map[uint16]*policy.SessionLag{}},
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
 		j.statusReporter.desiredStatus.Severed = *d.DeepCopy()
@@ -269,7 +271,7 @@ func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.Se
 	switch mayHandOver := j.handover.works && j.keptConns.byFate[policy.Served] == 0; {
 	case isHandingOver:
 		return delay, nil
-	case order.ClientsPerSecond == 0 && !mayHandOver && !j.drain.hasWork:
+	case order.ClientsPerSecond == 0 && !mayHandOver && !j.drain.hasWork && j.sessions.open == 0:
 		// The order is only to watch, which can last for hours, so list less often. A new order wakes the job at once.
 		return max(delay, maxConnListAge), nil
 	}

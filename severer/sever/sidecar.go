@@ -48,7 +48,7 @@ func (j *severJob) discardForwarded(ctx context.Context, conns []podconns.Conn, 
 	for _, c := range conns {
 		described := j.resetter.examine(ctx, c.Socket, j.describe(c))
 		described.IsClient = true // it stands for one
-		switch fate := j.stallFateOf(c.Port, described, order); {
+		switch fate := j.stallFateOf(c.Port, described, limitsOf(order)); {
 		case fate == policy.Close:
 			if err := j.resetter.reset(ctx, c.Socket); err != nil && !errors.Is(err, sockets.ErrSocketGone) {
 				j.log.Warn("Can't reset a connection from the sidecar to the server", "error", err)

@@ -130,10 +130,10 @@ func (j *severJob) fateOf(ctx context.Context, c podconns.Conn, w way, order *v1
 	fate := policy.Close
 	if order.After != nil {
 		described := j.describe(c)
-		fate = j.stallFateOf(c.Port, described, order)
+		fate = j.stallFateOf(c.Port, described, limitsOf(order))
 		// Examining is expensive, so only do it before a reset.
 		if fate.IsDue() && order.ClientsPerSecond > 0 && w.allowsReset() {
-			fate = j.stallFateOf(c.Port, j.resetter.examine(ctx, c.Socket, described), order)
+			fate = j.stallFateOf(c.Port, j.resetter.examine(ctx, c.Socket, described), limitsOf(order))
 			if fate == policy.Close && c.EndsAtSidecar {
 				return j.fateBehindSidecar(ctx, c, order)
 			}
@@ -149,10 +149,10 @@ func (j *severJob) describe(c podconns.Conn) policy.Conn {
 	return j.stall.metersByPort[c.Port].Describe(j.target.Measure(c))
 }
 
-func (j *severJob) stallFateOf(port uint16, c policy.Conn, order *v1alpha1.SeverOrder) policy.Fate {
+func (j *severJob) stallFateOf(port uint16, c policy.Conn, limits policy.Limits) policy.Fate {
 	stalls := j.stall.byPort
 	if port == j.target.Port {
-		return stalls[port].FateOf(c, limitsOf(order))
+		return stalls[port].FateOf(c, limits)
 	}
-	return stalls[port].FateBeside(stalls[j.target.Port], c, limitsOf(order))
+	return stalls[port].FateBeside(stalls[j.target.Port], c, limits)
 }

@@ -44,8 +44,11 @@ type surplusConnState struct {
 	// among them.
 	hasFewConns bool
 	picker      fewConnPicker
-	// onlyDrains is true for the surplus of a slow pod. No connection gets a reset then, and idle ones stay.
+	// onlyDrains is true for the surplus of a slow pod. Only sessions get a reset then, and idle connections stay.
 	onlyDrains bool
+	// sessions has the cookies of the sessions among closableConns. areSessionsDue stays true once they have lagged.
+	sessions       map[uint64]bool
+	areSessionsDue bool
 }
 
 // closeSurplusConns closes connections while the pod has more than spec.keep, as fast as the rate limit allows.
@@ -83,7 +86,15 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	if canDrain {
 		drained, resettable = j.drainSurplus(ctx, order, max(0, allowed), now)
 	}
+	if s.onlyDrains {
+		for _, c := range *resettable {
+			j.severer.taker.StopCounting(c)
+		}
+	}
 	closed, gone, err := j.closeConnections(ctx, order, resettable, allowed-drained, now)
+	if s.onlyDrains && closed > 0 {
+		j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.Sessions += int32(closed) })
+	}
 	j.closeRateLimiter.consume(closed + drained)
 	s.openConns, s.closedConns = s.openConns-closed-drained-gone, s.closedConns+closed+drained
 	j.recordClosedBatch(closed, s.openConns, now)
@@ -129,7 +140,7 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 				drainable = append(drainable, c)
 			}
 		case handover.Other, handover.Undecided, handover.Streaming:
-			if s.onlyDrains || s.hasFewConns && !s.picker.mayClose(c, now) {
+			if s.onlyDrains && !j.mayCloseSurplusSession(order, c) || s.hasFewConns && !s.picker.mayClose(c, now) {
 				waiting = append(waiting, c)
 			} else {
 				resettable = append(resettable, c)
@@ -150,6 +161,11 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 	return drained, &resettable
 }
 
+// mayCloseSurplusSession reports whether a connection is a session that may leave a slow pod.
+func (j *severJob) mayCloseSurplusSession(order *v1alpha1.SeverOrder, c sockets.Socket) bool {
+	return order.Sessions.PerSecond > 0 && j.surplus.areSessionsDue && j.surplus.sessions[c.Cookie]
+}
+
 // recountSurplusConns counts the pod's connections. On the first call, it also chooses the connections
 // that may be closed.
 func (j *severJob) recountSurplusConns(ctx context.Context, order *v1alpha1.SeverOrder, limit int) error {
@@ -159,7 +175,12 @@ func (j *severJob) recountSurplusConns(ctx context.Context, order *v1alpha1.Seve
 	if s.isClosableListFinal {
 		found.capacity = 0
 	}
-	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: s.onlyDrains}, j.severer.source.Now(), func(c podconns.Conn) {
+	var sessions []podconns.Conn
+	now := j.severer.source.Now()
+	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: s.onlyDrains}, now, func(c podconns.Conn) {
+		if s.sessions[c.Cookie] {
+			sessions = append(sessions, c)
+		}
 		if j.drain.leaving[c.Cookie] && j.severer.taker.Protocol(uid, c.Socket) == handover.Streaming {
 			// The connection was to leave at the end of its answer, but that has turned out to be a stream.
 			delete(j.drain.leaving, c.Cookie)
@@ -177,15 +198,24 @@ func (j *severJob) recountSurplusConns(ctx context.Context, order *v1alpha1.Seve
 		return err
 	}
 	s.openConns = found.offeredCount + idle
+	if s.onlyDrains {
+		j.followLag(order, j.target.Port, false, sessions, now)
+		s.areSessionsDue = s.areSessionsDue || order.Sessions.PerSecond > 0 && j.areSessionsDue(order, j.target.Port)
+	}
 	if s.isClosableListFinal {
 		return nil
 	}
+	s.sessions = map[uint64]bool{}
 	chosen := reservoirSample[sockets.Socket]{capacity: limit, random: j.severer.source}
 	for i, w := range j.waysOf(ctx, order, found.items, surplusOriginPatience) {
+		c := found.items[i]
 		if w.isPinned {
 			s.pinnedConns++
-		} else {
-			chosen.offer(found.items[i].Socket)
+			continue
+		}
+		chosen.offer(c.Socket)
+		if s.onlyDrains && j.severer.isSession(uid, c, w.hasOnlySessions) {
+			s.sessions[c.Cookie] = true
 		}
 	}
 	s.closableConns, s.isClosableListFinal = chosen.items, true

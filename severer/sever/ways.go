@@ -35,6 +35,8 @@ type way struct {
 	obstacle string
 	// hasReceiver is true if the client's Service could send it to the order's receiver.
 	hasReceiver bool
+	// hasOnlySessions is true if the appProtocol of each Service that the client may use names a kind of session.
+	hasOnlySessions bool
 }
 
 func (w way) allowsReset() bool { return w.obstacle == "" && !w.staysForGood }
@@ -44,8 +46,10 @@ func (t *severTarget) wayOf(c routes.Conn) way {
 	used := t.callers.RoutesOf(c, t.routes)
 	w := way{isPinned: len(used) == 0 && !t.callers.AreInterchangeable, hasReceiver: len(used) > 0}
 	w.staysForGood, w.isMonitor = w.isPinned && t.callers.HasIdentity, c.Speech == routes.Monitoring
+	w.hasOnlySessions = len(used) > 0
 	for _, r := range used {
 		w.hasReceiver = w.hasReceiver && t.receivers.isChosenBy[keyOf(r)]
+		w.hasOnlySessions = w.hasOnlySessions && r.HasOnlySessions
 	}
 	if !c.Origin.IsTranslated(c.Flow) {
 		used = nil

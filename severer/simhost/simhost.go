@@ -13,12 +13,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/severer/handover"
 	"github.com/rollcall-dev/rollcall/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
+	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
@@ -71,6 +73,8 @@ type Handover interface {
 	Protocol(types.UID, sockets.Socket) handover.Protocol
 	OpenRequests(types.UID, sockets.Socket) handover.OpenRequests
 	CallerOf(types.UID, sockets.Socket) handover.Caller
+	Session(types.UID, sockets.Socket) session.Kind
+	StopCounting(sockets.Socket)
 	Problem(types.UID) error
 	HasSuspects(types.UID) bool
 	DequeuedAt(types.UID) time.Time
@@ -106,4 +110,5 @@ type History interface {
 	SilentSince(pod types.UID) time.Time
 	AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time
 	BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool)
+	SessionWaits(pod types.UID, port uint16) (answers policy.SessionAnswers, late int)
 }

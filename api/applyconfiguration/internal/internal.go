@@ -205,6 +205,9 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverMode
       default: Advise
+    - name: moveSessions
+      type:
+        scalar: boolean
     - name: onErrors
       type:
         scalar: boolean
@@ -1057,6 +1060,18 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: service
       type:
         scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.SessionOrder
+  map:
+    fields:
+    - name: after
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
+    - name: hasStalled
+      type:
+        scalar: boolean
+    - name: perSecond
+      type:
+        scalar: numeric
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverMode
   scalar: untyped
   list:
@@ -1124,6 +1139,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: runningRequestsAfter
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
+    - name: sessions
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.SessionOrder
     - name: stuckAfter
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
@@ -1179,6 +1197,9 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         scalar: numeric
     - name: remaining
+      type:
+        scalar: numeric
+    - name: sessions
       type:
         scalar: numeric
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SignedBeats

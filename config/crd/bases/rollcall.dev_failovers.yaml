@@ -804,6 +804,26 @@ spec:
                     description: 'The same for a request that the server has read.
                       Absent: 60s for a GET or a HEAD. The others stay open.'
                     type: string
+                  sessions:
+                    description: 'When and how fast the severer closes sessions (failover.moveSessions).
+                      Absent: they count as other connections.'
+                    properties:
+                      after:
+                        description: 'How long the severer must see that most sessions
+                          are served late. Absent: they close at once.'
+                        type: string
+                      hasStalled:
+                        description: True if the pod has answered nothing for that
+                          long. The sessions then close unless its sockets show progress.
+                        type: boolean
+                      perSecond:
+                        description: Sessions to close per second.
+                        format: int32
+                        minimum: 0
+                        type: integer
+                    required:
+                    - perSecond
+                    type: object
                   stuckAfter:
                     description: |-
                       How long connections must wait for a hung process before the severer closes them, although other
@@ -868,6 +888,11 @@ spec:
                   remaining:
                     description: How many client connections were left at the severer's
                       last check.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  sessions:
+                    description: How many of them were closed as sessions (failover.moveSessions).
                     format: int32
                     minimum: 0
                     type: integer

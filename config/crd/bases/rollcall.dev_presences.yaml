@@ -485,6 +485,12 @@ spec:
                         - "Off"
                         - false
                         x-kubernetes-preserve-unknown-fields: true
+                      moveSessions:
+                        description: |-
+                          Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
+                          WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless sever.after is set.
+                          Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
+                        type: boolean
                       onErrors:
                         description: |-
                           Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
@@ -494,9 +500,9 @@ spec:
                         type: boolean
                       onSlowAnswers:
                         description: |-
-                          Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no reset and no
-                          eviction: open connections move only with failover.handover. Absent: Rollcall only reports such a pod. Not for
-                          heartbeat servers.
+                          Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no eviction. Open
+                          connections move only with failover.handover, and only failover.moveSessions resets any. Absent: Rollcall only reports
+                          such a pod. Not for heartbeat servers.
                         type: boolean
                       restart:
                         description: 'Evicts a server that keeps hanging. Absent:

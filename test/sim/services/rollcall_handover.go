@@ -12,6 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/severer/handover"
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
@@ -61,6 +62,10 @@ func (n *nodeHandover) forPod(uid types.UID) *podHandover {
 func (n *nodeHandover) Problem(types.UID) error             { return nil }
 func (n *nodeHandover) DequeuedAt(uid types.UID) time.Time  { return n.forPod(uid).dequeuedAt }
 func (n *nodeHandover) SuspendedAt(uid types.UID) time.Time { return n.forPod(uid).suspendedAt }
+
+// Session finds none, because no simulated client has the protocol of one.
+func (n *nodeHandover) Session(types.UID, sockets.Socket) session.Kind { return session.None }
+func (n *nodeHandover) StopCounting(sockets.Socket)                    {}
 
 func (n *nodeHandover) HasSuspects(uid types.UID) bool {
 	repeat := &request{kind: longRequest, sentAt: n.sim.now}

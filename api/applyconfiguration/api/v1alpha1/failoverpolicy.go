@@ -56,10 +56,14 @@ type FailoverPolicyApplyConfiguration struct {
 	// any message, count too if most of the pod's clients get them. Absent: Rollcall only reports a pod with such
 	// statuses. Not for heartbeat servers.
 	OnErrors *bool `json:"onErrors,omitempty"`
-	// Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no reset and no
-	// eviction: open connections move only with failover.handover. Absent: Rollcall only reports such a pod. Not for
-	// heartbeat servers.
+	// Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no eviction. Open
+	// connections move only with failover.handover, and only failover.moveSessions resets any. Absent: Rollcall only reports
+	// such a pod. Not for heartbeat servers.
 	OnSlowAnswers *bool `json:"onSlowAnswers,omitempty"`
+	// Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
+	// WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless sever.after is set.
+	// Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
+	MoveSessions *bool `json:"moveSessions,omitempty"`
 	// Lets the last pod that works get the requests of a hung pod, so that a Service with two pods has a handover.
 	// Rollcall hands over no repeat of an HTTP/1.x request that the hung pod has read and not answered. If another request
 	// blocks the last pod too, the whole Service is down. Absent: a handover needs two pods that work.
@@ -165,6 +169,14 @@ func (b *FailoverPolicyApplyConfiguration) WithOnErrors(value bool) *FailoverPol
 // If called multiple times, the OnSlowAnswers field is set to the value of the last call.
 func (b *FailoverPolicyApplyConfiguration) WithOnSlowAnswers(value bool) *FailoverPolicyApplyConfiguration {
 	b.OnSlowAnswers = &value
+	return b
+}
+
+// WithMoveSessions sets the MoveSessions field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the MoveSessions field is set to the value of the last call.
+func (b *FailoverPolicyApplyConfiguration) WithMoveSessions(value bool) *FailoverPolicyApplyConfiguration {
+	b.MoveSessions = &value
 	return b
 }
 

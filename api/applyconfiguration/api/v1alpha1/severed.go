@@ -21,6 +21,8 @@ type SeveredApplyConfiguration struct {
 	HandedOver *int32 `json:"handedOver,omitempty"`
 	// How many of them were drained instead: their clients were told to send the next requests elsewhere.
 	Drained *int32 `json:"drained,omitempty"`
+	// How many of them were closed as sessions (failover.moveSessions).
+	Sessions *int32 `json:"sessions,omitempty"`
 	// How many were reset with unread data, because a handover wasn't proven safe.
 	NotHandedOver *int32 `json:"notHandedOver,omitempty"`
 	// The last error that kept the severer from handing requests over.
@@ -76,6 +78,14 @@ func (b *SeveredApplyConfiguration) WithHandedOver(value int32) *SeveredApplyCon
 // If called multiple times, the Drained field is set to the value of the last call.
 func (b *SeveredApplyConfiguration) WithDrained(value int32) *SeveredApplyConfiguration {
 	b.Drained = &value
+	return b
+}
+
+// WithSessions sets the Sessions field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Sessions field is set to the value of the last call.
+func (b *SeveredApplyConfiguration) WithSessions(value int32) *SeveredApplyConfiguration {
+	b.Sessions = &value
 	return b
 }
 

@@ -48,6 +48,8 @@ type SeverOrderApplyConfiguration struct {
 	Handover *HandoverOrderApplyConfiguration `json:"handover,omitempty"`
 	// How fast the severer drains HTTP connections. Absent: it drains none.
 	Drain *DrainOrderApplyConfiguration `json:"drain,omitempty"`
+	// When and how fast the severer closes sessions (failover.moveSessions). Absent: they count as other connections.
+	Sessions *SessionOrderApplyConfiguration `json:"sessions,omitempty"`
 	// True if any pod can serve any caller: see servers.interchangeable of the Presence.
 	Interchangeable *bool `json:"interchangeable,omitempty"`
 	// The Services that an ingress or a gateway balances: see status.routedServices of the Presence.
@@ -173,6 +175,14 @@ func (b *SeverOrderApplyConfiguration) WithHandover(value *HandoverOrderApplyCon
 // If called multiple times, the Drain field is set to the value of the last call.
 func (b *SeverOrderApplyConfiguration) WithDrain(value *DrainOrderApplyConfiguration) *SeverOrderApplyConfiguration {
 	b.Drain = value
+	return b
+}
+
+// WithSessions sets the Sessions field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Sessions field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithSessions(value *SessionOrderApplyConfiguration) *SeverOrderApplyConfiguration {
+	b.Sessions = value
 	return b
 }
 

@@ -9,7 +9,7 @@ one value can turn a privilege off. Otherwise each labelled Service would report
 {{- $failover := $settings.failover | default dict -}}
 {{- $closes := not (has (toString ($failover.sever).mode) (list "Off" "false")) -}}
 {{- if not (and $sever.handover $closes (eq (toString $failover.handover) "HTTP")) -}}
-{{- $failover = omit $failover "handover" "handoverToLastPod" -}}
+{{- $failover = omit $failover "handover" "handoverToLastPod" "moveSessions" -}}
 {{- if not ($settings.followEndpoints).closeAfter -}}
 {{- $settings = omit $settings "followEndpoints" -}}
 {{- end -}}

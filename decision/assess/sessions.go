@@ -1,0 +1,29 @@
+package assess
+
+import (
+	"slices"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/failover"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
+)
+
+// sessionInput says whether a Failover may close the sessions of its pod. v is the verdict on that pod.
+func (s *StepInputs) sessionInput(group *MemberGroup, fo *v1alpha1.Failover, v *verdict.Verdict) failover.SessionInput {
+	settings := &group.Presence.Spec.Servers.Failover
+	if !settings.MoveSessions || !group.HandsOver() || group.serviceWithAffinity() != "" {
+		return failover.SessionInput{}
+	}
+	presence := types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}
+	hasResetClients := func(pod string) bool {
+		return pod != fo.Namespace+"/"+fo.Spec.Server && group.Evidence[pod].Kernel.HasRecentResets
+	}
+	return failover.SessionInput{
+		HaveLeftUnreadyPod: slices.ContainsFunc(group.Members, hasResetClients),
+		MayMove:            true, Deadline: settings.Sever.SessionDeadline(),
+		IsFarSlower: v.Slowness.IsFarSlower(), OnlyFailsRequests: v.Reason == verdict.ReasonRequestsFail,
+		Siblings: s.judge.cfg.Failovers.Owned(s.result.Controller.Now).ByPresence[presence],
+	}
+}

@@ -1,0 +1,77 @@
+package failover
+
+import (
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/policy"
+)
+
+// SessionInput says whether a Failover may close the sessions of its pod. With the zero value, it may not.
+type SessionInput struct {
+	// MayMove is true with failover.moveSessions, unless a Service has session affinity.
+	MayMove bool
+	// Deadline is how long sessions bear a hang or a lag.
+	Deadline time.Duration
+	// IsFarSlower is that of policy.WaitComparison.
+	IsFarSlower bool
+	// OnlyFailsRequests is true if the pod has failed for its requests, which says nothing about its waits.
+	OnlyFailsRequests bool
+	// Siblings are the Failovers of the Presence.
+	Siblings []*v1alpha1.Failover
+	// HaveLeftUnreadyPod is true if a severer has reset the clients of a peer by itself, within policy.SessionMoveMemory.
+	HaveLeftUnreadyPod bool
+}
+
+// sessionOrder returns the order to close sessions at a rate. It is empty if they must stay.
+func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha1.SessionOrder {
+	sessions, order := in.Sever.Sessions, v1alpha1.SessionOrder{PerSecond: perSecond}
+	// A slow pod gets quicker as its sessions leave, which must not end the move halfway.
+	hasBegun := closedSessions(fo) > 0
+	switch {
+	case !sessions.MayMove || perSecond == 0:
+		return v1alpha1.SessionOrder{}
+	case fo.Spec.Reason == v1alpha1.FailoverDrain:
+		return order
+	case !hasBegun && !policy.MayMoveSessions(in.Now, fo.CreationTimestamp.Time, sessions.recentMoves(in.Now)):
+		return v1alpha1.SessionOrder{}
+	case (IsRelief(fo) || sessions.OnlyFailsRequests) && !sessions.IsFarSlower && !hasBegun:
+		return v1alpha1.SessionOrder{}
+	case IsRelief(fo):
+		order.After = &metav1.Duration{Duration: policy.LagTimeOfSlowPod(sessions.Deadline)}
+		return order
+	}
+	pod := policy.FailedPod{Deadline: sessions.Deadline, StalledSince: in.Sever.StalledSince}
+	order.After, order.HasStalled = &metav1.Duration{Duration: sessions.Deadline}, pod.MayLoseConns(in.Now)
+	return order
+}
+
+// recheckForSessions has the Failover looked at again when its pod has stalled until the deadline of its sessions.
+func (s *Step) recheckForSessions(in StepInput) {
+	pod := policy.FailedPod{Deadline: in.Sever.Sessions.Deadline, StalledSince: in.Sever.StalledSince}
+	if wait := pod.TimeToRecover(in.Now); in.Sever.Sessions.MayMove && wait > 0 {
+		s.RequeueAfter = min(s.RequeueAfter, wait)
+	}
+}
+
+func closedSessions(fo *v1alpha1.Failover) int32 {
+	if fo.Status.Severed == nil {
+		return 0
+	}
+	return fo.Status.Severed.Sessions
+}
+
+// recentMoves leaves out drains, because a user has asked for these.
+func (in SessionInput) recentMoves(now time.Time) (moves []policy.SessionMove) {
+	if in.HaveLeftUnreadyPod {
+		moves = append(moves, policy.SessionMove{LastClosedAt: now})
+	}
+	for _, fo := range in.Siblings {
+		if closedSessions(fo) > 0 && fo.Status.Severed.LastAt != nil && fo.Spec.Reason != v1alpha1.FailoverDrain {
+			moves = append(moves, policy.SessionMove{BeganAt: fo.CreationTimestamp.Time, LastClosedAt: fo.Status.Severed.LastAt.Time})
+		}
+	}
+	return moves
+}

@@ -1,0 +1,59 @@
+package failover
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+func TestWhichFailoversCloseSessions(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	earlier := func(reason v1alpha1.FailoverReason) (all []*v1alpha1.Failover) {
+		for _, ago := range []time.Duration{time.Minute, 2 * time.Minute} {
+			fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: reason}}
+			fo.CreationTimestamp = metav1.NewTime(now.Add(-ago))
+			fo.Status.Severed = &v1alpha1.Severed{Sessions: 1, LastAt: new(metav1.NewMicroTime(now.Add(-ago)))}
+			all = append(all, fo)
+		}
+		return all
+	}
+	after := func(d time.Duration, hasStalled bool) v1alpha1.SessionOrder {
+		return v1alpha1.SessionOrder{PerSecond: 10, After: &metav1.Duration{Duration: d}, HasStalled: hasStalled}
+	}
+	const hang, slow, drain = v1alpha1.FailoverOverloaded, v1alpha1.FailoverSlow, v1alpha1.FailoverDrain
+	for name, c := range map[string]struct {
+		reason     v1alpha1.FailoverReason
+		in         SessionInput
+		isOff      bool
+		stalledFor time.Duration
+		closed     int32
+		want       v1alpha1.SessionOrder
+	}{
+		"a stall of 3 s":                    {reason: hang, stalledFor: 3 * time.Second, want: after(4*time.Second, false)},
+		"a stall of 5 s":                    {reason: hang, stalledFor: 5 * time.Second, want: after(4*time.Second, true)},
+		"a hang without the setting":        {reason: hang, stalledFor: time.Minute, isOff: true},
+		"a pod that only fails requests":    {reason: hang, in: SessionInput{OnlyFailsRequests: true}},
+		"a pod that is a bit slow":          {reason: slow},
+		"a pod that is far slower":          {reason: slow, in: SessionInput{IsFarSlower: true}, want: after(time.Second, false)},
+		"one that gets quicker as they go":  {reason: v1alpha1.FailoverSurplus, closed: 3, want: after(time.Second, false)},
+		"the third move":                    {reason: hang, stalledFor: time.Minute, in: SessionInput{Siblings: earlier(slow)}},
+		"the third, with an unready pod's":  {reason: hang, in: SessionInput{Siblings: earlier(slow)[:1], HaveLeftUnreadyPod: true}},
+		"a hang after two drains":           {reason: hang, in: SessionInput{Siblings: earlier(drain)}, want: after(4*time.Second, false)},
+		"a user's drain, even as the third": {reason: drain, in: SessionInput{Siblings: earlier(hang)}, want: v1alpha1.SessionOrder{PerSecond: 10}},
+	} {
+		fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: c.reason}}
+		fo.CreationTimestamp, fo.Status.Severed = metav1.NewTime(now), &v1alpha1.Severed{Sessions: c.closed}
+		in := StepInput{Now: now, Sever: SeverInput{Sessions: c.in}}
+		in.Sever.Sessions.MayMove, in.Sever.Sessions.Deadline = !c.isOff, 4*time.Second
+		if c.stalledFor > 0 {
+			in.Sever.StalledSince = now.Add(-c.stalledFor)
+		}
+		if diff := cmp.Diff(c.want, in.sessionOrder(fo, 10)); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
+	}
+}

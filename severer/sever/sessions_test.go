@@ -1,0 +1,147 @@
+package sever
+
+import (
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/severer/handover"
+	"github.com/rollcall-dev/rollcall/severer/origin"
+	"github.com/rollcall-dev/rollcall/severer/session"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
+)
+
+// sessionTaker takes the connections with an even cookie for WebSockets.
+type sessionTaker struct{ *fakeDrainer }
+
+func (sessionTaker) Session(_ types.UID, s sockets.Socket) session.Kind {
+	if s.Cookie%2 == 0 {
+		return session.WebSocket
+	}
+	return session.None
+}
+
+// newSessionFixture has ten sessions and ten other connections, all with unread input.
+func newSessionFixture(t *testing.T) *severFixture {
+	s, d := newDrainFixture(t, 20, handover.Other)
+	s.severer.taker = sessionTaker{d}
+	return s
+}
+
+// renewSessionOrder renews an order that leaves all other connections open.
+func (s *severFixture) renewSessionOrder(sessions v1alpha1.SessionOrder, seconds int) {
+	order := v1alpha1.SeverOrder{Sessions: sessions, After: &metav1.Duration{Duration: 30 * time.Second}}
+	if s.failover.Trims() {
+		order.After, order.Drain = nil, v1alpha1.DrainOrder{ConnectionsPerSecond: 100, ToAnyPod: true}
+	}
+	for range seconds {
+		s.renewOrder(order)
+		time.Sleep(time.Second)
+	}
+	synctest.Wait()
+}
+
+func (s *severFixture) expectClosedSessions(want int) {
+	s.t.Helper()
+	if s.closedCount() != want || int(s.severed.Sessions) != want || len(s.discarded) > 0 {
+		s.t.Errorf("%d are closed and %v discarded, with the status %+v. Want %d sessions", s.closedCount(), s.discarded, s.severed, want)
+	}
+}
+
+func (s *severFixture) serveAll() {
+	s.updateConns(func(_ int, c *sockets.Socket) {
+		c.ReadQueue, c.TCPInfo.TimeSinceLastSend = 0, 0
+		c.TCPInfo.BytesAcked += 100
+	})
+}
+
+var afterFourSeconds = v1alpha1.SessionOrder{PerSecond: 100, After: &metav1.Duration{Duration: 4 * time.Second}}
+
+func TestOnlySessionsLeaveAHungPodEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, order := newSessionFixture(t), afterFourSeconds
+		order.HasStalled = true
+		s.renewSessionOrder(order, 3)
+		s.expectClosedSessions(10)
+		for _, c := range s.clients {
+			if c.Cookie%2 == 0 {
+				t.Errorf("the session %d is still open", c.Cookie)
+			}
+		}
+	})
+}
+
+func TestSessionsLeaveALaggingPodAtTheirDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSessionFixture(t)
+		s.renewSessionOrder(afterFourSeconds, 3)
+		s.expectClosedSessions(0)
+		s.renewSessionOrder(afterFourSeconds, 4)
+		s.expectClosedSessions(10)
+	})
+}
+
+func TestSessionsThatAreServedStayWithAFailedPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, order := newSessionFixture(t), afterFourSeconds
+		order.HasStalled = true
+		for range 20 {
+			s.serveAll()
+			s.renewSessionOrder(order, 1)
+		}
+		s.expectClosedSessions(0)
+	})
+}
+
+func TestADrainClosesSessionsAtItsRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSessionFixture(t)
+		s.serveAll()
+		if s.renewSessionOrder(v1alpha1.SessionOrder{PerSecond: 2}, 3); s.closedCount() == 0 || s.closedCount() > 5 {
+			t.Errorf("%d sessions are closed after 3 s, at two a second", s.closedCount())
+		}
+		s.renewSessionOrder(v1alpha1.SessionOrder{PerSecond: 2}, 5)
+		s.expectClosedSessions(10)
+	})
+}
+
+func TestAClientThatComesBackKeepsItsNewSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, drain := newSessionFixture(t), v1alpha1.SessionOrder{PerSecond: 100}
+		back := s.clients[1]
+		s.renewSessionOrder(drain, 4)
+		back.Cookie += 100
+		s.mu.Lock()
+		s.clients = append(s.clients, back)
+		s.mu.Unlock()
+		s.renewSessionOrder(drain, 20)
+		s.expectClosedSessions(10)
+	})
+}
+
+func TestTheSessionOfAPinnedCallerStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSessionFixture(t)
+		pinned := s.clients[1]
+		s.origins = map[netip.AddrPort]origin.Origin{pinned.Remote: {Destination: pinned.Local, Caller: origin.Workload}}
+		s.renewSessionOrder(afterFourSeconds, 10)
+		s.expectClosedSessions(9)
+	})
+}
+
+func TestAHotPodShedsOnlyItsSurplusOfSessions(t *testing.T) {
+	for perSecond, want := range map[int32]int{0: 0, 100: 6} {
+		synctest.Test(t, func(t *testing.T) {
+			s, order := newSessionFixture(t), afterFourSeconds
+			order.PerSecond, s.failover.Spec.Reason = perSecond, v1alpha1.FailoverSurplus
+			s.setSurplusLimits(14, 20)
+			s.renewSessionOrder(order, 10)
+			s.expectClosedSessions(want)
+		})
+	}
+}
