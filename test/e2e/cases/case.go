@@ -68,7 +68,7 @@ const (
 
 // allCases returns the table.
 func allCases() []testCase {
-	return slices.Concat(installationCases, recommendedCases(), originCases(), workingPodCases, excusedRequestCases, failingRequestCases, misleadingPeerCases(), hungPodCases, hungProcessCases,
+	return slices.Concat(installationCases, recommendedCases(), originCases(), sessionCases(), workingPodCases, excusedRequestCases, failingRequestCases, misleadingPeerCases(), hungPodCases, hungProcessCases,
 		deadlineCases, limitCases, handoverCases, pooledRetryCases(), drainCases, endpointCases, samePodCases, ownProxyCases(),
 		rolloutCases()[:1], slowCases(), causeCases(), chainCases(), rebalanceCases, nodeCases, derivedCases())
 }

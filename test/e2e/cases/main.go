@@ -163,6 +163,9 @@ func publish(selected []testCase, reports []report) error {
 	if text := formatRecommended(selected, reports); text != "" && *helmValues == "" && !*installed {
 		errs = append(errs, results.Write(recommendedTable, "hack/e2e cases 'recommended-*'", text))
 	}
+	if text := formatSessions(selected, reports); text != "" && *helmValues == "" {
+		errs = append(errs, results.Write(sessionsTable, "hack/e2e cases 'sessions-*'", text))
+	}
 	if slices.EqualFunc(selected, chainCases(), func(a, b testCase) bool { return a.name == b.name }) && *helmValues == "" {
 		errs = append(errs, results.Write(chainsTable, "hack/e2e cases 'chain-*'", formatTables(reports)[chainsTable]))
 	}

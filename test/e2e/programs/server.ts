@@ -70,6 +70,12 @@ function leakDescriptors(): void {
   }
 }
 
+// Lets the event loop run only for a moment between two stalls.
+function lag(milliseconds: number): void {
+  blockEventLoop(milliseconds);
+  setTimeout(lag, 60, milliseconds);
+}
+
 function applyFault(text: string): void {
   [fault = "", amount] = text.split(" ");
   if (fault === "descriptors") {
@@ -82,6 +88,9 @@ function applyFault(text: string): void {
   }
   if (fault === "pause" || fault === "deadlock") {
     blockEventLoop(Number(amount ?? Infinity));
+  }
+  if (fault === "lag") {
+    lag(Number(amount));
   }
   while (fault === "spin") {
     Math.random();
@@ -116,6 +125,7 @@ function statusOf(request: IncomingMessage): number {
 
 function serve(request: IncomingMessage, response: ServerResponse): void {
   if (request.url === "/events") {
+    response.setHeader("Content-Type", "text/event-stream");
     push(response, () => response.write(`${name}\n`));
     return;
   }
