@@ -281,7 +281,7 @@ const (
 	// ReasonAdvised (Processing=False, Succeeded=False): the mode is Advise, so nothing was done.
 	ReasonAdvised = "Advised"
 	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the pod is gone, no
-	// connection could be drained, or a user paused it.
+	// connection could be drained, a user paused it, or a user's drain has taken over.
 	ReasonCancelled = "Cancelled"
 	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the pod when the Failover's
 	// time ran out.

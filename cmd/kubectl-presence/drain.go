@@ -25,6 +25,8 @@ those can handle. Connections of other servers stay open until the clients close
 With failover.handover, their HTTP and gRPC clients are sent elsewhere. With
 failover.moveSessions, their WebSockets and other sessions are closed.
 
+For these other servers, the drain takes over from a Failover that Rollcall has begun.
+
 The server stays out of service until its pod is replaced (a heartbeat server: until
 its process restarts) or you delete the Failover. Deleting it earlier cancels the drain.`,
 		Example: `  kubectl presence drain server-2 -n im --wait`,

@@ -32,6 +32,13 @@ func (g *MemberGroup) keepsSessionsUntil(s *plan.PodState, outage verdict.Outage
 	return timing.Earliest(pod.LosesSessionsAt(), outage.LosesSessionsAt(pod.Deadline))
 }
 
+// isOverloadedPastDeadline reports whether a pod is Overloaded, and has stalled or failed for SeverAfter.
+func (g *MemberGroup) isOverloadedPastDeadline(name string) bool {
+	v, now := g.Judgement.Verdicts[name], g.ControllerState.Now
+	pod := policy.FailedPod{Deadline: g.SeverAfter(), StalledSince: v.StalledSince}
+	return v.State == verdict.Overloaded && (pod.MayLoseConns(now) || now.Sub(v.FailedAt) >= pod.Deadline)
+}
+
 func hasProcessEnded(v *verdict.Verdict) bool {
 	return v.State == verdict.Dead && v.Reason == verdict.ReasonRefused
 }

@@ -155,9 +155,9 @@ func (g *MemberGroup) mayHandOver(fo *v1alpha1.Failover) bool {
 		return false
 	case g.Diversion.AffinityService != "":
 		// With session affinity, a handover sends a request to a pod that lacks the client's session. So it must wait
-		// for the deadline, servers.failover.sever.after. Only a Failover with the reason Overloaded has already waited
-		// that long: see keepsSessionsUntil.
-		return fo.Spec.Reason == v1alpha1.FailoverOverloaded
+		// for the deadline, servers.failover.sever.after. A Failover with the reason Overloaded has already waited
+		// that long: see keepsSessionsUntil. A user's drain can begin at any time.
+		return fo.Spec.Reason == v1alpha1.FailoverOverloaded || g.isManualDrain(fo) && g.isOverloadedPastDeadline(fo.Namespace+"/"+fo.Spec.Server)
 	case g.serviceWithAffinity() != "":
 		// The pod has a Service with session affinity that keeps routing to it during a Failover. In that case,
 		// Failovers start without waiting for the deadline, so none may hand requests over.

@@ -139,6 +139,12 @@ func (g *MemberGroup) isManualDrain(fo *v1alpha1.Failover) bool {
 	return g.owns(fo) && fo.Spec.Reason == v1alpha1.FailoverDrain
 }
 
+// isTakingOver reports whether a Failover is a user's drain that takes its pod out of service now, and doesn't wait for
+// receivers.
+func (g *MemberGroup) isTakingOver(fo *v1alpha1.Failover) bool {
+	return g.isManualDrain(fo) && failover.DrainsPod(fo) && (failover.ProcessingReason(fo) == "" || failover.IsMovingClients(fo))
+}
+
 // owns reports whether a Failover names the group's Presence. fo can be nil.
 func (g *MemberGroup) owns(fo *v1alpha1.Failover) bool {
 	return fo != nil && fo.Namespace == g.Presence.Namespace && fo.Spec.Presence == g.Presence.Name

@@ -20,11 +20,12 @@ func (g *MemberGroup) reliefPolicy(isLeader bool) plan.ReliefPolicy {
 	}
 }
 
-// moveOf describes the Failover with which Rollcall moves the clients of a pod, unless it only evens their number.
+// moveOf describes the Failover with which Rollcall moves the clients of a pod, unless it only evens their number. A
+// move is over once a user's drain takes over, so that it can't be undone just before its directive is replaced.
 func (a *podAssessor) moveOf(e *verdict.PodEvidence) plan.Move {
 	d := a.cfg.Evidence.Directives()[e.Name]
 	fo := a.result.Failover(d.Failover)
-	if fo == nil || !failover.IsChecked(fo) || d.Incarnation != e.Incarnation {
+	if fo == nil || !failover.IsChecked(fo) || d.Incarnation != e.Incarnation || slices.ContainsFunc(a.failoversByPod[e.Name], a.group.isTakingOver) {
 		return plan.Move{}
 	}
 	m := plan.Move{Reason: string(fo.Spec.Reason), BeganAt: a.cfg.Failovers.FirstSeenAt(fo), Clients: int(fo.Spec.Clients)}

@@ -116,7 +116,8 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		in.Stuck = group.stuckConnections(r, podKey)
 	}
 	_, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]
-	isMoving := failover.IsMovingClients(fo)
+	isMoving, hasOwnDirective := failover.IsMovingClients(fo), in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
+	replacement := s.replacementOf(group, fo)
 	switch {
 	case r.FailoverPause != nil:
 		in.CancelReason = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.FailoverPause.PausedBy, r.FailoverPause.Reason), ": ") + "."
@@ -130,6 +131,9 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		in.CancelReason = PutBackMessage
 	case !exists && !isMoving:
 		in.CancelReason = "The Presence selects no pod of this name."
+	case replacement != nil && !hasOwnDirective:
+		// Until the drain has replaced its directive, the Failover goes on. Its end would put the pod back in service.
+		in.CancelReason = "A user's drain has taken over: Failover " + replacement.Name + "."
 	case failover.IsForHang(fo) && group.Hangs[podKey].IsDependencyShared:
 		in.CancelReason = group.sharedDependencyProblem(podKey).Message()
 	case fo.Trims() && !group.hasServicePods():
@@ -143,17 +147,15 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 	case !canDivert && !isMoving && !fo.Trims() && !fo.ClosesStuckConnections():
 		_, undiverted := group.Diversion.DivertedCondition()
 		in.CancelReason = "Rollcall moves no clients. " + undiverted.Message()
-	case failover.DrainsPod(fo) && !isMoving:
-		// A user's drain replaces a Failover that leaves its pod in service.
-		hasOwnDirective := in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
-		takesOver := group.isManualDrain(fo) && (group.PlanDecision.Rulings[podKey].HasNotLeft || hasOwnDirective)
+	case failover.DrainsPod(fo) && !isMoving && replacement == nil:
+		takesOver := group.isManualDrain(fo) && (group.hasServicePods() || hasOwnDirective)
 		if o := earlierDrainName(s.runningDrainsOf(podKey), fo, takesOver); o != "" {
 			in.CancelReason = "Failover " + o + " is moving the clients of this server already."
 		}
 	}
 	// Choose target pods unless this Failover is already running with its own directive. A matching
 	// directive isn't enough, because it may be left over from an earlier Failover with the same name.
-	if in.CancelReason == "" && !fo.ClosesStuckConnections() && (in.Directive == nil || in.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
+	if in.CancelReason == "" && !fo.ClosesStuckConnections() && (!hasOwnDirective || !isMoving) {
 		in.Receivers = chooseReceivers(r, group, fo)
 	}
 	return in, true
@@ -211,7 +213,7 @@ func (s *StepInputs) sourcePodOf(group *MemberGroup, fo *v1alpha1.Failover) fail
 	}
 	return &failover.Pod{
 		Instance: r.Instance(pod), Connections: group.connectionCounts(pod, s.totalsOf(group).connections),
-		NodeSweep: s.nodeSweeps[types.UID(fo.Spec.Incarnation)],
+		NodeSweep: s.nodeSweeps[types.UID(cmp.Or(fo.Spec.Incarnation, r.Instance(pod).Incarnation))],
 	}
 }
 
@@ -226,6 +228,19 @@ func (s *StepInputs) runningDrainsOf(pod string) []*v1alpha1.Failover {
 		}
 	}
 	return s.drainsByPod[pod]
+}
+
+// replacementOf returns the user's drain that takes over from a Failover of the controller, or nil. That happens only
+// to the pod of a Service. A Failover with the reason Stuck has no directive, so it can run beside a drain.
+func (s *StepInputs) replacementOf(group *MemberGroup, fo *v1alpha1.Failover) *v1alpha1.Failover {
+	if !group.hasServicePods() || fo.Spec.Reason == v1alpha1.FailoverDrain || fo.ClosesStuckConnections() {
+		return nil
+	}
+	drains := s.runningDrainsOf(fo.Namespace + "/" + fo.Spec.Server)
+	if i := slices.IndexFunc(drains, group.isManualDrain); i >= 0 {
+		return drains[i]
+	}
+	return nil
 }
 
 // earlierDrainName returns the name of one of a pod's running drains that comes before a Failover, or "". With

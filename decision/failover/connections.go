@@ -123,11 +123,12 @@ func (s podStep) remainingConnections(in StepInput) int {
 }
 
 // settleTime returns how long the pod must have had no connections before its Failover ends. A client that has got a
-// reset can still reach a hung pod for a while. Only a Failover in progress frees that client again.
+// reset can still reach a hung pod for a while. Only a Failover in progress frees that client again. The reset may
+// have come from the Failover before this one.
 func (s podStep) settleTime(in StepInput) time.Duration {
 	d := in.SevererReport
 	hasResetClients := d != nil && d.Connections > d.HandedOver+d.Drained
-	if hasResetClients && in.PodState != verdict.Alive && !s.isPodGone() {
+	if (hasResetClients || s.Progress.WasOutOfService) && in.PodState != verdict.Alive && !s.isPodGone() {
 		return policy.ResetTrackingTime
 	}
 	return minTimeWithoutConnections

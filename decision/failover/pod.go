@@ -45,7 +45,8 @@ type podStep struct {
 }
 
 // orderSeveringOfPod has the severer move the clients of a pod while current evidence proves its failure. With
-// failover.handover, the severer also drains a pod that is on trial, or that a user drains.
+// failover.handover, the severer also drains a pod that is on trial, or that a user drains. While it is unclear
+// whether a drained pod hangs, only its sessions move, because its requests could block the other pods.
 func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 	rate := s.moveRate(fo, in)
 	if IsTrial(fo) && rate > 0 {
@@ -57,19 +58,22 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	hasFailed := in.hasProvenFailure() && !IsTrial(fo)
 	onlyDrains := in.Sever.DrainsConnections && (IsTrial(fo) || !isCreatedByController(fo) && (in.PodState == verdict.Alive || in.Sever.IsPodWithdrawing))
-	if rate <= 0 || !in.allowsSevering(fo) || !hasFailed && !onlyDrains || !s.isSameInstance(in) {
+	movesSessions := !isCreatedByController(fo) && in.Sever.Sessions.MayMove
+	if rate <= 0 || !in.allowsSevering(fo) || !hasFailed && !onlyDrains && !movesSessions || !s.isSameInstance(in) {
 		return s.withdrawSeverOrder()
 	}
-	if wait := timing.Latest(s.Progress.DirectiveWrittenAt, s.Progress.HoldEndedAt).Add(proxyPropagationDelay).Sub(in.Now); wait > 0 {
+	if wait := timing.Latest(s.Progress.DirectiveWrittenAt, s.Progress.HoldEndedAt).Add(proxyPropagationDelay).Sub(in.Now); wait > 0 && !s.Progress.WasOutOfService {
 		return s.postponeSeverOrder(wait)
 	}
 	order := in.newSeverOrder(rate)
-	if onlyDrains {
-		drain := v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}
-		sessions := in.sessionOrder(fo, order.ClientsPerSecond)
-		return s.setSeverOrder(in, v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Drain: drain, Sessions: sessions})
+	if hasFailed && !onlyDrains {
+		return s.limitSeverOrder(fo, in, order)
 	}
-	return s.limitSeverOrder(fo, in, order)
+	gentle := v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Sessions: in.sessionOrder(fo, order.ClientsPerSecond)}
+	if onlyDrains {
+		gentle.Drain = v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}
+	}
+	return s.setSeverOrder(in, gentle)
 }
 
 // limitSeverOrder restricts the order to close the connections of a pod behind a Service, because closing a

@@ -30,10 +30,12 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 	sessions, order := in.Sever.Sessions, v1alpha1.SessionOrder{PerSecond: perSecond}
 	// A slow pod gets quicker as its sessions leave, which must not end the move halfway.
 	hasBegun := closedSessions(fo) > 0
+	pod := policy.FailedPod{Deadline: sessions.Deadline, StalledSince: in.Sever.StalledSince}
 	switch {
 	case !sessions.MayMove || perSecond == 0:
 		return v1alpha1.SessionOrder{}
 	case fo.Spec.Reason == v1alpha1.FailoverDrain:
+		order.HasStalled = pod.MayLoseConns(in.Now)
 		return order
 	case !hasBegun && !policy.MayMoveSessions(in.Now, fo.CreationTimestamp.Time, sessions.recentMoves(in.Now)):
 		return v1alpha1.SessionOrder{}
@@ -43,7 +45,6 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 		order.After = &metav1.Duration{Duration: policy.LagTimeOfSlowPod(sessions.Deadline)}
 		return order
 	}
-	pod := policy.FailedPod{Deadline: sessions.Deadline, StalledSince: in.Sever.StalledSince}
 	order.After, order.HasStalled = &metav1.Duration{Duration: sessions.Deadline}, pod.MayLoseConns(in.Now)
 	return order
 }

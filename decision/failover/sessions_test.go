@@ -43,6 +43,7 @@ func TestWhichFailoversCloseSessions(t *testing.T) {
 		"the third move":                    {reason: hang, stalledFor: time.Minute, in: SessionInput{Siblings: earlier(slow)}},
 		"the third, with an unready pod's":  {reason: hang, in: SessionInput{Siblings: earlier(slow)[:1], HaveLeftUnreadyPod: true}},
 		"a hang after two drains":           {reason: hang, in: SessionInput{Siblings: earlier(drain)}, want: after(4*time.Second, false)},
+		"a user's drain of a hung pod":      {reason: drain, stalledFor: 5 * time.Second, want: v1alpha1.SessionOrder{PerSecond: 10, HasStalled: true}},
 		"a user's drain, even as the third": {reason: drain, in: SessionInput{Siblings: earlier(hang)}, want: v1alpha1.SessionOrder{PerSecond: 10}},
 	} {
 		fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: c.reason}}

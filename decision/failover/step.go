@@ -117,6 +117,8 @@ type Progress struct {
 	// IsHeld is true while the pod stays in its Services in spite of the directive. HoldEndedAt is when that ended.
 	IsHeld      bool
 	HoldEndedAt time.Time
+	// WasOutOfService is true for a user's drain of a pod that another Failover had already taken out of service.
+	WasOutOfService bool
 	// Pace holds the current move rate and target pods. SlowestMoveRate is the lowest rate used so far, in
 	// clients per second, or 0 if no rate was set yet. TotalHeldTime is how long the Failover has been
 	// held in total.
@@ -294,6 +296,7 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Progress.trackSlowestRate(s.PutDirective.ClientsPerSecond)
 	if s.Progress.StartedAt.IsZero() {
 		s.Progress.StartedAt = in.Now
+		s.Progress.WasOutOfService = !isCreatedByController(fo) && in.Directive != nil && in.Sever.PodOutOfService
 	}
 	s.Status.Receivers = int32(len(s.PutDirective.Targets))
 	s.setState(fo, in, v1alpha1.ReasonMoving, movingMessage)

@@ -65,8 +65,11 @@ func drainBlockedReason(presence *v1alpha1.Presence, s *cluster.PodObjects) stri
 	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
 		return "it has ended and has no clients"
 	}
+	// The drain of a Service's pod takes over from a Failover of the controller.
+	isHeartbeatServer := presence.Resolved().Spec.Servers.Probe.Heartbeats()
 	for i := range failovers {
-		if fo := &failovers[i]; fo.Spec.Count == nil && cluster.IsFailoverInProgress(fo) {
+		fo := &failovers[i]
+		if fo.Spec.Count == nil && cluster.IsFailoverInProgress(fo) && (isHeartbeatServer || fo.Spec.Reason == v1alpha1.FailoverDrain) {
 			return fmt.Sprintf("Failover %s is already moving its clients. To follow it: kubectl get failover %s -n %s -w", fo.Name, fo.Name, fo.Namespace)
 		}
 	}

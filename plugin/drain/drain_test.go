@@ -55,7 +55,12 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 	drained := plugintest.NewFailover("f-2", v1alpha1.FailoverDrain, plugintest.Ago(time.Minute), v1alpha1.FailoverStatus{Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, "")})
 	uncounted := plugintest.NewFailover("f-3", v1alpha1.FailoverDrain, plugintest.Ago(time.Minute), v1alpha1.FailoverStatus{Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "")})
 	cancelled := plugintest.NewFailover("f-4", v1alpha1.FailoverDrain, plugintest.Ago(time.Minute), v1alpha1.FailoverStatus{Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonCancelled, "")})
-	partial := moving
+	trial, draining, partial := moving, moving, moving
+	trial.Spec.Reason = v1alpha1.FailoverSlow
+	draining.Name, draining.Spec.Reason = "f-5", v1alpha1.FailoverDrain
+	ofService := func(presence *v1alpha1.Presence, _ *corev1.Pod) {
+		presence.Spec.Servers.Probe = v1alpha1.ProbeSpec{Kernel: &v1alpha1.KernelProbe{}}
+	}
 	partial.Spec.Count = new(int32(5))
 	for _, tt := range []struct {
 		name       string
@@ -64,7 +69,10 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 		wantReason string
 	}{
 		{"nothing prevents a drain", func(*v1alpha1.Presence, *corev1.Pod) {}, nil, ""},
-		{"its clients are being moved", func(*v1alpha1.Presence, *corev1.Pod) {}, []v1alpha1.Failover{moving}, "Failover f-1 is already moving its clients"},
+		{"the pod of a Service hangs", ofService, []v1alpha1.Failover{moving}, ""},
+		{"the pod of a Service is on trial", ofService, []v1alpha1.Failover{trial}, ""},
+		{"a drain is taking over", ofService, []v1alpha1.Failover{moving, draining}, "Failover f-5 is already moving its clients"},
+		{"the clients of a heartbeat server are being moved", func(*v1alpha1.Presence, *corev1.Pod) {}, []v1alpha1.Failover{moving}, "Failover f-1 is already moving its clients"},
 		{"only some of its clients are being moved", func(*v1alpha1.Presence, *corev1.Pod) {}, []v1alpha1.Failover{partial}, ""},
 		{"the pod was drained and is out of service by its label", func(_ *v1alpha1.Presence, pod *corev1.Pod) {
 			pod.Labels = map[string]string{v1alpha1.AcceptingLabel: "false"}

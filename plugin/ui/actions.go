@@ -101,8 +101,14 @@ func (d *Backend) describeDrainConsequences(ctx context.Context, key client.Obje
 		return append(happens, clients+" move to other servers, at a rate that those can handle.",
 			"It stays out of service until its process restarts, or until you delete the Failover."), nil
 	}
-	return append(happens, clients+" stay connected until they close their connections.",
-		"It stays out of service until its pod is replaced, or until you delete the Failover."), nil
+	fate := " stay connected until they close their connections."
+	switch settings := &presence.Spec.Servers.Failover; {
+	case settings.HandsOver() && settings.MoveSessions:
+		fate = " move if they use HTTP or gRPC, and WebSockets and other sessions are closed, unless they are bound to this pod."
+	case settings.HandsOver():
+		fate = " move if they use HTTP or gRPC, unless they are bound to this pod."
+	}
+	return append(happens, clients+fate, "It stays out of service until its pod is replaced, or until you delete the Failover."), nil
 }
 
 // describePauseConsequences returns the consequences of pausing a Presence or a pod, as sentences.
