@@ -26,10 +26,11 @@ func (p *plugin) topCommand() *cobra.Command {
 	var o topOptions
 	cmd := &cobra.Command{
 		Use:   "top [PRESENCE]",
-		Short: "Show each pod's requests per second, failures and answer times",
+		Short: "Show each pod's connections, requests per second, failures and answer times",
 		Long: `Show the requests of each watched pod in the last 10 s, on servers.port and without
 probes. This also works in the mode Advise. PRESENCE can also be the name of a Service.
 
+CONNECTIONS is the number of open connections to that port, at most about 5 s ago.
 FAILED is the share of requests that were abandoned by the client, dropped by the server,
 or answered with a 5xx status. -o wide tells them apart, and adds the share with a 4xx.
 P50 and P90 estimate how soon 50 % and 90 % of the requests got the first byte of an answer.

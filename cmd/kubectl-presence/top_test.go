@@ -79,7 +79,7 @@ func startFakeSeverers(t *testing.T) string {
 		"shop/web-2": {PerSecond: 3, Ended: 30, Failed: 30, Abandoned: 30},
 		"shop/web-3": {Waiting: 20},
 		"shop/web-4": {},
-	}}))
+	}, Connections: map[string]int{"shop/web-0": 48, "shop/web-1": 12, "shop/web-2": 0, "shop/web-3": 20, "shop/web-4": 10000, "shop/gaps-7": 7}}))
 	for node, status := range map[string]int{"forbidden": http.StatusForbidden, "garbled": http.StatusOK} {
 		api.HandleFunc(pods+"controller:8080/proxy"+wire.TrafficRelayPath(node), func(w http.ResponseWriter, _ *http.Request) { http.Error(w, node, status) })
 	}

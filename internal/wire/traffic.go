@@ -13,9 +13,11 @@ const TrafficPath = "/requests"
 // TrafficRelayPath returns the route at which a controller serves the TrafficReport of a severer's pod.
 func TrafficRelayPath(pod string) string { return "/pods/" + pod + TrafficPath }
 
-// TrafficReport has the pods of one node whose requests are counted.
+// TrafficReport describes the pods of one node. Its maps are keyed by "namespace/pod".
 type TrafficReport struct {
-	// Pods is keyed by "namespace/pod".
+	// Connections counts the clients' connections to each pod's main port, even if its requests aren't counted.
+	Connections map[string]int `json:"connections,omitempty"`
+	// Pods has the pods whose requests are counted.
 	Pods map[string]TrafficSummary `json:"servers"`
 	// Callers has the addresses that have recently connected to each of them, those with the most connections first. It
 	// lists only addresses that can belong to pods, so never a user's on the internet.

@@ -49,6 +49,8 @@ type TopPod struct {
 	Slow         bool                 `json:"slow,omitempty"`
 	OutOfService bool                 `json:"outOfService,omitempty"`
 	Requests     *wire.TrafficSummary `json:"requests,omitempty"`
+	// Connections is nil if no severer has counted them. It doesn't depend on Requests.
+	Connections *int `json:"connections,omitempty"`
 	// Missing says why there are no figures.
 	Missing string `json:"missing,omitempty"`
 	// Callers are the addresses that have recently connected to the pod.
@@ -91,8 +93,12 @@ func (q *TopQuery) Read(ctx context.Context) *Top {
 			report, err := q.Fetch(ctx, severer)
 			for _, i := range indexes {
 				pods[i].Requests, pods[i].Missing = requestsOf(&q.Pods[i], report, err)
-				if err == nil {
-					pods[i].Callers = report.Callers[pods[i].Name]
+				if err != nil {
+					continue
+				}
+				pods[i].Callers = report.Callers[pods[i].Name]
+				if conns, isCounted := report.Connections[pods[i].Name]; isCounted {
+					pods[i].Connections = &conns
 				}
 			}
 			return nil

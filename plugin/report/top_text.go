@@ -16,7 +16,7 @@ type TopFormat struct{ IsWide, AllNamespaces bool }
 // Text returns a table of the pods, and the notes below it.
 func (f TopFormat) Text(r *Top) string {
 	rows := [][]string{f.selectColumns("NAMESPACE",
-		[]string{"PRESENCE", "POD", "STATE", "REQUESTS/S", "FAILED", "P50", "P90", "WAITING"},
+		[]string{"PRESENCE", "POD", "STATE", "CONNECTIONS", "REQUESTS/S", "FAILED", "P50", "P90", "WAITING"},
 		[]string{"ABANDONED", "DROPPED", "ERRORS", "SHED", "NODE", "4XX"})}
 	for _, pod := range r.Pods {
 		namespace, name, _ := strings.Cut(pod.Name, "/")
@@ -27,9 +27,13 @@ func (f TopFormat) Text(r *Top) string {
 		if pod.OutOfService {
 			state += ",OutOfService"
 		}
+		conns := "-"
+		if pod.Connections != nil {
+			conns = fmt.Sprint(*pod.Connections)
+		}
 		usual, wide := formatFigures(pod.Requests)
 		rows = append(rows, f.selectColumns(namespace,
-			append([]string{path.Base(pod.Presence), name, state}, usual...), append(wide, output.DashIfEmpty(pod.Node), formatRejected(pod.Requests))))
+			append([]string{path.Base(pod.Presence), name, state, conns}, usual...), append(wide, output.DashIfEmpty(pod.Node), formatRejected(pod.Requests))))
 	}
 	text := output.Table("", rows...)
 	if len(r.Notes) > 0 {

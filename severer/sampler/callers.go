@@ -87,8 +87,8 @@ func mayBePod(a, own netip.Addr) bool {
 	return !a.IsLoopback() && (a.IsPrivate() || carrierRange.Contains(a) || network.Contains(a))
 }
 
-// areCallersOutdated asks for a full scan before bad counts are reported, and while a user looks at the map. A stall has
-// its own scans.
+// areCallersOutdated asks for a full scan before bad counts are reported, and while a user looks at the map or runs
+// top. A stall has its own scans.
 func (w *podWatcher) areCallersOutdated(now time.Time) bool {
 	return w.callers.requests != w.requests.reported && policy.DoClientsSuffer(&w.requests.reported, 0) ||
 		now.Sub(w.lastFullScanAt) >= shortConnRecountDelay && w.traffic.isViewed(now)

@@ -89,6 +89,7 @@ func (w *podWatcher) runFullScan(ctx context.Context, now time.Time) error {
 		}
 	}
 	w.traffic.setCallers(w.target.PodKey, w.callers.finishScan(w.requests.reported))
+	w.traffic.setCount(w.target.PodKey, connCount{conns: w.clients.onMainPort, at: now, wake: w.wake})
 	w.waits, w.backendStall = w.endMeasurement(now), w.requests.backends.Stall()
 	if w.waits.HasFreedWorker {
 		w.requests.silence.End(now)

@@ -1,6 +1,7 @@
 package sampler
 
 import (
+	"context"
 	"encoding/json"
 	"math"
 	"net/http"
@@ -9,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 )
@@ -16,8 +18,20 @@ import (
 // minReadingInterval limits the number of recentReadings, because a watcher can wake up much more often.
 const minReadingInterval = quickScanInterval / 2
 
-// ServeTraffic answers with a wire.TrafficReport. It uses the watchers' last readings, and doesn't ask the kernel.
-func (s *Sampler) ServeTraffic(w http.ResponseWriter, _ *http.Request) {
+// maxRecountWait is how long a report waits for new counts of connections. A controller gives up after 2 s.
+const maxRecountWait = 500 * time.Millisecond
+
+// ServeTraffic answers with a wire.TrafficReport. It uses the watchers' last readings, but first has old counts of
+// connections renewed, because these can be minutes old while nobody looks.
+func (s *Sampler) ServeTraffic(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), maxRecountWait)
+	defer cancel()
+	for _, replaced := range s.traffic.beginView(s.source.Now()) {
+		select {
+		case <-replaced:
+		case <-ctx.Done():
+		}
+	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(s.traffic.report(s.source.Now())) // fails only if the caller has gone
 }
@@ -27,12 +41,52 @@ type nodeTraffic struct {
 	mu       sync.Mutex
 	readings map[string]recentReadings
 	callers  map[string][]netip.Addr
+	counts   map[string]connCount
 	// viewedAt is when a user last asked for a report.
 	viewedAt time.Time
 }
 
+// connCount is the number of a pod's connections at its last full scan.
+type connCount struct {
+	conns int
+	at    time.Time
+	// wake is that of the pod's watcher. replaced is closed when the count is replaced or forgotten.
+	wake, replaced chan struct{}
+}
+
 func newNodeTraffic() *nodeTraffic {
-	return &nodeTraffic{readings: map[string]recentReadings{}, callers: map[string][]netip.Addr{}}
+	return &nodeTraffic{readings: map[string]recentReadings{}, callers: map[string][]netip.Addr{}, counts: map[string]connCount{}}
+}
+
+// setCount forgets the pod's count if c is the zero value.
+func (t *nodeTraffic) setCount(podKey string, c connCount) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if last, ok := t.counts[podKey]; ok {
+		close(last.replaced)
+		delete(t.counts, podKey)
+	}
+	if !c.at.IsZero() {
+		c.replaced = make(chan struct{})
+		t.counts[podKey] = c
+	}
+}
+
+// beginView notes that a user looks, and wakes the watchers whose counts are old. It returns connCount.replaced of these.
+func (t *nodeTraffic) beginView(now time.Time) (replaced []chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.viewedAt = now
+	for _, c := range t.counts {
+		if now.Sub(c.at) >= shortConnRecountDelay {
+			timing.Wake(c.wake)
+			replaced = append(replaced, c.replaced)
+		}
+	}
+	return replaced
 }
 
 // setCallers keeps the slice.
@@ -77,8 +131,10 @@ func (t *nodeTraffic) forget(podKey string) {
 func (t *nodeTraffic) report(now time.Time) wire.TrafficReport {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.viewedAt = now
-	report := wire.TrafficReport{Pods: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
+	report := wire.TrafficReport{Connections: map[string]int{}, Pods: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
+	for podKey, c := range t.counts {
+		report.Connections[podKey] = c.conns
+	}
 	for podKey, readings := range t.readings {
 		if summary, ok := readings.summarize(now); ok {
 			report.Pods[podKey] = summary

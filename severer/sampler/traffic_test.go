@@ -3,10 +3,12 @@ package sampler
 import (
 	"context"
 	"encoding/json"
+	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
@@ -95,28 +97,59 @@ type socketsWithTap struct {
 
 func (s *socketsWithTap) CountRequests(outcomes.Target) (outcomes.Tap, error) { return &s.tap, nil }
 
+func fetchTraffic(t *testing.T, s *Sampler) (report wire.TrafficReport) {
+	t.Helper()
+	response := httptest.NewRecorder()
+	s.ServeTraffic(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, wire.TrafficPath, nil))
+	if err := json.Unmarshal(response.Body.Bytes(), &report); err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+// The clients send nothing, and no requests are counted.
+func TestTheFirstReportHasCurrentConnections(t *testing.T) {
+	for name, tt := range map[string]struct {
+		age, wantWait time.Duration
+		isWatcherBusy bool
+		want          int
+	}{
+		"a recent count is good enough":     {age: time.Second, want: 1},
+		"an old count is renewed":           {age: 6 * time.Second, want: 2},
+		"a busy watcher delays it a little": {age: 6 * time.Second, isWatcherBusy: true, want: 1, wantWait: maxRecountWait},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, pod := &Sampler{traffic: newNodeTraffic()}, &fakePodSockets{clients: []string{"10.0.0.7:1"}}
+				w, _ := newTestWatcher(pod)
+				start := time.Now()
+				w.traffic, w.wake, w.connCountInterval = s.traffic, make(chan struct{}, 1), maxConnCountInterval
+				w.runDueScans(t.Context(), start.Add(-tt.age))
+				pod.clients = append(pod.clients, "10.0.0.7:2")
+				if !tt.isWatcherBusy {
+					go w.run(t.Context())
+				}
+				if got := fetchTraffic(t, s).Connections["shop/web-0"]; got != tt.want || time.Since(start) != tt.wantWait {
+					t.Errorf("got %d connections after %v, want %d after %v", got, time.Since(start), tt.want, tt.wantWait)
+				}
+			})
+		})
+	}
+}
+
 func TestTrafficIsServedWhileAPodIsWatched(t *testing.T) {
 	s, pod := &Sampler{traffic: newNodeTraffic()}, &socketsWithTap{}
 	w, _ := newTestWatcher(&pod.fakePodSockets)
 	w.traffic, w.openNamespace = s.traffic, func(context.Context, []netip.Addr) (podSockets, error) { return pod, nil }
-	fetch := func() map[string]wire.TrafficSummary {
-		response := httptest.NewRecorder()
-		s.ServeTraffic(response, nil)
-		var report wire.TrafficReport
-		if err := json.Unmarshal(response.Body.Bytes(), &report); err != nil {
-			t.Fatal(err)
-		}
-		return report.Pods
-	}
 	now := time.Now()
 	w.runDueScans(t.Context(), now)
 	pod.tap.counts.Abandoned = 4
 	w.runDueScans(t.Context(), now.Add(time.Second))
-	if got, want := fetch()["shop/web-0"], (wire.TrafficSummary{PerSecond: 4, Ended: 4, Failed: 4, Abandoned: 4, Waiting: 2}); got != want {
+	if got, want := fetchTraffic(t, s).Pods["shop/web-0"], (wire.TrafficSummary{PerSecond: 4, Ended: 4, Failed: 4, Abandoned: 4, Waiting: 2}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	w.closeNamespace()
-	if got := fetch(); len(got) > 0 {
+	if got := fetchTraffic(t, s); len(got.Pods)+len(got.Connections) > 0 {
 		t.Errorf("after the pod has gone: got %+v", got)
 	}
 }

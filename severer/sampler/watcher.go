@@ -326,6 +326,7 @@ func (w *podWatcher) handleScanError(ctx context.Context, err error, now time.Ti
 func (w *podWatcher) closeNamespace() {
 	w.stopCounting()
 	w.forgetMovable()
+	w.traffic.setCount(w.target.PodKey, connCount{})
 	if w.podSockets != nil {
 		_ = w.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
