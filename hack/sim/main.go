@@ -32,7 +32,7 @@ type options struct {
 	scenario, plotFile                  string
 	worlds                              int
 	plain, onSlowAnswers, handover      bool
-	list                                bool
+	list, http                          bool
 	slowPods, rebalance, verbose, write bool
 }
 
@@ -49,6 +49,7 @@ func main() {
 	flag.BoolVar(&o.handover, "handover", false, "give the worlds and scenes a plain Presence with failover.handover: HTTP")
 	flag.BoolVar(&o.slowPods, "slow-pods", false, "with -worlds, measure failover.onSlowAnswers in three families, with and without handover")
 	flag.BoolVar(&o.list, "list", false, "with -worlds, list each world with its result")
+	flag.BoolVar(&o.http, "http", false, "with -family sessions and -v, replace the sessions with equal HTTP clients")
 	flag.StringVar(&o.scene, "scene", "", "compare the scene with this `name` with its twin, or all")
 	flag.BoolVar(&o.rebalance, "rebalance", false, "measure how Rollcall evens long-lived connections")
 	flag.BoolVar(&o.verbose, "v", false, "print the timeline of the world of -seed, or of -scene. With -worlds, list those that miss a target")
@@ -74,6 +75,8 @@ func run(o options) error {
 		return errors.New("-plot needs -scenario")
 	case families[o.family] == nil:
 		return fmt.Errorf("there is no family %q. Choose one of: %s", o.family, familyNames())
+	case o.http && (o.family != sessionFamily || o.worlds != 0 || !o.verbose):
+		return errors.New("-http needs -family sessions and -v, without -worlds")
 	case o.write && (o.family != defaultFamily || o.hasPlainPresence() || o.only != "" || o.scenario != "" || o.verbose && o.worlds == 0 || o.scene != ""):
 		return errors.New("-write needs a whole table: leave out -only, -scenario, -family, -plain, -on-slow-answers, -handover, -scene and -v")
 	case o.scenario != "":
@@ -82,6 +85,8 @@ func run(o options) error {
 		return runSlowPods(o)
 	case o.rebalance:
 		return runRebalance(o)
+	case o.worlds != 0 && o.family == sessionFamily:
+		return runSessions(o)
 	case o.worlds != 0:
 		return runWorlds(o)
 	case o.scene == "all":

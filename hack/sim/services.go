@@ -43,7 +43,7 @@ func (c comparison) missesTarget() bool {
 	return c.Verdict() == services.Worse || c.EarlyResets+c.LostBegun+c.ClosedServed > 0 || c.With.HangEndedAfter > readHangLimit
 }
 
-const defaultFamily = "mixed"
+const defaultFamily, sessionFamily = "mixed", "sessions"
 
 // families has the functions that draw a world from a seed.
 var families = map[string]func(seed uint64) services.World{
@@ -54,6 +54,7 @@ var families = map[string]func(seed uint64) services.World{
 	"no-fault":    services.FaultlessWorld,
 	"retry":       services.RetryWorld,
 	"hot":         services.HotWorld,
+	sessionFamily: services.SessionWorld,
 }
 
 func familyNames() string { return strings.Join(slices.Sorted(maps.Keys(families)), ", ") }
@@ -61,6 +62,9 @@ func familyNames() string { return strings.Join(slices.Sorted(maps.Keys(families
 // world returns the random world of a seed.
 func (o options) world(seed uint64) services.World {
 	w := families[o.family](seed)
+	if o.http {
+		w = w.WithHTTPClients()
+	}
 	if o.hasPlainPresence() {
 		return o.withSettings(w.WithPlainPresence())
 	}

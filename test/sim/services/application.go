@@ -88,7 +88,8 @@ func (p *pod) read(c *conn) {
 	r := c.unread
 	c.unread, c.unreadBytes = nil, 0
 	if r == nil {
-		if c.hasFIN && c.serving == nil {
+		p.readMessages(c)
+		if c.hasFIN && (c.serving == nil || c.serving.kind == streamRequest || c.isSession()) {
 			c.close()
 		}
 		return
@@ -204,9 +205,14 @@ func (p *pod) answer(c *conn, r *request) {
 	if r.kind != healthCheck && r.outcome == unanswered {
 		c.owner.answeredAt = p.sim.now
 	}
-	if r.kind == streamRequest {
+	if r.kind == streamRequest && !c.hasFIN {
 		p.scheduleEvent(c, r)
 		return
+	}
+	if r.isDelivered {
+		if c.runningMessages--; c.runningMessages > 0 {
+			return
+		}
 	}
 	c.serving = nil
 	if r.closesConn || c.hasFIN || p.kind() == SyncWorkers {

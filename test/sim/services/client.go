@@ -29,9 +29,10 @@ type client struct {
 	// it replaces this one, which is then skipped.
 	pending *request
 	idle    []*conn
-	// channel is the connection of a Channel, or nil while it waits to connect again.
+	// channel is the connection of a Channel or an Asker, or nil while it waits to connect again.
 	channel *conn
 	lastPod *pod
+	asker
 }
 
 func (s *simulation) addClient(group Clients) *client {
@@ -49,11 +50,11 @@ func (s *simulation) addClient(group Clients) *client {
 
 func (c *client) start() {
 	first := scale(c.Every, c.requestRandom.Float64())
-	switch c.Kind {
-	case Stream:
+	switch {
+	case c.Kind.isStream():
 		c.sim.after(first, c.connect)
 		return
-	case Channel:
+	case c.Kind == Channel:
 		c.connect()
 	}
 	if c.Every > 0 {
@@ -61,10 +62,14 @@ func (c *client) start() {
 	}
 }
 
-// connect opens a Stream or a Channel.
+// connect opens a stream, a Channel or the session of an Asker.
 func (c *client) connect() {
 	route := c.dialRandom.Uint64()
-	if c.Kind == Stream {
+	if c.Kind == Asker {
+		c.openSession(route)
+		return
+	}
+	if c.Kind.isStream() {
 		c.dueCount++
 		c.send(&request{client: c, kind: streamRequest, number: c.dueCount, route: route, compute: c.Compute})
 		return
@@ -76,7 +81,11 @@ func (c *client) connect() {
 }
 
 func (c *client) reconnectSoon() {
-	c.sim.after(scale(maxReconnectDelay, c.dialRandom.Float64()), c.connect)
+	delay := scale(maxReconnectDelay, c.dialRandom.Float64())
+	if c.Kind.hasHeartbeat() {
+		delay += minSessionReconnectDelay
+	}
+	c.sim.after(delay, c.connect)
 }
 
 // dial returns nil if the Service has no endpoint.
@@ -145,7 +154,14 @@ func (c *client) sendPending() {
 }
 
 func (c *client) send(r *request) {
+	if c.Kind == Asker {
+		c.ask(r)
+		return
+	}
 	r.sentAt, r.nextEventAt = c.sim.now, c.sim.now
+	if c.Kind.hasHeartbeat() && len(c.sent) > 0 { // the client has had no service since its last stream ended
+		r.waited = c.sim.now - c.sent[len(c.sent)-1].endedAt
+	}
 	c.sent, c.open = append(c.sent, r), append(c.open, r)
 	r.conn = c.takeIdleConn()
 	switch {
@@ -159,7 +175,9 @@ func (c *client) send(r *request) {
 	default: // the connection has ended while it was idle, and the client hasn't noticed
 		c.end(r, wasReset)
 	}
-	if c.Timeout > 0 {
+	if c.Kind.hasHeartbeat() {
+		c.watchHeartbeat(r, c.Timeout)
+	} else if c.Timeout > 0 {
 		c.sim.after(c.Timeout, func() {
 			if r.outcome == unanswered {
 				c.end(r, timedOut)
@@ -192,6 +210,10 @@ func (c *client) openRequestOn(conn *conn) *request {
 }
 
 func (c *client) onConnected(conn *conn) {
+	if c.Kind == Asker {
+		conn.send(&request{client: c, kind: upgradeRequest, compute: c.Compute})
+		return
+	}
 	if r := c.openRequestOn(conn); r != nil {
 		conn.send(r)
 		return
@@ -208,6 +230,10 @@ func (c *client) onAnswer(conn *conn, r *request) {
 		r.waited, r.nextEventAt = r.waited+max(0, now-r.nextEventAt), now+c.Every
 		return
 	}
+	if c.Kind == Asker {
+		c.onSessionAnswer(r)
+		return
+	}
 	if conn.isDraining {
 		conn.leave()
 	} else if !r.closesConn && conn.pod.kind() != SyncWorkers { // a sync worker says "Connection: close"
@@ -221,6 +247,10 @@ func (c *client) onAnswer(conn *conn, r *request) {
 }
 
 func (c *client) onLost(conn *conn) {
+	if c.Kind == Asker {
+		c.loseSession(wasReset)
+		return
+	}
 	if r := c.openRequestOn(conn); r != nil && conn.wasRefused {
 		c.end(r, refused)
 	} else if r != nil {
@@ -267,7 +297,7 @@ func (c *client) end(r *request, how outcome) {
 	if r.hasFailed() {
 		c.sim.note("client %d (%s): %s after %.1f s", c.index, c.Kind, how, (r.endedAt - r.sentAt).Seconds())
 	}
-	if c.Kind == Stream {
+	if c.Kind.isStream() {
 		c.reconnectSoon()
 	} else if c.pending != nil {
 		c.sim.after(catchUpDelay, c.sendPending)

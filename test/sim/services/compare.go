@@ -13,13 +13,18 @@ type Result struct {
 	Failovers  int
 	// Harmed counts the requests and streams that fail or never end with Rollcall, but finish in the twin.
 	Harmed int
-	// EarlyResets counts the connections that were reset before a stall had lasted for the deadline.
+	// EarlyResets counts the connections that were reset before a stall had lasted for the deadline. Sessions have
+	// other rules, and count in ClosedSessions.
 	EarlyResets int
 	// LostBegun counts the requests that the application had read, and that Rollcall reset before a stall had lasted for a
 	// minute.
 	LostBegun int
 	// ClosedServed counts the connections that Rollcall has closed while their application served them.
 	ClosedServed int
+	// ClosedSessions counts the reconnects that Rollcall has caused. MostReconnects is the most for one client.
+	ClosedSessions, MostReconnects int
+	// Undelivered counts the messages of Askers that the application reads only in the twin.
+	Undelivered int
 }
 
 // Compare runs a world with Rollcall, and its twin without. timeline receives what happens, and may be nil. An
@@ -35,8 +40,10 @@ func Compare(ctx context.Context, w World, timeline io.Writer) (r Result, err er
 	twin.run()
 	r.With, r.Twin, r.Failovers = with.finish(), twin.finish(), with.rollcall.api.failoversCreated
 	r.Harmed, r.LostBegun = countHarmed(with, twin), with.countLostBegun()
-	r.EarlyResets = with.countResets(func(c *conn) bool { return c.stallAtReset < w.Deadline() })
+	r.EarlyResets = with.countResets(func(c *conn) bool { return !c.isSession() && c.stallAtReset < w.Deadline() })
 	r.ClosedServed = with.countResets(func(c *conn) bool { return !c.wasStalled })
+	r.ClosedSessions, r.MostReconnects = with.countClosedSessions()
+	r.Undelivered = countUndelivered(with, twin)
 	return r, with.rollcall.err
 }
 
@@ -54,12 +61,19 @@ const (
 // harm, the verdict is Better if fewer clients still wait, or if errors and waiting clients together are fewer.
 // Otherwise the total time waited decides, if it clearly differs.
 func (r Result) Verdict() Verdict {
-	clearlyExceeds := func(a, b time.Duration) bool { return a > b+b/10+5*time.Second }
 	switch {
 	case r.Harmed > 0:
 		return Worse
 	case r.With.StillWaiting < r.Twin.StillWaiting, r.With.Errors()+r.With.StillWaiting < r.Twin.Errors()+r.Twin.StillWaiting:
 		return Better
+	}
+	return r.VerdictOnWaits()
+}
+
+// VerdictOnWaits judges only the total time waited. It leaves out all errors, so it can't replace Verdict.
+func (r Result) VerdictOnWaits() Verdict {
+	clearlyExceeds := func(a, b time.Duration) bool { return a > b+b/10+5*time.Second }
+	switch {
 	case clearlyExceeds(r.With.Waited, r.Twin.Waited):
 		return Worse
 	case clearlyExceeds(r.Twin.Waited, r.With.Waited):
@@ -69,6 +83,10 @@ func (r Result) Verdict() Verdict {
 }
 
 func (r Result) String() string {
-	return fmt.Sprintf("with Rollcall: %s\ntwin:          %s\n%s: %d harmed, %d Failovers, %d early resets, %d begun requests lost, %d served connections closed",
+	text := fmt.Sprintf("with Rollcall: %s\ntwin:          %s\n%s: %d harmed, %d Failovers, %d early resets, %d begun requests lost, %d served connections closed",
 		r.With, r.Twin, r.Verdict(), r.Harmed, r.Failovers, r.EarlyResets, r.LostBegun, r.ClosedServed)
+	if r.ClosedSessions > 0 {
+		text += fmt.Sprintf("; %d sessions closed, at most %d of one client, %d messages undelivered", r.ClosedSessions, r.MostReconnects, r.Undelivered)
+	}
+	return text
 }

@@ -49,6 +49,8 @@ type conn struct {
 	// wasStalled is true if the connection was reset while a fault kept its application from serving it.
 	wasStalled         bool
 	isClosedByRollcall bool
+	// wasLeftAtReset is true if the caller had left before the reset, and so didn't notice it.
+	wasLeftAtReset bool
 	// wasRefused is true if the application didn't listen.
 	wasRefused bool
 	// stallAtReset is how long the application had stalled when the connection was reset.
@@ -65,6 +67,10 @@ type conn struct {
 	owner *process // nil in the accept queue
 	// unread is the request that the application has yet to read, and serving the one that it works on.
 	unread, serving *request
+	// An Asker sends without waiting for answers. Its messages are in unreadMessages, and then count in runningMessages.
+	// serving is the last one that the application has read, until it has answered all.
+	unreadMessages  []*request
+	runningMessages int
 
 	unreadBytes, segmentsReceived, segmentsSent uint32
 	bytesReceived, bytesSent                    uint64
@@ -164,12 +170,15 @@ func (c *conn) write(r *request, size uint64) {
 	if !c.isOpen {
 		return
 	}
-	c.bytesSent, c.lastSendAt = c.bytesSent+size, c.pod.sim.now
-	c.segmentsSent++
 	status := cmp.Or(r.errorStatus, http.StatusOK)
-	if c.pod.sim.world.Application.HidesStatus {
+	switch {
+	case c.isSession() && !c.isUpgraded():
+		status = http.StatusSwitchingProtocols
+	case c.pod.sim.world.Application.HidesStatus:
 		status = 0
 	}
+	c.bytesSent, c.lastSendAt = c.bytesSent+size, c.pod.sim.now
+	c.segmentsSent++
 	c.pod.tap.onApplicationData(c.pod.sim.now, c.remote, status)
 	c.splice.onAnswer(r)
 	c.deliverAnswer(r)
@@ -198,6 +207,7 @@ func (c *conn) close() {
 // reset aborts the connection. As on Linux, the application can still read a request that has arrived.
 func (c *conn) reset() {
 	c.wasStalled, c.stallAtReset = c.pod.isStalledFor(c), c.pod.stallLength(c)
+	c.wasLeftAtReset = c.hasCallerLeft
 	c.close()
 	c.deliverLoss()
 }

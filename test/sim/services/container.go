@@ -49,7 +49,7 @@ func (p *pod) shutDown(killAt time.Duration) {
 	if !isStuck(all[len(all)-1]) {
 		p.closeListener()
 		for _, c := range slices.Clone(p.conns) {
-			if !isStuck(c.owner) && c.unread == nil && (c.serving == nil || c.serving.kind == streamRequest) {
+			if !isStuck(c.owner) && c.unread == nil && len(c.unreadMessages) == 0 && (c.serving == nil || c.serving.kind == streamRequest) {
 				c.reset()
 			}
 		}

@@ -26,14 +26,15 @@
 //   - The Kubernetes API, etcd, the controller's executor, and the delivery of reports and probe lists. They only
 //     add a fixed delay, and never fail.
 //   - An agent's probe, which is a modelled request and has no HTTP text.
-//   - The eBPF program that counts requests.
+//   - The eBPF program that counts requests, and the messages of sessions.
 //   - Package handover: handovers, repeats, held and returned connections, socket filters, relays and GOAWAY. The limits are
 //     the real ones, and the real severer decides when to use them. The model misses no packet, and takes a connection in no
 //     time. It has no limit for returned connections, and doesn't call Order.Dial.
-//   - The severer's loop around the Tracker.
+//   - The severer's loop around the Tracker, with its closing of sessions.
 //
 // These are left out: cgroups and CPU limits, applications that compete for a processor, packet loss, failed nodes,
-// sidecars, TLS, concurrent calls on one connection, startup probes, evictions, and clients that repeat a failed request.
+// sidecars, TLS, concurrent calls on one Channel, sessions other than WebSockets, startup probes, evictions, and clients
+// that repeat a failed request.
 //
 // The twin gets the same random draws: the same requests and routes, the same refusals of a limited tenant, and the
 // same phases of the kubelet's probes. So every difference begins with something that Rollcall has done.

@@ -11,6 +11,8 @@ const (
 	// streamRequest stays unanswered for as long as its stream is open.
 	streamRequest
 	healthCheck
+	// upgradeRequest is the handshake of an Asker. That of a Listener is a streamRequest.
+	upgradeRequest
 )
 
 // outcome is how a request has ended for its client.
@@ -48,6 +50,8 @@ type request struct {
 	sentAt, endedAt time.Duration
 	// isRead is true if the application has read the request while its client still waited.
 	isRead bool
+	// isDelivered is true if the application has read the message of an Asker, at any time.
+	isDelivered bool
 	// errorStatus is zero if the answer is a good one.
 	errorStatus int
 	// wasStalled is true if the request ended without an answer while a fault kept its application from serving it.

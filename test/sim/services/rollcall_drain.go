@@ -23,7 +23,7 @@ func (*nodeHandover) CallerOf(_ types.UID, s sockets.Socket) handover.Caller {
 
 func (n *nodeHandover) Protocol(_ types.UID, s sockets.Socket) handover.Protocol {
 	switch c := n.sim.connOf(s); {
-	case !c.isOpen, c.isProbe():
+	case !c.isOpen, c.isProbe(), c.isUpgraded():
 		return handover.Other
 	case c.isChannel() && c.isDraining:
 		return handover.DrainingHTTP2
@@ -48,7 +48,7 @@ func (n *nodeHandover) Drain(_ context.Context, o handover.Order, conns []socket
 		switch c := n.sim.connOf(s); {
 		case c.splice != nil && isSilent:
 			c.splice.end()
-		case len(drained) >= o.Limit, !c.isOpen, c.hasFIN, c.owner == nil, c.isProbe(), c.isDraining, c.splice != nil:
+		case len(drained) >= o.Limit, !c.isOpen, c.hasFIN, c.owner == nil, c.isProbe(), c.isUpgraded(), c.isDraining, c.splice != nil:
 		case c.isChannel():
 			h.suspendedAt = epoch.Add(n.sim.now)
 			h.sendGoAway(c)
@@ -113,7 +113,7 @@ func (h *podHandover) beginSplice(c *conn, o handover.Order) {
 }
 
 func (x *splice) onAnswer(r *request) {
-	if x != nil && r.kind != streamRequest {
+	if x != nil && (r.kind != streamRequest || x.conn.isSession()) {
 		x.conn.isDraining = true
 		x.end()
 	}

@@ -13,19 +13,28 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/handover"
 	"github.com/rollcall-dev/rollcall/severer/origin"
 	"github.com/rollcall-dev/rollcall/severer/routes"
+	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
 // A follower scans every quickScanInterval while its pod or its clients leave, and otherwise every slowScanInterval.
 const quickScanInterval, slowScanInterval = 100 * time.Millisecond, time.Second
 
+// Package sever has these limits for closing the sessions of an unready pod. A test compares them.
+const (
+	sessionMoveSeconds, minSessionsPerSecond = 10, 5
+	maxIdleConnWait                          = 5 * time.Second
+	maxTokenRefillPeriod                     = 500 * time.Millisecond
+)
+
 // follower models the severer's loop for servers.followEndpoints, which sever.Simulate doesn't run. It drains a pod that
-// Kubernetes has taken out of the Service. The real Tracker decides which connections move, and when.
+// Kubernetes has taken out of the Service, and closes its sessions. The real Tracker decides which connections move, and when.
 type follower struct {
 	in       *installation
 	pod      *pod
 	tracker  routes.Tracker
 	nextStep alarm
+	closing  sessionClosing
 }
 
 func newFollower(in *installation, p *pod) *follower {
@@ -51,10 +60,16 @@ func (f *follower) step() {
 	api, now := f.in.api, f.in.now()
 	f.tracker.Update(now, podObject(f.pod), routes.Service{Service: api.service, Slices: []discoveryv1.EndpointSlice{*api.slice}})
 	if !f.tracker.NeedsScan() {
+		f.closing = sessionClosing{}
 		return
 	}
-	leaving, interval := f.scan(), slowScanInterval
-	if f.tracker.IsLeaving(now) || len(leaving) > 0 {
+	leaving, sessions := f.scan()
+	if !f.mayDrain() {
+		sessions = nil
+	}
+	f.closeSessions(sessions)
+	interval := slowScanInterval
+	if f.tracker.IsLeaving(now) || len(leaving)+len(sessions) > 0 {
 		interval = quickScanInterval
 	}
 	f.nextStep.set(now.Add(interval))
@@ -68,25 +83,72 @@ func (f *follower) step() {
 	}
 }
 
-// scan returns the connections of clients that must move, and that the severer can drain.
-func (f *follower) scan() (leaving []sockets.Socket) {
+// scan returns the connections of clients that must move: those that the severer can drain, and the sessions.
+func (f *follower) scan() (leaving, sessions []sockets.Socket) {
 	spec, node := f.in.api.presence.Spec.Servers, f.in.severers[f.pod.node].handover
 	settings := routes.Settings{Service: spec.Service, MinHealthy: spec.Failover.MinHealthy}
+	if spec.Failover.MoveSessions && spec.Failover.HandsOver() {
+		settings.SessionDeadline = new(spec.Failover.Sever.SessionDeadline())
+	}
 	var clients []sockets.Socket
 	var conns []routes.Conn
 	for _, c := range f.pod.conns {
 		if _, isClient := c.caller.(*client); isClient {
 			s := socketOf(c, true)
-			flow := origin.Flow{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie}
-			clients, conns = append(clients, s), append(conns, routes.Conn{Flow: flow, Origin: origin.Origin{Destination: serviceAddress}})
+			clients, conns = append(clients, s), append(conns, routedConnOf(s))
 		}
 	}
 	for i, fate := range f.tracker.Scan(f.in.now(), settings, conns, false) {
-		if protocol := node.Protocol(podUID(f.pod), clients[i]); fate.MayDrain && (protocol == handover.HTTP1 || protocol == handover.HTTP2) {
+		switch protocol := node.Protocol(podUID(f.pod), clients[i]); {
+		case fate.EndsSession && node.Session(podUID(f.pod), clients[i]) != session.None:
+			sessions = append(sessions, clients[i])
+		case fate.MayDrain && (protocol == handover.HTTP1 || protocol == handover.HTTP2):
 			leaving = append(leaving, clients[i])
 		}
 	}
-	return leaving
+	return leaving, sessions
+}
+
+func routedConnOf(s sockets.Socket) routes.Conn {
+	return routes.Conn{Flow: origin.Flow{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie}, Origin: origin.Origin{Destination: serviceAddress}}
+}
+
+// sessionClosing is the state of closeSessions.
+type sessionClosing struct {
+	hasWork bool
+	// waitsSince is since when only sessions with a running message are left.
+	waitsSince, refilledAt time.Time
+	mostSessions           int
+	tokens                 float64
+}
+
+// closeSessions models closeOverdue of package sever. Sessions with a running message come last.
+func (f *follower) closeSessions(sessions []sockets.Socket) {
+	s, now := &f.closing, f.in.now()
+	if !s.hasWork {
+		s.waitsSince = now
+	}
+	isPatient := now.Sub(s.waitsSince) < maxIdleConnWait
+	s.hasWork, s.mostSessions = len(sessions) > 0, max(s.mostSessions, len(sessions))
+	perSecond := int(f.in.api.presence.Spec.Servers.Failover.ClientsPerSecond)
+	rate := float64(min(perSecond, max(minSessionsPerSecond, s.mostSessions/sessionMoveSeconds)))
+	if !s.refilledAt.IsZero() {
+		s.tokens = min(s.tokens+rate*min(now.Sub(s.refilledAt), maxTokenRefillPeriod).Seconds(), max(s.tokens, rate*maxTokenRefillPeriod.Seconds(), 1))
+	}
+	s.refilledAt = now
+	for _, c := range sessions {
+		isAnswered := c.ReadQueue == 0 && c.TCPInfo.BytesAcked > 0 && c.TCPInfo.TimeSinceLastSend <= c.TCPInfo.TimeSinceLastReceive
+		if s.tokens < 1 || isPatient && !isAnswered {
+			continue
+		}
+		if isPatient {
+			s.waitsSince = now
+		}
+		f.in.sim.note("severer: closes a session of the unready %s", f.pod)
+		f.in.fail(namespace{f.pod}.Destroy(f.in.ctx, c))
+		f.tracker.NoteReset(now, routedConnOf(c))
+		s.tokens--
+	}
 }
 
 // mayDrain is false while a Failover decides about all clients of the pod.

@@ -63,9 +63,18 @@ func (n *nodeHandover) Problem(types.UID) error             { return nil }
 func (n *nodeHandover) DequeuedAt(uid types.UID) time.Time  { return n.forPod(uid).dequeuedAt }
 func (n *nodeHandover) SuspendedAt(uid types.UID) time.Time { return n.forPod(uid).suspendedAt }
 
-// Session finds none, because no simulated client has the protocol of one.
-func (n *nodeHandover) Session(types.UID, sockets.Socket) session.Kind { return session.None }
-func (n *nodeHandover) StopCounting(sockets.Socket)                    {}
+// Session knows a WebSocket from its handshake on. A Stream and a Watch are no sessions.
+func (n *nodeHandover) Session(_ types.UID, s sockets.Socket) session.Kind {
+	if c := n.sim.connOf(s); c.isOpen && c.isSession() {
+		return session.WebSocket
+	}
+	return session.None
+}
+
+func (n *nodeHandover) StopCounting(s sockets.Socket) {
+	c := n.sim.connOf(s)
+	c.pod.tap.ignore(c.remote)
+}
 
 func (n *nodeHandover) HasSuspects(uid types.UID) bool {
 	repeat := &request{kind: longRequest, sentAt: n.sim.now}
@@ -79,10 +88,11 @@ func (n *nodeHandover) Prospect(_ types.UID, s sockets.Socket) handover.Prospect
 	return prospectOf(n.sim.connOf(s))
 }
 
-// OpenRequests shows the long requests as writes, and all others as GETs. It knows nothing about the calls of a Channel.
+// OpenRequests shows the long requests as writes, and all others as GETs. It knows nothing about the calls of a Channel,
+// or the messages of a session.
 func (n *nodeHandover) OpenRequests(_ types.UID, s sockets.Socket) handover.OpenRequests {
 	c := n.sim.connOf(s)
-	if c.isChannel() {
+	if c.isChannel() || c.isUpgraded() {
 		return handover.OpenRequests{}
 	}
 	open := cmp.Or(c.serving, c.unread)
@@ -91,7 +101,7 @@ func (n *nodeHandover) OpenRequests(_ types.UID, s sockets.Socket) handover.Open
 
 func prospectOf(c *conn) handover.Prospect {
 	switch {
-	case !c.isOpen, c.hasFIN, c.serving != nil, c.isChannel(), c.isProbe(), c.pod.suspects(c.unread):
+	case !c.isOpen, c.hasFIN, c.serving != nil, c.isChannel(), c.isSession(), c.isProbe(), c.pod.suspects(c.unread):
 		return handover.None
 	case c.unread == nil:
 		return handover.Idle
@@ -218,7 +228,7 @@ func (h *podHandover) dequeue(ctx context.Context, p *pod, o handover.Order, mov
 // mayMove reports whether the request of one connection may go to the receiver.
 func mayMove(ctx context.Context, c *conn, r *request, o handover.Order) bool {
 	_, isClient := c.caller.(*client)
-	return isClient && !c.pod.suspects(r) && o.MayMove(ctx, []handover.Caller{callerOf(c)})[0]
+	return isClient && !c.isSession() && !c.pod.suspects(r) && o.MayMove(ctx, []handover.Caller{callerOf(c)})[0]
 }
 
 func (h *podHandover) handOver(c *conn, to *pod, o handover.Order) {

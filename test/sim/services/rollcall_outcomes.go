@@ -30,6 +30,9 @@ type tap struct {
 	// clock is the time of the simulation. answeredAt is zero before the first answer.
 	clock      *time.Duration
 	answeredAt time.Duration
+	// promptAt is when a session last got an answer within promptTime.
+	promptAt       time.Duration
+	sessionAnswers policy.SessionAnswers
 }
 
 // tappedConn is what a tap knows about one connection.
@@ -47,6 +50,7 @@ type tappedConn struct {
 	isNew, isOneWay, isClosedByApplication bool
 	// isAbandoned is true if the client has left without its answer. askedAt is then the time at which it left.
 	isAbandoned bool
+	tappedSession
 }
 
 func (c *tappedConn) waitsAt(now time.Duration) bool {
@@ -64,10 +68,13 @@ func (t *tap) Read(_ uint16, counts *outcomes.Counts) error {
 
 func (t *tap) Waits(uint16) (outcomes.Waits, error) {
 	now := *t.clock
-	w := outcomes.Waits{SinceAnswer: now - t.answeredAt, HasAnswered: t.answeredAt > 0}
+	w := outcomes.Waits{SinceAnswer: now - t.answeredAt, HasAnswered: t.answeredAt > 0, SessionAnswers: t.sessionAnswers}
 	for _, c := range t.conns {
 		if c.waitsAt(now) && !c.isReply && !c.isClosedByApplication {
 			w.Open = append(w.Open, now-c.askedAt)
+			if c.isSession && now-c.askedAt >= policy.LateSessionWait {
+				w.LateSessions++
+			}
 		} else if c.isAbandoned && now-c.askedAt <= policy.MaxWait {
 			w.Unfinished++
 		}
@@ -110,6 +117,10 @@ func (t *tap) onClientData(now time.Duration, client netip.AddrPort, size int) {
 	if c == nil {
 		return
 	}
+	if c.isSession {
+		t.onSessionMessage(now, client, size, false)
+		return
+	}
 	c.receivedAt = now
 	switch {
 	case c.waits && now-c.askedAt <= burstTime:
@@ -135,6 +146,9 @@ func (t *tap) onApplicationData(now time.Duration, client netip.AddrPort, status
 		if wait > burstTime {
 			t.answeredAt = now
 		}
+	case c.isSession:
+		t.onSessionData(now, client, c)
+		return
 	case status == http.StatusContinue:
 		c.askedAt, c.isNew = now, false
 		return
@@ -146,11 +160,14 @@ func (t *tap) onApplicationData(now time.Duration, client netip.AddrPort, status
 		t.answeredAt = now
 	}
 	c.waits, c.isNew, c.sentAt = false, false, now
+	if status == http.StatusSwitchingProtocols && !c.isAbandoned {
+		c.isSession, c.isOneWay = true, false
+	}
 }
 
 func (t *tap) onClientEnd(now time.Duration, client netip.AddrPort) {
 	c := t.connOf(client)
-	if c == nil || !c.waits || c.isOneWay || c.isReply {
+	if c == nil || !c.waits || c.isOneWay || c.isReply || c.message == likelyRequest {
 		if t != nil {
 			delete(t.conns, client)
 		}

@@ -21,7 +21,8 @@ type Score struct {
 	Requests, Failed, BrokenStreams int
 	// StillWaiting is the number of clients that lack an answer at the end.
 	StillWaiting int
-	// Waited adds up how long all requests took beyond their own work, and how late the events of streams were.
+	// Waited adds up how long all requests took beyond their own work, and how late the events of streams were. It
+	// includes the time for which an Asker, a Listener or a Watch had no connection.
 	// LongestWait is the most for one request.
 	Waited, LongestWait time.Duration
 	// HangEndedAfter is the time from the start of a real hang until nine of ten clients that it held up were
@@ -53,6 +54,8 @@ func (s Score) String() string {
 func (s *simulation) finish() (score Score) {
 	for _, c := range s.clients {
 		waits := false
+		c.countDowntime()
+		score.Waited += c.idleDowntime
 		for _, r := range c.open {
 			if r.kind == streamRequest && s.now-r.nextEventAt < maxEventDelay {
 				r.finish(answered, s.now)
@@ -146,10 +149,26 @@ func countHarmed(with, twin *simulation) (harmed int) {
 	return harmed
 }
 
+// countUndelivered returns how many messages of Askers the application reads only in the twin.
+func countUndelivered(with, twin *simulation) (undelivered int) {
+	for i, c := range with.clients {
+		for _, r := range c.sent {
+			if n, wasSent := twin.clients[i].findSent(r.number); wasSent && twin.clients[i].sent[n].isDelivered && !r.isDelivered {
+				undelivered++
+			}
+		}
+	}
+	return undelivered
+}
+
+func (c *client) findSent(number int) (index int, wasSent bool) {
+	return slices.BinarySearchFunc(c.sent, number, func(r *request, n int) int { return cmp.Compare(r.number, n) })
+}
+
 // wasAnswered reports whether the request with a number got its answer. A client skips requests while it waits for
 // an earlier one. For a skipped request, wasAnswered looks at the last one that the client sent before it.
 func (c *client) wasAnswered(number int) bool {
-	i, wasSent := slices.BinarySearchFunc(c.sent, number, func(r *request, n int) int { return cmp.Compare(r.number, n) })
+	i, wasSent := c.findSent(number)
 	if !wasSent {
 		i--
 	}
@@ -164,6 +183,18 @@ func (s *simulation) countResets(matches func(*conn) bool) (resets int) {
 		}
 	}
 	return resets
+}
+
+// countClosedSessions returns how many sessions Rollcall has closed, and the most of one client.
+func (s *simulation) countClosedSessions() (all, most int) {
+	byClient := map[caller]int{}
+	for _, c := range s.conns {
+		if c.isSession() && c.isClosedByRollcall && !c.wasLeftAtReset {
+			byClient[c.caller]++
+			all, most = all+1, max(most, byClient[c.caller])
+		}
+	}
+	return all, most
 }
 
 // countLostBegun counts the requests that the application had read, and that Rollcall reset before the stall had lasted

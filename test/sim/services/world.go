@@ -101,7 +101,19 @@ const (
 	Channel ClientKind = "channel"
 	// Stream sends one request, and then receives events. It connects again if the stream breaks.
 	Stream ClientKind = "stream"
+	// Asker has a WebSocket, and sends messages that get an answer. It keeps those that become due while it reconnects.
+	Asker ClientKind = "asking"
+	// Listener has a WebSocket on which it only receives events.
+	Listener ClientKind = "listening"
+	// Watch is a Listener whose stream is an HTTP answer, and no session.
+	Watch ClientKind = "watching"
 )
+
+func (k ClientKind) isSession() bool { return k == Asker || k == Listener }
+func (k ClientKind) isStream() bool  { return k == Stream || k == Listener || k == Watch }
+
+// hasHeartbeat reports whether a client gives its connection up after Clients.Timeout, and reconnects.
+func (k ClientKind) hasHeartbeat() bool { return k.isSession() || k == Watch }
 
 // Clients is a group of equal clients. They repeat a request only if a GOAWAY refuses it.
 type Clients struct {
@@ -117,8 +129,11 @@ type Clients struct {
 	// Varies makes both times random for each request. They are exponentially distributed, with Compute and Wait as
 	// their means.
 	Varies bool
-	// Timeout is when a client gives a request up. Zero: never.
+	// Timeout is when a client gives a request up. Zero: never. An Asker, a Listener and a Watch need one. They
+	// reconnect once an answer or an event is that late.
 	Timeout time.Duration
+	// HasOwnProtocol is true if nothing in the messages of an Asker shows that they expect an answer.
+	HasOwnProtocol bool
 	// MaxConnAge is the age after which a client doesn't reuse a connection. Zero: never.
 	MaxConnAge time.Duration
 	// StartsOnVictim sends a client's first connection to the pod of the Fault.
@@ -223,7 +238,7 @@ func (f Fault) String() string {
 // Load returns the share of the workers' time that the clients ask for. Above 1, the Service is saturated.
 func (w World) Load() (load float64) {
 	for _, c := range w.Clients {
-		if c.Kind != Stream && c.Every > 0 {
+		if !c.Kind.isStream() && c.Every > 0 {
 			load += float64(c.Count) * float64(100-c.Limit.Percent) / 100 * float64(w.Application.workerTimePerRequest(c)) / float64(c.Every)
 		}
 	}
@@ -261,6 +276,9 @@ func (w World) String() string {
 	var clients []string
 	for _, c := range w.Clients {
 		group := fmt.Sprint(c.Count, " ", c.Kind)
+		if c.HasOwnProtocol {
+			group += " in their own protocol"
+		}
 		if c.StartsOnVictim {
 			group += " on one pod"
 		}

@@ -1,0 +1,114 @@
+package services
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/decision/policy"
+)
+
+// This file models bpf/sessions.h of package outcomes, function by function. A test compares these constants.
+const (
+	// An answer within promptTime belongs to the message before it.
+	promptTime = 100 * time.Millisecond
+	// After minPromptAnswers, messages that differ by up to sizeTolerance bytes are requests too.
+	minPromptAnswers, sizeTolerance = 4, 2
+)
+
+// openMessage says what a tap takes the oldest unanswered message of a session for.
+type openMessage uint8
+
+const (
+	noMessage openMessage = iota
+	// plainMessage may expect no answer.
+	plainMessage
+	// likelyRequest resembles messages that have got their answers at once.
+	likelyRequest
+	// certainRequest must be answered, by its protocol.
+	certainRequest
+)
+
+// tappedSession is what a tap knows about a connection after the status 101.
+type tappedSession struct {
+	isSession bool
+	message   openMessage
+	// hasNoHeartbeat is true once a message that resembles the answered ones has got no answer.
+	hasNoHeartbeat                   bool
+	promptAnswers, messageSize       int
+	minAnsweredSize, maxAnsweredSize int
+}
+
+// setMessage also sets the fields from which the tap counts open and dropped requests.
+func (c *tappedConn) setMessage(m openMessage) {
+	c.message, c.waits, c.isShort, c.isReply = m, m == likelyRequest || m == certainRequest, m == likelyRequest, false
+}
+
+func (c *tappedConn) resemblesAnswered() bool {
+	return c.promptAnswers > 0 && c.messageSize+sizeTolerance >= c.minAnsweredSize && c.messageSize <= c.maxAnsweredSize+sizeTolerance
+}
+
+func (c *tappedConn) notePromptAnswer() {
+	if c.promptAnswers == 0 || c.messageSize < c.minAnsweredSize {
+		c.minAnsweredSize = c.messageSize
+	}
+	c.maxAnsweredSize, c.promptAnswers = max(c.maxAnsweredSize, c.messageSize), min(c.promptAnswers+1, minPromptAnswers)
+}
+
+// dropUnanswered forgets a message that turns out to expect no answer.
+func (t *tap) dropUnanswered(now time.Duration, c *tappedConn) {
+	isIgnored := c.message == plainMessage && now-c.askedAt >= promptTime
+	isOvertaken := c.message == likelyRequest && t.promptAt > c.askedAt+policy.LateSessionWait
+	if isIgnored || isOvertaken {
+		c.hasNoHeartbeat = c.hasNoHeartbeat || c.resemblesAnswered()
+		c.setMessage(noMessage)
+	}
+}
+
+// onSessionMessage notes a client's message. demandsAnswer is true if its first bytes are in the table of package session.
+func (t *tap) onSessionMessage(now time.Duration, client netip.AddrPort, size int, demandsAnswer bool) {
+	c := t.connOf(client)
+	if c == nil {
+		return
+	}
+	mayContinue, mayBeReply := c.receivedAt > c.sentAt && now-c.receivedAt < burstTime, now-c.sentAt < burstTime
+	c.receivedAt = now
+	t.dropUnanswered(now, c)
+	if mayContinue || c.message != noMessage {
+		return
+	}
+	c.askedAt = now
+	switch {
+	case demandsAnswer:
+		c.setMessage(certainRequest)
+	case !mayBeReply && !c.hasNoHeartbeat:
+		c.messageSize = size
+		c.setMessage(plainMessage)
+		if c.promptAnswers == minPromptAnswers && c.resemblesAnswered() {
+			c.setMessage(likelyRequest)
+		}
+	}
+}
+
+// onSessionData notes that the application has sent something on a session. The tap can't tell an answer from an event,
+// or from an error.
+func (t *tap) onSessionData(now time.Duration, client netip.AddrPort, c *tappedConn) {
+	wait := now - c.askedAt
+	if c.receivedAt > c.sentAt {
+		t.answeredAt = now
+	}
+	t.dropUnanswered(now, c)
+	if c.waits {
+		t.countAnswer(client, wait, 0)
+		t.sessionAnswers.All++
+		if wait >= policy.LateSessionWait {
+			t.sessionAnswers.Late++
+		} else if wait < promptTime {
+			t.promptAt = now
+		}
+	}
+	if (c.message == plainMessage || c.message == likelyRequest) && wait < promptTime {
+		c.notePromptAnswer()
+	}
+	c.setMessage(noMessage)
+	c.sentAt = now
+}

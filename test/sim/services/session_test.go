@@ -1,0 +1,169 @@
+package services
+
+import (
+	"net/http"
+	"net/netip"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/decision/policy"
+	"github.com/rollcall-dev/rollcall/severer/outcomes"
+)
+
+var (
+	askers    = Clients{Kind: Asker, Count: 30, Every: time.Second, Concurrency: 16, Compute: quickRequest, Timeout: 30 * time.Second, StartsInTurn: true}
+	listeners = Clients{Kind: Listener, Count: 30, Every: time.Second, Compute: quickRequest, Timeout: 30 * time.Second, StartsInTurn: true}
+)
+
+// chat returns three Node pods with the label.
+func chat(seed uint64, fault Fault, duration time.Duration, clients ...Clients) World {
+	return World{
+		Seed: seed, Nodes: 3, Pods: 3, Application: nodeJS, Readiness: httpProbe, ProxyDelay: 100 * time.Millisecond,
+		Clients: clients, Fault: fault, Duration: duration,
+	}
+}
+
+// quickSessionPresence has agents that probe quickly. With the label, they probe only as often as the kubelet does.
+const quickSessionPresence = "{probe: {http: {path: /}}, failover: {mode: Automatic, handover: HTTP, moveSessions: true}}"
+
+// forEachStall checks each kind of session with a stopped and with a blocked pod. Ten clients are on that pod.
+func forEachStall(t *testing.T, presence string, length time.Duration, check func(Result) bool) {
+	t.Helper()
+	unmarked := askers
+	unmarked.HasOwnProtocol = true
+	for _, clients := range []Clients{askers, unmarked, listeners} {
+		for _, kind := range []FaultKind{Stop, Block} {
+			for seed := range uint64(3) {
+				at := 20*time.Second + time.Duration(seed)*370*time.Millisecond
+				w := chat(seed, Fault{Kind: kind, At: at, Length: length}, at+length+5*time.Second, clients)
+				w.Presence = presence
+				if r := compare(t, w); !check(r) {
+					t.Errorf("seed %d, Presence %q: %s\n%s", seed, presence, w, r)
+				}
+			}
+		}
+	}
+}
+
+func TestAStallOfThreeSecondsClosesNoSession(t *testing.T) {
+	t.Parallel()
+	for _, presence := range []string{"", quickSessionPresence} {
+		forEachStall(t, presence, 3*time.Second, func(r Result) bool {
+			return r.ClosedSessions+r.With.Errors() == 0 && r.Twin.Waited > 10*time.Second
+		})
+	}
+}
+
+func TestAStallOfEightSecondsCostsOneReconnect(t *testing.T) {
+	t.Parallel()
+	// The twin's clients only wait. So the score must show that each reconnect loses answers or a stream.
+	hasMovedAllOnce := func(r Result) bool {
+		return r.ClosedSessions == 10 && r.MostReconnects == 1 && r.Undelivered+r.With.StillWaiting == 0 &&
+			r.Twin.Errors() == 0 && r.Harmed >= 10 && r.Verdict() == Worse
+	}
+	forEachStall(t, quickSessionPresence, 8*time.Second, hasMovedAllOnce)
+	// With the label, sessions close only after about 7 to 11 s, so this stall may be over first.
+	forEachStall(t, "", 8*time.Second, func(r Result) bool {
+		return hasMovedAllOnce(r) || r.ClosedSessions+r.With.Errors() == 0
+	})
+	forEachStall(t, "", 12*time.Second, hasMovedAllOnce)
+}
+
+func TestNoClientReconnectsMoreThanTwiceInTenMinutes(t *testing.T) {
+	t.Parallel()
+	busy, heavy := askers, askers
+	busy.Compute, busy.Concurrency, busy.StartsInTurn = 130*time.Millisecond, 4, false
+	heavy.Count, heavy.Compute, heavy.Every, heavy.Concurrency = 1, 2*time.Second, 2*time.Second, 1
+	for _, c := range []struct {
+		name      string
+		clients   []Clients
+		minClosed int
+	}{
+		{"all pods are overloaded", []Clients{busy}, 0},
+		{"one client makes its pod slow", []Clients{askers, heavy}, 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			for seed := range uint64(2) {
+				w := chat(seed, Fault{Kind: NoFault}, 10*time.Minute-answerGracePeriod, c.clients...)
+				if r := compare(t, w); r.MostReconnects > 2 || r.ClosedSessions < c.minClosed || r.Twin.Waited < time.Hour {
+					t.Errorf("seed %d: %s\n%s", seed, w, r)
+				}
+			}
+		})
+	}
+}
+
+func TestSessionsLeaveAPodThatStaysUnready(t *testing.T) {
+	t.Parallel()
+	r := compare(t, chat(1, Fault{Kind: Draining, At: 20 * time.Second, Length: Forever}, 90*time.Second, listeners))
+	// Each reconnect takes at least half a second, which the score must count.
+	if r.ClosedSessions != 10 || r.Failovers > 0 || r.Harmed != 10 || r.With.Waited < r.Twin.Waited+10*minSessionReconnectDelay {
+		t.Error(r)
+	}
+}
+
+func TestClientsReconnectAfterTheirHeartbeatTimeout(t *testing.T) {
+	t.Parallel()
+	watches := listeners
+	watches.Kind = Watch
+	for _, clients := range []Clients{askers, listeners, watches} {
+		s := newSimulation(chat(1, Fault{Kind: Stop, At: 10 * time.Second, Length: Forever}, time.Minute, clients), nil)
+		s.runUntil(40 * time.Second)
+		before := len(s.pods[1].conns) + len(s.pods[2].conns)
+		s.run()
+		if after, score := len(s.pods[1].conns)+len(s.pods[2].conns), s.finish(); before != 20 || after != 30 || score.StillWaiting > 0 || score.Errors() < 10 {
+			t.Errorf("%s: the healthy pods have %d clients, and then %d: %s", clients.Kind, before, after, score)
+		}
+	}
+}
+
+func TestSessionsAndHTTPClientsGetTheSameWorld(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(50) {
+		sessions := SessionWorld(seed)
+		other := sessions.WithHTTPClients()
+		for i, c := range sessions.Clients {
+			if o := &other.Clients[i]; c.Kind.isSession() && !o.Kind.isSession() {
+				o.Kind, o.HasOwnProtocol = c.Kind, c.HasOwnProtocol
+			} else {
+				t.Errorf("seed %d: %s clients become %s clients", seed, c.Kind, o.Kind)
+			}
+		}
+		if !reflect.DeepEqual(sessions, other) {
+			t.Errorf("seed %d: got %+v and %+v", seed, sessions, other)
+		}
+	}
+}
+
+func TestWhichMessagesOfASessionWait(t *testing.T) {
+	for _, c := range []struct {
+		name                         string
+		demandsAnswer, ignoresSecond bool
+		answered                     int
+		wantLate                     int
+	}{
+		{"a ping waits", true, false, 0, 1},
+		{"an unknown message doesn't", false, false, minPromptAnswers - 1, 0},
+		{"a heartbeat waits", false, false, minPromptAnswers, 1},
+		{"a message that is sometimes ignored doesn't", false, true, 2 * minPromptAnswers, 0},
+	} {
+		client, now := netip.AddrPortFrom(addressOf(clientNetwork, 0), 40000), time.Second
+		model := newTap(outcomes.Target{}, &now)
+		model.onAccept(now, client)
+		model.onClientData(now, client, requestSize)
+		model.onApplicationData(now, client, http.StatusSwitchingProtocols)
+		for i := range c.answered + 1 {
+			now += time.Second
+			model.onSessionMessage(now, client, requestSize, c.demandsAnswer)
+			if i < c.answered && (i != 1 || !c.ignoresSecond) {
+				model.onApplicationData(now+time.Millisecond, client, 0)
+			}
+		}
+		now += policy.LateSessionWait
+		if waits, _ := model.Waits(appPort); waits.LateSessions != c.wantLate || len(waits.Open) != c.wantLate {
+			t.Errorf("%s: got %+v", c.name, waits)
+		}
+	}
+}
