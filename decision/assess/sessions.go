@@ -7,6 +7,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/failover"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
@@ -20,10 +21,14 @@ func (s *StepInputs) sessionInput(group *MemberGroup, fo *v1alpha1.Failover, v *
 	hasResetClients := func(pod string) bool {
 		return pod != fo.Namespace+"/"+fo.Spec.Server && group.Evidence[pod].Kernel.HasRecentResets
 	}
-	return failover.SessionInput{
+	in := failover.SessionInput{
 		HaveLeftUnreadyPod: slices.ContainsFunc(group.Members, hasResetClients),
 		MayMove:            true, Deadline: settings.Sever.SessionDeadline(),
 		IsFarSlower: v.Slowness.IsFarSlower(), OnlyFailsRequests: v.Reason == verdict.ReasonRequestsFail,
 		Siblings: s.judge.cfg.Failovers.Owned(s.result.Controller.Now).ByPresence[presence],
 	}
+	if k := group.Evidence[fo.Namespace+"/"+fo.Spec.Server].Kernel; readsNothing(k) && k.WaitingConnections > 0 && k.FirstSeenAt.Before(v.StalledSince) {
+		in.UnreadSince = policy.Kernel{Since: k.FirstSeenAt}.StalledSince()
+	}
+	return in
 }

@@ -297,7 +297,7 @@ func (c *Core) effectsAfterWarmup(r *assess.Result, outages nodes.OutageDecision
 	})...)
 	wanted = append(wanted, c.admission.dueTestEffects(now, r.Inventory, c.endpoints)...)
 	wanted = append(wanted, c.checkpoints.decide(r, c.leaderTerm, c.evidence)...)
-	wanted = append(wanted, c.failovers.Owned(now).Prune(c.keepsPodsOut)...)
+	wanted = append(wanted, c.failovers.Owned(now).Prune(now, c.keepsPodsOut)...)
 	s := nodes.Input{Result: r, LeaderTerm: c.leaderTerm, Pods: c.objects.Pods}
 	if nodes.WantsTaints(r) {
 		s.CanTaint = c.permissions.checkAllowed(now, patchNodesPermission, &wanted)

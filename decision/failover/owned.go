@@ -11,6 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/effect"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
 // LateCauseWindow is how long after its creation a finished Failover can still get a cause, or its impact.
@@ -97,10 +98,11 @@ func oldestFinished(all []*v1alpha1.Failover) (oldest []*v1alpha1.Failover) {
 }
 
 // Prune returns effects that delete the oldest finished Failovers of each Presence. Failovers that still keep
-// pods out of service aren't deleted, because they show users why the pods are out.
-func (o *Owned) Prune(keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
+// pods out of service aren't deleted, because they show users why the pods are out. Neither are those that have
+// recently closed sessions, because policy.MayMoveSessions counts them.
+func (o *Owned) Prune(now time.Time, keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
 	for _, fo := range o.aboveLimit {
-		if !keepsPodsOut(fo) {
+		if !keepsPodsOut(fo) && now.Sub(sessionsClosedAt(fo)) >= policy.SessionMoveMemory {
 			effects = append(effects, effect.DeleteFailover{Failover: cluster.KeyOf(fo), UID: fo.UID})
 		}
 	}

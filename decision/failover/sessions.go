@@ -15,6 +15,8 @@ type SessionInput struct {
 	MayMove bool
 	// Deadline is how long sessions bear a hang or a lag.
 	Deadline time.Duration
+	// UnreadSince is since when the pod has left the input of waiting clients unread, or zero.
+	UnreadSince time.Time
 	// IsFarSlower is that of policy.WaitComparison.
 	IsFarSlower bool
 	// OnlyFailsRequests is true if the pod has failed for its requests, which says nothing about its waits.
@@ -30,7 +32,7 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 	sessions, order := in.Sever.Sessions, v1alpha1.SessionOrder{PerSecond: perSecond}
 	// A slow pod gets quicker as its sessions leave, which must not end the move halfway.
 	hasBegun := closedSessions(fo) > 0
-	pod := policy.FailedPod{Deadline: sessions.Deadline, StalledSince: in.Sever.StalledSince}
+	pod := in.podForSessions()
 	switch {
 	case !sessions.MayMove || perSecond == 0:
 		return v1alpha1.SessionOrder{}
@@ -51,10 +53,18 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 
 // recheckForSessions has the Failover looked at again when its pod has stalled until the deadline of its sessions.
 func (s *Step) recheckForSessions(in StepInput) {
-	pod := policy.FailedPod{Deadline: in.Sever.Sessions.Deadline, StalledSince: in.Sever.StalledSince}
-	if wait := pod.TimeToRecover(in.Now); in.Sever.Sessions.MayMove && wait > 0 {
+	if wait := in.podForSessions().TimeToRecover(in.Now); in.Sever.Sessions.MayMove && wait > 0 {
 		s.RequeueAfter = min(s.RequeueAfter, wait)
 	}
+}
+
+// podForSessions dates a stall by the kernel if that saw it first. Agents that probe rarely begin only after its report.
+func (in StepInput) podForSessions() policy.FailedPod {
+	pod := policy.FailedPod{Deadline: in.Sever.Sessions.Deadline, StalledSince: in.Sever.StalledSince}
+	if since := in.Sever.Sessions.UnreadSince; !since.IsZero() && since.Before(pod.StalledSince) {
+		pod.StalledSince = since
+	}
+	return pod
 }
 
 func closedSessions(fo *v1alpha1.Failover) int32 {
@@ -64,14 +74,22 @@ func closedSessions(fo *v1alpha1.Failover) int32 {
 	return fo.Status.Severed.Sessions
 }
 
+// sessionsClosedAt returns when a Failover last closed a connection, or zero if it has closed no session.
+func sessionsClosedAt(fo *v1alpha1.Failover) time.Time {
+	if closedSessions(fo) == 0 || fo.Status.Severed.LastAt == nil {
+		return time.Time{}
+	}
+	return fo.Status.Severed.LastAt.Time
+}
+
 // recentMoves leaves out drains, because a user has asked for these.
 func (in SessionInput) recentMoves(now time.Time) (moves []policy.SessionMove) {
 	if in.HaveLeftUnreadyPod {
 		moves = append(moves, policy.SessionMove{LastClosedAt: now})
 	}
 	for _, fo := range in.Siblings {
-		if closedSessions(fo) > 0 && fo.Status.Severed.LastAt != nil && fo.Spec.Reason != v1alpha1.FailoverDrain {
-			moves = append(moves, policy.SessionMove{BeganAt: fo.CreationTimestamp.Time, LastClosedAt: fo.Status.Severed.LastAt.Time})
+		if at := sessionsClosedAt(fo); !at.IsZero() && fo.Spec.Reason != v1alpha1.FailoverDrain {
+			moves = append(moves, policy.SessionMove{BeganAt: fo.CreationTimestamp.Time, LastClosedAt: at})
 		}
 	}
 	return moves

@@ -58,3 +58,15 @@ func TestWhichFailoversCloseSessions(t *testing.T) {
 		}
 	}
 }
+
+func TestAFailoverThatHasClosedSessionsIsKeptWhileItCounts(t *testing.T) {
+	closedAt := time.Unix(1e9, 0)
+	fo := &v1alpha1.Failover{}
+	fo.Status.Severed = &v1alpha1.Severed{Sessions: 1, LastAt: new(metav1.NewMicroTime(closedAt))}
+	owned := Owned{aboveLimit: []*v1alpha1.Failover{fo, {}}}
+	for age, want := range map[time.Duration]int{9 * time.Minute: 1, 10 * time.Minute: 2} {
+		if got := owned.Prune(closedAt.Add(age), func(*v1alpha1.Failover) bool { return false }); len(got) != want {
+			t.Errorf("after %v, %d Failovers are deleted, want %d", age, len(got), want)
+		}
+	}
+}

@@ -132,8 +132,8 @@ func (e *Evidence) HiddenStall(now time.Time, isSilent, answersErrors bool) (sin
 	if isSilent {
 		return now.Add(-e.Silence), true
 	}
-	return e.Kernel.stalledSince(), e.IsBehindProxy || answersErrors && e.IsMeasured && e.Kernel.ShowsHang
+	return e.Kernel.StalledSince(), e.IsBehindProxy || answersErrors && e.IsMeasured && e.Kernel.ShowsHang
 }
 
-// stalledSince estimates when a stall began.
-func (k Kernel) stalledSince() time.Time { return k.Since.Add(-kernelReportDelay) }
+// StalledSince estimates when a stall began.
+func (k Kernel) StalledSince() time.Time { return k.Since.Add(-kernelReportDelay) }

@@ -34,6 +34,6 @@ func (s *Service) DivertAt(e *Evidence, probesStalledSince time.Time) time.Time 
 		return time.Time{} // with a handover, another pod answers its requests sooner than it would
 	}
 	// A probe can already wait in a queue while the application still works. So use the later of the two estimates.
-	since := timing.Latest(probesStalledSince, e.Kernel.stalledSince())
+	since := timing.Latest(probesStalledSince, e.Kernel.StalledSince())
 	return timing.Earliest(since.Add(minRepeatedStall), cautiousUntil)
 }

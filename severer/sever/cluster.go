@@ -300,7 +300,8 @@ func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s
 
 func (k *kubeCluster) emitSeveredEvent(fo *v1alpha1.Failover, connections int) {
 	verb := "Closed"
-	if fo.Spec.Reason == v1alpha1.FailoverSlow || fo.Spec.Reason == v1alpha1.FailoverSurplus {
+	hasClosedSessions := fo.Status.Severed != nil && fo.Status.Severed.Sessions > 0
+	if (fo.Spec.Reason == v1alpha1.FailoverSlow || fo.Spec.Reason == v1alpha1.FailoverSurplus) && !hasClosedSessions {
 		verb = "Drained"
 	}
 	k.recorder.Eventf(fo, nil, corev1.EventTypeNormal, v1alpha1.EventClientsSevered, "Sever",

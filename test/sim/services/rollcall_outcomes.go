@@ -70,7 +70,7 @@ func (t *tap) Waits(uint16) (outcomes.Waits, error) {
 	now := *t.clock
 	w := outcomes.Waits{SinceAnswer: now - t.answeredAt, HasAnswered: t.answeredAt > 0, SessionAnswers: t.sessionAnswers}
 	for _, c := range t.conns {
-		if c.waitsAt(now) && !c.isReply && !c.isClosedByApplication {
+		if c.waitsAt(now) && !c.isReply && !c.isClosedByApplication && !t.isOvertaken(c) {
 			w.Open = append(w.Open, now-c.askedAt)
 			if c.isSession && now-c.askedAt >= policy.LateSessionWait {
 				w.LateSessions++

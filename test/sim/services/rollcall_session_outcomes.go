@@ -33,9 +33,8 @@ type tappedSession struct {
 	isSession bool
 	message   openMessage
 	// hasNoHeartbeat is true once a message that resembles the answered ones has got no answer.
-	hasNoHeartbeat                   bool
-	promptAnswers, messageSize       int
-	minAnsweredSize, maxAnsweredSize int
+	hasNoHeartbeat                            bool
+	promptAnswers, heartbeatSize, messageSize int
 }
 
 // setMessage also sets the fields from which the tap counts open and dropped requests.
@@ -44,21 +43,27 @@ func (c *tappedConn) setMessage(m openMessage) {
 }
 
 func (c *tappedConn) resemblesAnswered() bool {
-	return c.promptAnswers > 0 && c.messageSize+sizeTolerance >= c.minAnsweredSize && c.messageSize <= c.maxAnsweredSize+sizeTolerance
+	return c.promptAnswers > 0 && max(c.messageSize-c.heartbeatSize, c.heartbeatSize-c.messageSize) <= sizeTolerance
 }
 
 func (c *tappedConn) notePromptAnswer() {
-	if c.promptAnswers == 0 || c.messageSize < c.minAnsweredSize {
-		c.minAnsweredSize = c.messageSize
+	switch {
+	case c.resemblesAnswered():
+		c.heartbeatSize, c.promptAnswers = c.messageSize, min(c.promptAnswers+1, minPromptAnswers)
+	case c.promptAnswers < minPromptAnswers:
+		c.heartbeatSize, c.promptAnswers = c.messageSize, 1
 	}
-	c.maxAnsweredSize, c.promptAnswers = max(c.maxAnsweredSize, c.messageSize), min(c.promptAnswers+1, minPromptAnswers)
+}
+
+// isOvertaken reports whether another session has got an answer at once, while a likely request waited.
+func (t *tap) isOvertaken(c *tappedConn) bool {
+	return c.message == likelyRequest && t.promptAt > c.askedAt+policy.LateSessionWait
 }
 
 // dropUnanswered forgets a message that turns out to expect no answer.
 func (t *tap) dropUnanswered(now time.Duration, c *tappedConn) {
 	isIgnored := c.message == plainMessage && now-c.askedAt >= promptTime
-	isOvertaken := c.message == likelyRequest && t.promptAt > c.askedAt+policy.LateSessionWait
-	if isIgnored || isOvertaken {
+	if isIgnored || t.isOvertaken(c) {
 		c.hasNoHeartbeat = c.hasNoHeartbeat || c.resemblesAnswered()
 		c.setMessage(noMessage)
 	}

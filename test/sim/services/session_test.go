@@ -28,7 +28,7 @@ func chat(seed uint64, fault Fault, duration time.Duration, clients ...Clients) 
 const quickSessionPresence = "{probe: {http: {path: /}}, failover: {mode: Automatic, handover: HTTP, moveSessions: true}}"
 
 // forEachStall checks each kind of session with a stopped and with a blocked pod. Ten clients are on that pod.
-func forEachStall(t *testing.T, presence string, length time.Duration, check func(Result) bool) {
+func forEachStall(t *testing.T, presence string, length time.Duration, check func(ClientKind, Result) bool) {
 	t.Helper()
 	unmarked := askers
 	unmarked.HasOwnProtocol = true
@@ -38,7 +38,7 @@ func forEachStall(t *testing.T, presence string, length time.Duration, check fun
 				at := 20*time.Second + time.Duration(seed)*370*time.Millisecond
 				w := chat(seed, Fault{Kind: kind, At: at, Length: length}, at+length+5*time.Second, clients)
 				w.Presence = presence
-				if r := compare(t, w); !check(r) {
+				if r := compare(t, w); !check(clients.Kind, r) {
 					t.Errorf("seed %d, Presence %q: %s\n%s", seed, presence, w, r)
 				}
 			}
@@ -49,7 +49,7 @@ func forEachStall(t *testing.T, presence string, length time.Duration, check fun
 func TestAStallOfThreeSecondsClosesNoSession(t *testing.T) {
 	t.Parallel()
 	for _, presence := range []string{"", quickSessionPresence} {
-		forEachStall(t, presence, 3*time.Second, func(r Result) bool {
+		forEachStall(t, presence, 3*time.Second, func(_ ClientKind, r Result) bool {
 			return r.ClosedSessions+r.With.Errors() == 0 && r.Twin.Waited > 10*time.Second
 		})
 	}
@@ -58,14 +58,14 @@ func TestAStallOfThreeSecondsClosesNoSession(t *testing.T) {
 func TestAStallOfEightSecondsCostsOneReconnect(t *testing.T) {
 	t.Parallel()
 	// The twin's clients only wait. So the score must show that each reconnect loses answers or a stream.
-	hasMovedAllOnce := func(r Result) bool {
+	hasMovedAllOnce := func(_ ClientKind, r Result) bool {
 		return r.ClosedSessions == 10 && r.MostReconnects == 1 && r.Undelivered+r.With.StillWaiting == 0 &&
 			r.Twin.Errors() == 0 && r.Harmed >= 10 && r.Verdict() == Worse
 	}
 	forEachStall(t, quickSessionPresence, 8*time.Second, hasMovedAllOnce)
-	// With the label, sessions close only after about 7 to 11 s, so this stall may be over first.
-	forEachStall(t, "", 8*time.Second, func(r Result) bool {
-		return hasMovedAllOnce(r) || r.ClosedSessions+r.With.Errors() == 0
+	// With the label, a hang shows later if its clients only listen. So this stall may be over before they close.
+	forEachStall(t, "", 8*time.Second, func(kind ClientKind, r Result) bool {
+		return hasMovedAllOnce(kind, r) || kind == Listener && r.ClosedSessions+r.With.Errors() == 0
 	})
 	forEachStall(t, "", 12*time.Second, hasMovedAllOnce)
 }
@@ -92,6 +92,15 @@ func TestNoClientReconnectsMoreThanTwiceInTenMinutes(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestListenersLeaveAStoppedPodThatGetsNoProbes(t *testing.T) {
+	t.Parallel()
+	w := chat(1, Fault{Kind: Stop, At: 20 * time.Second, Length: Forever}, 32*time.Second, listeners)
+	w.Readiness, w.Presence = Probe{}, "{probe: {kernel: {}}, failover: {mode: Automatic, handover: HTTP, moveSessions: true}}"
+	if r := compare(t, w); r.ClosedSessions != 10 || r.With.StillWaiting > 0 {
+		t.Error(r)
 	}
 }
 
