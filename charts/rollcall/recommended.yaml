@@ -16,7 +16,6 @@ controller:
     failover:
       handover: HTTP
       handoverToLastPod: true
-      moveSessions: true
       onErrors: true
       onSlowAnswers: true
     followEndpoints: {}
