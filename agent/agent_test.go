@@ -20,7 +20,6 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/agenttest"
 	"github.com/rollcall-dev/rollcall/agent/gossip"
 	"github.com/rollcall-dev/rollcall/agent/probe"
-	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
@@ -222,14 +221,14 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		}
 		runInBackground(t, name, s.Run)
 		c.targets = append(c.targets, Target{
-			Target: prober.Target{Pod: "rc/" + name, Address: s.Addr().String(), Limits: limits, ObserverCount: 3},
-			Node:   fmt.Sprintf("n%d", i), Presence: "rc/servers",
+			Pod: "rc/" + name, Address: s.Addr().String(), Limits: limits, ObserverCount: 3,
+			Node: fmt.Sprintf("n%d", i), Presence: "rc/servers",
 		})
 	}
 	chat := agenttest.NewServer(t, "im/chat-0")
 	c.targets = append(c.targets, Target{
-		Target: prober.Target{Pod: "im/chat-0", Address: chat.Address, Limits: limits, ObserverCount: 3},
-		Node:   "n2", Presence: "im/chat",
+		Pod: "im/chat-0", Address: chat.Address, Limits: limits, ObserverCount: 3,
+		Node: "n2", Presence: "im/chat",
 	})
 	// n5 and n6 never answer, so the agents can't know whether they are dead.
 	kubelet := unresponsivePort(t, [4]byte{127, 0, 0, 7})

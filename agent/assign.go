@@ -122,7 +122,7 @@ func (r *assigner) assignNodes(nodes []Node, agents []Peer) *nodeAssignment {
 			}
 		}
 		agentNodes = append(agentNodes, n)
-		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: n.Zone}})
+		candidates = append(candidates, verdict.ObserverCandidate{Name: n.Name, Zone: n.Zone})
 	}
 	a.pool = verdict.NewObserverPool(candidates)
 	for _, n := range agentNodes {

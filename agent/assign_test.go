@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/agent/prober"
 )
 
 // fakeCluster has the state that a test sets.
@@ -58,13 +57,13 @@ func TestAssign(t *testing.T) {
 	}
 	for i := range 4 {
 		c.targets = append(c.targets, Target{
-			Target: prober.Target{Pod: fmt.Sprintf("rc/s-%d", i), Address: fmt.Sprintf("10.2.0.%d:1883", i), ObserverCount: 3},
-			Node:   fmt.Sprintf("n%d", i), Presence: "rc/servers",
+			Pod: fmt.Sprintf("rc/s-%d", i), Address: fmt.Sprintf("10.2.0.%d:1883", i), ObserverCount: 3,
+			Node: fmt.Sprintf("n%d", i), Presence: "rc/servers",
 		})
 	}
 	c.targets = append(c.targets,
-		Target{Target: prober.Target{Pod: "im/chat-0", Address: "10.2.1.0:9000", ObserverCount: 2}, Node: "n0", Presence: "im/chat"},
-		Target{Target: prober.Target{Pod: "rc/web-0", Address: "10.2.1.1:8080", ObserverCount: 1, ProbeSpec: "{}"}, Node: "n1", Presence: "rc/web"})
+		Target{Pod: "im/chat-0", Address: "10.2.1.0:9000", ObserverCount: 2, Node: "n0", Presence: "im/chat"},
+		Target{Pod: "rc/web-0", Address: "10.2.1.1:8080", ObserverCount: 1, ProbeSpec: "{}", Node: "n1", Presence: "rc/web"})
 
 	observers, reporting := map[string][]string{}, map[string][]string{}
 	zones := map[string]map[string]bool{}
@@ -146,8 +145,8 @@ func TestAssignOnASingleNode(t *testing.T) {
 	c.nodes = []Node{{Name: "n0", Address: "10.0.0.1"}}
 	c.agents = []Peer{{Node: "n0", GossipAddress: "10.1.0.1:7946"}}
 	c.targets = []Target{
-		{Target: prober.Target{Pod: "rc/s-0", Address: "10.2.0.1:1883", ObserverCount: 3}, Node: "n0", Presence: "rc/servers"},
-		{Target: prober.Target{Pod: "shop/web-0", Address: "10.2.0.2:80", ObserverCount: 3, ProbeSpec: "{}"}, Node: "n0", Presence: "shop/web"},
+		{Pod: "rc/s-0", Address: "10.2.0.1:1883", ObserverCount: 3, Node: "n0", Presence: "rc/servers"},
+		{Pod: "shop/web-0", Address: "10.2.0.2:80", ObserverCount: 3, ProbeSpec: "{}", Node: "n0", Presence: "shop/web"},
 	}
 	a := computeAssignment("n0", "rc", c, func(string) bool { return false })
 	if len(a.podsToProbe) != 1 || a.podsToProbe[0].Pod != "shop/web-0" || len(a.nodesToPing) != 0 {

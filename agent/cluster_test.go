@@ -114,7 +114,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	}
 
 	presence := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "servers"},
+		Namespace: namespace, Name: "servers",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{pods.ComponentLabel: "server"}},
 			Port:     intstr.FromString("mqtt"),
@@ -123,11 +123,9 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	create(presence, nil)
 	waitUntil("a server", func() bool { return len(k.Targets()) == 1 })
 	want := Target{
-		Target: prober.Target{
-			Pod: namespace + "/s-0", PodUID: string(s0.UID), Address: "10.2.0.0:1883", ObserverCount: 3,
-			Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
-		},
-		Node: node.Name, Presence: namespace + "/servers",
+		Pod: namespace + "/s-0", PodUID: string(s0.UID), Address: "10.2.0.0:1883", ObserverCount: 3,
+		Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
+		Node:   node.Name, Presence: namespace + "/servers",
 	}
 	if got := k.Targets()[0]; got != want {
 		t.Errorf("server %+v, want %+v", got, want)
@@ -167,7 +165,7 @@ func newSecretFixture(t *testing.T) *secretFixture {
 		t.Fatal(err)
 	}
 	g := &secretFixture{adminClient: api, secret: &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "web-probe"}, Data: map[string][]byte{"Authorization": []byte("Bearer one")},
+		Namespace: namespace, Name: "web-probe", Data: map[string][]byte{"Authorization": []byte("Bearer one")},
 	}}
 	if err := api.Create(t.Context(), g.secret); err != nil {
 		t.Fatal(err)

@@ -24,7 +24,7 @@ type observedNode struct {
 }
 
 func observeNode(t *testing.T) *observedNode {
-	n := &observedNode{fakeGossip: fakeGossip{changed: make(chan struct{}, 1), silentNodes: map[string]bool{}, members: map[string]gossip.Member{}}}
+	n := &observedNode{changed: make(chan struct{}, 1), silentNodes: map[string]bool{}, members: map[string]gossip.Member{}}
 	r := newPeerWatcher(peerWatcherConfig{
 		Gossip: n, Stall: &n.stalls, Logger: slog.New(slog.DiscardHandler),
 		Dial: func(ctx context.Context, _ string) error {

@@ -65,7 +65,7 @@ func newListFixture(t *testing.T) *listFixture {
 func (f *listFixture) createPresence(namespace, name string) pods.ProbeTarget {
 	f.t.Helper()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{v1alpha1.InstallationLabel: f.namespace}},
+		Namespace: namespace, Name: name, Labels: map[string]string{v1alpha1.InstallationLabel: f.namespace},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": name}}, Port: intstr.FromString("http"),
 			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
@@ -81,7 +81,7 @@ func (f *listFixture) createPresence(namespace, name string) pods.ProbeTarget {
 }
 
 func (f *listFixture) list(data map[string]string) *corev1.ConfigMap {
-	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: f.namespace, Name: pods.ProbeListName("n1")}, Data: data}
+	return &corev1.ConfigMap{Namespace: f.namespace, Name: pods.ProbeListName("n1"), Data: data}
 }
 
 func (f *listFixture) publish(targets ...pods.ProbeTarget) {
@@ -132,7 +132,7 @@ func TestAgentCombinesItsListWithThePresences(t *testing.T) {
 
 	patch := func(text string) {
 		t.Helper()
-		p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: f.shop, Name: "web"}}
+		p := &v1alpha1.Presence{Namespace: f.shop, Name: "web"}
 		if err := f.api.Patch(t.Context(), p, client.RawPatch("application/merge-patch+json", []byte(text))); err != nil {
 			t.Fatal(err)
 		}

@@ -6,11 +6,9 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/agent/probe"
-	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/kube"
@@ -96,16 +94,14 @@ func targetForPod(p *v1alpha1.Presence, pod *pods.ProbeTarget) (Target, bool) {
 	}
 	o := p.Spec.Servers.Overload
 	return Target{
-		Target: prober.Target{
-			Pod: pod.NamespacedName(), PodUID: string(pod.UID), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
-			MetricsAddress: metricsAddress(p.Spec.Servers, pod), LacksProbePort: !hasProbePort,
-			Limits: probe.Limits{
-				MaxAnswerTime:  cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
-				OverloadWindow: cmp.Or(o.Window.Duration, kube.DefaultWindow),
-			},
-			ObserverCount: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
-			RareInterval:  rareProbeInterval(p), Suspicion: suspicionOf(p, pod.Name),
+		Pod: pod.NamespacedName(), PodUID: string(pod.UID), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
+		MetricsAddress: metricsAddress(p.Spec.Servers, pod), LacksProbePort: !hasProbePort,
+		Limits: probe.Limits{
+			MaxAnswerTime:  cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
+			OverloadWindow: cmp.Or(o.Window.Duration, kube.DefaultWindow),
 		},
+		ObserverCount: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
+		RareInterval:  rareProbeInterval(p), Suspicion: suspicionOf(p, pod.Name),
 		Node: pod.Node, Presence: p.Namespace + "/" + p.Name,
 		assignedTurn: metricsScrapeTurn{pod.ObserverIndex, pod.ObserverCount},
 	}, true
@@ -143,10 +139,8 @@ func stripNode(o any) (any, error) {
 	}
 	zone := n.Labels[corev1.LabelTopologyZone]
 	return &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{
-			Name: n.Name, UID: n.UID, ResourceVersion: n.ResourceVersion,
-			Labels: map[string]string{corev1.LabelTopologyZone: zone},
-		},
+		Name: n.Name, UID: n.UID, ResourceVersion: n.ResourceVersion,
+		Labels: map[string]string{corev1.LabelTopologyZone: zone},
 		Status: corev1.NodeStatus{Addresses: n.Status.Addresses},
 	}, nil
 }

@@ -18,22 +18,22 @@ import (
 
 func testNode(name, zone string, addresses ...corev1.NodeAddress) corev1.Node {
 	return corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone, "other": "label"}},
-		Status:     corev1.NodeStatus{Addresses: addresses},
+		Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone, "other": "label"},
+		Status: corev1.NodeStatus{Addresses: addresses},
 	}
 }
 
 func testPod(namespace, name, node, ip string, ports ...corev1.ContainerPort) corev1.Pod {
 	return corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
-		Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "sidecar"}, {Name: "main", Ports: ports}}},
-		Status:     corev1.PodStatus{Phase: corev1.PodRunning, PodIP: ip},
+		Namespace: namespace, Name: name,
+		Spec:   corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "sidecar"}, {Name: "main", Ports: ports}}},
+		Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: ip},
 	}
 }
 
 func serverPresence(namespace, name string, port intstr.IntOrString) *v1alpha1.Presence {
 	return &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
+		Namespace: namespace, Name: name,
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Port: port, Overload: v1alpha1.OverloadSpec{
 			AnswerTime: metav1.Duration{Duration: 300 * time.Millisecond},
 			Window:     metav1.Duration{Duration: 2 * time.Second}, Observers: 5,
@@ -80,9 +80,9 @@ func TestSnapshotListsNodesAgentsAndPods(t *testing.T) {
 		nodes:  []Node{{"n1", "z1", "10.0.0.1"}, {"n2", "z2", "1.2.3.4"}, {"n3", "", ""}},
 		agents: []Peer{{Node: "n1", GossipAddress: "[fd00::1]:7946"}, {Node: "n2", GossipAddress: "10.1.0.2:7946"}},
 		targets: []Target{
-			{Target: prober.Target{Pod: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second}, ObserverCount: 3}, Node: "n3", Presence: "im/chat"},
-			{Target: prober.Target{Pod: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, Node: "n1", Presence: "rc/servers"},
-			{Target: prober.Target{Pod: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, Node: "n2", Presence: "rc/servers"},
+			{Pod: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second}, ObserverCount: 3, Node: "n3", Presence: "im/chat"},
+			{Pod: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5, Node: "n1", Presence: "rc/servers"},
+			{Pod: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5, Node: "n2", Presence: "rc/servers"},
 		},
 	}
 	if !reflect.DeepEqual(got, want) {

@@ -10,7 +10,6 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/agenttest"
 	"github.com/rollcall-dev/rollcall/agent/gossip"
 	"github.com/rollcall-dev/rollcall/agent/probe"
-	"github.com/rollcall-dev/rollcall/agent/prober"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/testport"
@@ -22,8 +21,8 @@ func TestStarvedAgentConnectsButObservesOnlyAfterwards(t *testing.T) {
 	c := &fakeCluster{}
 	c.nodes, c.agents = []Node{{Name: "n0"}}, []Peer{{Node: "n0"}}
 	c.targets = []Target{{
-		Target: prober.Target{Pod: chat.Name, Address: chat.Address, Limits: probe.Limits{MaxAnswerTime: time.Minute, OverloadWindow: time.Minute}, ObserverCount: 3},
-		Node:   "n1", Presence: "im/chat",
+		Pod: chat.Name, Address: chat.Address, Limits: probe.Limits{MaxAnswerTime: time.Minute, OverloadWindow: time.Minute}, ObserverCount: 3,
+		Node: "n1", Presence: "im/chat",
 	}}
 	a, err := New(Config{
 		Node: "n0", Cluster: c, Servers: []string{heartbeats.Address}, Presence: "rc/nodes",

@@ -65,8 +65,7 @@ func newMetrics(r prometheus.Registerer) (clientMetrics, error) {
 // is set to the existing collector.
 func registerOrReuse[T prometheus.Collector](r prometheus.Registerer, collector *T) error {
 	err := r.Register(*collector)
-	var duplicate prometheus.AlreadyRegisteredError
-	if errors.As(err, &duplicate) {
+	if duplicate, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
 		if existing, ok := duplicate.ExistingCollector.(T); ok {
 			*collector = existing
 			return nil

@@ -260,10 +260,8 @@ func (p *serverPicker) nextDialRoundAt(now time.Time) time.Time {
 			return now
 		}
 	}
-	for _, a := range p.bootstrapAddresses {
-		if isAvailable(a) {
-			return now
-		}
+	if slices.ContainsFunc(p.bootstrapAddresses, isAvailable) {
+		return now
 	}
 	if !hasBusyServer || at.IsZero() {
 		return now

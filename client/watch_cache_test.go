@@ -11,7 +11,7 @@ import (
 )
 
 func presenceState(s wire.ClientState, revision int64) stateMessage {
-	return stateMessage{PresenceState: wire.PresenceState{State: s, Revision: revision}}
+	return stateMessage{State: s, Revision: revision}
 }
 
 func TestMissingClientsGoOfflineWhenListIsComplete(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -21,7 +20,7 @@ import (
 // createTenant creates a namespace with the Service and the Presence "web". It returns the Service's healthy pods.
 func (env *testEnv) createTenant(namespace string, mode v1alpha1.FailoverMode) (pods []*fakeServer) {
 	env.t.Helper()
-	err := env.api.Create(env.t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}})
+	err := env.api.Create(env.t.Context(), &corev1.Namespace{Name: namespace})
 	tenant := &testEnv{t: env.t, api: env.api, namespace: namespace}
 	if err == nil {
 		tenant.createServiceWithAcceptingLabel()

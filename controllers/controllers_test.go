@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -198,8 +197,8 @@ func TestAPersonDrainsAServer(t *testing.T) {
 	c, _ := env.startController("one")
 	env.waitUntilReady(c)
 	drain := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-1"},
+		Namespace: env.namespace, Name: "by-hand",
+		Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "server-1"},
 	}
 	env.create(drain)
 	d, _ := env.waitForDirective("server-1")
@@ -246,8 +245,8 @@ func TestAFailoverThatIsDeletedIsCancelled(t *testing.T) {
 		return env.currentDirective("server-2") == nil && env.acceptingLabel("server-2") == "true"
 	})
 	env.create(&v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-0"},
+		Namespace: env.namespace, Name: "by-hand",
+		Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "server-0"},
 	})
 	env.waitForDirective("server-0")
 	if err := env.api.DeleteAllOf(t.Context(), &v1alpha1.Failover{}, client.InNamespace(env.namespace)); err != nil {

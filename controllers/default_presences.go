@@ -51,7 +51,7 @@ func installationLabels(namespace string) map[string]string {
 
 func newServersPresence(namespace string) *v1alpha1.Presence {
 	return &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: DefaultServersPresence, Labels: installationLabels(namespace)},
+		Namespace: namespace, Name: DefaultServersPresence, Labels: installationLabels(namespace),
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "server"}},
 			Port:     intstr.FromString("mqtt"),
@@ -66,7 +66,7 @@ func newServersPresence(namespace string) *v1alpha1.Presence {
 
 func newNodesPresence(namespace string) *v1alpha1.Presence {
 	return &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: DefaultNodesPresence, Labels: installationLabels(namespace)},
+		Namespace: namespace, Name: DefaultNodesPresence, Labels: installationLabels(namespace),
 		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{
 			OnDead: v1alpha1.OnDeadPolicy{Mode: v1alpha1.OnDeadAdvise},
 		}},

@@ -21,12 +21,12 @@ import (
 func (env *testEnv) createProbedPod(name, path, secret string) *corev1.Pod {
 	env.t.Helper()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: map[string]string{"app": "web"}},
+		Namespace: env.namespace, Name: name, Labels: map[string]string{"app": "web"},
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{
 			Name: "web", Image: "none", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}, {Name: "health", ContainerPort: 8081}},
-			ReadinessProbe: &corev1.Probe{PeriodSeconds: 600, TimeoutSeconds: 3, ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{
+			ReadinessProbe: &corev1.Probe{PeriodSeconds: 600, TimeoutSeconds: 3, HTTPGet: &corev1.HTTPGetAction{
 				Path: path, Port: namedPort("health"), Scheme: corev1.URISchemeHTTPS, HTTPHeaders: []corev1.HTTPHeader{{Name: "X-Token", Value: secret}, {Name: "X-Empty"}},
-			}}},
+			}},
 		}}},
 	}
 	env.create(pod)
@@ -66,11 +66,11 @@ func (env *testEnv) waitForProbe(presence, want string) (p *v1alpha1.Presence) {
 func (env *testEnv) createWatchedService() (*corev1.Namespace, *corev1.Service) {
 	env.watchesServices = true
 	// The label keeps the other tests' controllers from deleting the derived Presence.
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: env.namespace}}
+	namespace := &corev1.Namespace{Name: env.namespace}
 	env.setLabel(namespace, v1alpha1.InstallationLabel, env.namespace)
 	service := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
-		Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}}},
+		Namespace: env.namespace, Name: "web",
+		Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}}},
 	}
 	env.create(service)
 	return namespace, service
@@ -137,8 +137,8 @@ func TestServicesAreWatchedWithoutAPresence(t *testing.T) {
 
 	t.Log("A user's Presence wins while it exists")
 	own := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web"}},
+		Namespace: env.namespace, Name: "web",
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web"}},
 	}
 	env.create(own)
 	env.waitForProbe("web", "/readyz secret-3")
@@ -179,8 +179,8 @@ func TestAnotherServiceOverrulesAPresence(t *testing.T) {
 	env.setLabel(service, v1alpha1.ModeLabel, "Automatic")
 	env.setLabel(namespace, "rollcall.dev/Mode", "Automatic")
 	primary := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "primary", Annotations: map[string]string{v1alpha1.ModeLabel: "Advise"}},
-		Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "web", "role": "primary"}, Ports: service.Spec.Ports},
+		Namespace: env.namespace, Name: "primary", Annotations: map[string]string{v1alpha1.ModeLabel: "Advise"},
+		Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "web", "role": "primary"}, Ports: service.Spec.Ports},
 	}
 	env.create(primary)
 	pod := env.createProbedPod("web-0", "/ready", "secret")
@@ -193,8 +193,8 @@ func TestAnotherServiceOverrulesAPresence(t *testing.T) {
 
 	t.Log("A user's Presence is overruled too, until the other Service is gone")
 	env.create(&v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web", Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}}},
+		Namespace: env.namespace, Name: "web",
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web", Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}}},
 	})
 	waitFor("web", "Advise", "ModeOverruled", "Presence", "on the Service primary")
 	env.mustDelete(primary)

@@ -20,10 +20,9 @@ func (env *testEnv) createPlainService() (pods []*fakeServer, read func() *disco
 	env.t.Helper()
 	env.divertsInSlices = true
 	env.createServiceSelecting("web", map[string]string{"app": "web"})
-	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, ObjectMeta: metav1.ObjectMeta{
+	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4,
 		Namespace: env.namespace, Name: "web-abc",
-		Labels: map[string]string{discoveryv1.LabelServiceName: "web", discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io"},
-	}}
+		Labels: map[string]string{discoveryv1.LabelServiceName: "web", discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io"}}
 	for i := range 3 {
 		node := fmt.Sprintf("far-%d", i)
 		pods = append(pods, env.createServicePod(fmt.Sprintf("web-%d", i), node))

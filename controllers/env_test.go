@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"sync"
 	"testing"
@@ -166,9 +167,7 @@ func (env *testEnv) trackDirectives(updates <-chan record.WatchUpdate[string, re
 		if u.Reset {
 			clear(env.directives)
 		}
-		for server, d := range u.Put {
-			env.directives[server] = d
-		}
+		maps.Copy(env.directives, u.Put)
 		for _, server := range u.Deleted {
 			delete(env.directives, server)
 		}
@@ -211,9 +210,8 @@ func (env *testEnv) waitForDirective(pod string) (record.Directive, time.Time) {
 // addAgentNode creates a node with an agent that is online.
 func (env *testEnv) addAgentNode(name, zone string) {
 	env.t.Helper()
-	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{
-		Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone, "world": env.namespace},
-	}}
+	node := &corev1.Node{
+		Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone, "world": env.namespace}}
 	env.create(node)
 	env.t.Cleanup(func() { _ = env.api.Delete(context.Background(), node) })
 	env.nodes = append(env.nodes, name)
@@ -251,9 +249,9 @@ func (env *testEnv) writeSessionsLike(session record.Session, presence string, c
 func (env *testEnv) addHeartbeatServer(name string, clients int) *fakeServer {
 	env.t.Helper()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: map[string]string{
+		Namespace: env.namespace, Name: name, Labels: map[string]string{
 			"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "server", v1alpha1.AcceptingLabel: "true",
-		}},
+		},
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "server", Image: "none"}}},
 	}
 	env.create(pod)
@@ -306,9 +304,7 @@ func (s *fakeServer) recordTakeovers(from *fakeServer, directive, ownTimeout int
 	previous := s.record.Takeovers[from.record.Incarnation]
 	added := directive + ownTimeout - previous.Total()
 	takeovers := map[string]record.TakeoverCounts{}
-	for origin, t := range s.record.Takeovers {
-		takeovers[origin] = t
-	}
+	maps.Copy(takeovers, s.record.Takeovers)
 	takeovers[from.record.Incarnation] = record.TakeoverCounts{Redirected: directive, TimedOut: ownTimeout}
 	s.record.Takeovers = takeovers
 	s.setClientCount(s.record.TotalSessions() + added)
@@ -400,7 +396,7 @@ func (env *testEnv) waitUntilReady(c *Controllers) {
 func (env *testEnv) createServersPresence(mode v1alpha1.FailoverMode) *v1alpha1.Presence {
 	env.t.Helper()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "servers"},
+		Namespace: env.namespace, Name: "servers",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/component": "server"}},
 			Port:     namedPort("mqtt"), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
@@ -416,7 +412,7 @@ func (env *testEnv) createServersPresence(mode v1alpha1.FailoverMode) *v1alpha1.
 func (env *testEnv) createClientsPresence() {
 	env.t.Helper()
 	env.create(&v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "apps"},
+		Namespace: env.namespace, Name: "apps",
 		Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
 			Grace: &metav1.Duration{Duration: 500 * time.Millisecond},
 		}},
@@ -436,9 +432,7 @@ func (env *testEnv) reportFromZone(zone string, result wire.ProbeResult, servers
 	node := env.namespace + "-" + zone
 	r := env.reportsByNode[node]
 	observations := map[string]wire.Observation{}
-	for server, o := range r.Observations {
-		observations[server] = o
-	}
+	maps.Copy(observations, r.Observations)
 	for _, s := range servers {
 		observations[s.name()] = wire.Observation{
 			Result: result, Since: time.Now(), Address: s.record.Address, Incarnation: s.record.Incarnation, AnswerTimeMicros: 1000,

@@ -26,7 +26,7 @@ import (
 func (env *testEnv) createGatedPod(name, node string, labels map[string]string) *fakeServer {
 	env.t.Helper()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: labels},
+		Namespace: env.namespace, Name: name, Labels: labels,
 		Spec: corev1.PodSpec{
 			NodeName: node, ReadinessGates: []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}},
 			Containers: []corev1.Container{{Name: "web", Image: "none", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}}}},
@@ -55,8 +55,8 @@ func (env *testEnv) gateStatus(pod string) corev1.ConditionStatus {
 func (env *testEnv) createServiceSelecting(name string, labels map[string]string) *corev1.Service {
 	env.t.Helper()
 	s := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name},
-		Spec:       corev1.ServiceSpec{Selector: labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}}},
+		Namespace: env.namespace, Name: name,
+		Spec: corev1.ServiceSpec{Selector: labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}}},
 	}
 	env.create(s)
 	return s
@@ -231,7 +231,7 @@ func TestNoServiceIsLeftWithoutAPodThatIsReady(t *testing.T) {
 	})
 	k.watchGroup("web-0", "web-1", "web-2")
 	k.watchGroup("web-0")
-	env.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}})
+	env.create(&v1alpha1.Failover{Namespace: env.namespace, Name: "by-hand", Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}})
 	env.waitForDirective("web-0")
 	env.consistently("the pod stays in service, because it is the only one of a Service", time.Second, func() bool { return env.gateStatus("web-0") == corev1.ConditionTrue })
 	k.mu.Lock()
@@ -278,7 +278,7 @@ func TestEveryNewPodWithTheGateBecomesReady(t *testing.T) {
 	}
 	watched := func(name string, change func(*v1alpha1.Presence)) {
 		p := &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name},
+			Namespace: env.namespace, Name: name,
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": name}}, Port: namedPort("web"), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
 			}},
@@ -386,7 +386,7 @@ func TestNoClientsAreMovedWithDivertNone(t *testing.T) {
 	env.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
 	env.eventually("the hung pod is Overloaded", func() bool { return *env.getPresence("web").Status.Counts.Overloaded == 1 })
 	env.consistently("no clients are moved", time.Second, func() bool { return len(env.listFailovers()) == 0 && env.acceptingLabel("web-1") == "true" })
-	env.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}})
+	env.create(&v1alpha1.Failover{Namespace: env.namespace, Name: "by-hand", Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}})
 	env.eventually("a Failover that a user creates is cancelled, too", func() bool {
 		all := env.listFailovers()
 		return len(all) == 1 && failover.ProcessingReason(&all[0]) == v1alpha1.ReasonCancelled

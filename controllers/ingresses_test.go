@@ -30,7 +30,7 @@ func (env *testEnv) createStickyService() ([]*fakeServer, *networkingv1.Ingress)
 		pods = append(pods, pod)
 	}
 	env.createWebPresence(func(p *v1alpha1.FailoverPolicy) { p.Sever.After = &metav1.Duration{Duration: 5 * time.Minute} })
-	in := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "shop", Annotations: map[string]string{nginxAffinity: "cookie"}}}
+	in := &networkingv1.Ingress{Namespace: env.namespace, Name: "shop", Annotations: map[string]string{nginxAffinity: "cookie"}}
 	in.Spec.DefaultBackend = &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "web", Port: networkingv1.ServiceBackendPort{Number: 80}}}
 	env.create(in)
 	return pods, in
@@ -52,7 +52,7 @@ func TestAHungPodStaysWhileAnIngressBindsItsClients(t *testing.T) {
 	pods, ingress := env.createStickyService()
 	setCookie := func(value string) {
 		patch := client.RawPatch(types.MergePatchType, []byte(`{"metadata": {"annotations": {"`+traefikCookie+`": "`+value+`"}}}`))
-		if err := env.api.Patch(t.Context(), &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"}}, patch); err != nil {
+		if err := env.api.Patch(t.Context(), &corev1.Service{Namespace: env.namespace, Name: "web"}, patch); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -59,8 +59,8 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 		}
 	})
 	theirs := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: tenant, Name: "apps", Labels: map[string]string{v1alpha1.InstallationLabel: other}},
-		Spec:       v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}},
+		Namespace: tenant, Name: "apps", Labels: map[string]string{v1alpha1.InstallationLabel: other},
+		Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}},
 	}
 	env.create(theirs)
 	rival := ours.DeepCopy() // This Presence belongs to the second installation, but selects servers of the first.
@@ -102,8 +102,8 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	env.reportFromZones(env.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
 	fo := env.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)
 	drain := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "theirs-1"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "theirs", Server: "server-0"},
+		Namespace: env.namespace, Name: "theirs-1",
+		Spec: v1alpha1.FailoverSpec{Presence: "theirs", Server: "server-0"},
 	}
 	env.create(drain)
 	env.eventually("the second installation cancels its Failover, because it has no such server", func() bool {

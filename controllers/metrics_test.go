@@ -10,7 +10,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/assess"
-	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
@@ -22,8 +21,8 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 	newGroup := func(subject, reason string) *assess.MemberGroup {
 		presence := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}}
 		return &assess.MemberGroup{
-			PresenceSelection: cluster.PresenceSelection{MemberKind: subject, Presence: presence},
-			Judgement:         verdict.Judgement{Brake: verdict.Brake{FailoverStopped: reason != "", Reason: reason}},
+			MemberKind: subject, Presence: presence,
+			Judgement: verdict.Judgement{Brake: verdict.Brake{FailoverStopped: reason != "", Reason: reason}},
 		}
 	}
 	expectGauges := func(want map[string]float64) {

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/internal/kube"
 )
@@ -23,8 +22,8 @@ func TestEveryReplicaKnowsTheNodesOfAddresses(t *testing.T) {
 	}
 	createPod := func(node string, usesHostNetwork bool, addresses ...string) *corev1.Pod {
 		pod := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "on-" + node},
-			Spec:       corev1.PodSpec{NodeName: node, HostNetwork: usesHostNetwork, Containers: []corev1.Container{{Name: "app", Image: "none"}}},
+			Namespace: env.namespace, Name: "on-" + node,
+			Spec: corev1.PodSpec{NodeName: node, HostNetwork: usesHostNetwork, Containers: []corev1.Container{{Name: "app", Image: "none"}}},
 		}
 		env.create(pod)
 		for _, address := range addresses {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/controllers/pause"
@@ -31,7 +30,7 @@ func (env *testEnv) readPauseCheckpoint() pause.Checkpoint {
 
 func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 	env := newTestEnv(t, 0)
-	env.create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: pause.ConfigMap}})
+	env.create(&corev1.ConfigMap{Namespace: env.namespace, Name: pause.ConfigMap})
 	c, _ := env.startController("a")
 	env.eventually("the controller leads", c.Leading)
 	// after changes etcd's data, and waits until the controller leads again.

@@ -14,8 +14,8 @@ func TestPodsOfWorkloadShareOnlyEqualFields(t *testing.T) {
 	var slimmer podSlimmer
 	slim := func(version string) *corev1.Pod {
 		pod := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"version": version}, OwnerReferences: []metav1.OwnerReference{{UID: "web"}}},
-			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Image: "web", Ports: []corev1.ContainerPort{{Name: version}}}}},
+			Labels: map[string]string{"version": version}, OwnerReferences: []metav1.OwnerReference{{UID: "web"}},
+			Spec: corev1.PodSpec{Containers: []corev1.Container{{Image: "web", Ports: []corev1.ContainerPort{{Name: version}}}}},
 		}
 		got, err := slimmer.Transform(pod)
 		if want, _ := cluster.StripUnusedFields(pod); err != nil || !reflect.DeepEqual(got, want) {

@@ -11,14 +11,13 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/assess"
-	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
 // judgementOfShop has two Presences of pods, each with the given brake.
 func judgementOfShop(b verdict.Brake) *assess.Result {
 	p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}}}}
-	g := &assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: p}, Judgement: verdict.Judgement{Brake: b}}
+	g := &assess.MemberGroup{MemberKind: v1alpha1.SubjectServers, Presence: p, Judgement: verdict.Judgement{Brake: b}}
 	return &assess.Result{Groups: map[types.NamespacedName]*assess.MemberGroup{{Namespace: "shop", Name: "web"}: g, {Namespace: "shop", Name: "db.derived"}: g}}
 }
 
@@ -54,8 +53,8 @@ func TestOnlyFailuresHaveATimestamp(t *testing.T) {
 			r := judgementOfShop(verdict.Brake{})
 			for _, second := range []int64{100, 300, 200} {
 				fo := &v1alpha1.Failover{
-					ObjectMeta: metav1.ObjectMeta{Namespace: "shop"},
-					Spec:       v1alpha1.FailoverSpec{Presence: tt.presence, Reason: tt.reason},
+					Namespace: "shop",
+					Spec:      v1alpha1.FailoverSpec{Presence: tt.presence, Reason: tt.reason},
 					Status: v1alpha1.FailoverStatus{
 						Receivers: tt.receivers, Moved: tt.moved, DecidedAt: new(metav1.NewMicroTime(time.Unix(second, 0))),
 						Conditions: []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Reason: tt.state}},
@@ -84,8 +83,8 @@ func TestOnlyFailuresHaveATimestamp(t *testing.T) {
 func TestATestThatClearsThePodRaisesNoAlert(t *testing.T) {
 	r := judgementOfShop(verdict.Brake{})
 	r.Failovers = []*v1alpha1.Failover{{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "web", Reason: v1alpha1.FailoverSlow},
+		Namespace: "shop",
+		Spec:      v1alpha1.FailoverSpec{Presence: "web", Reason: v1alpha1.FailoverSlow},
 		Status: v1alpha1.FailoverStatus{
 			CompletedAt: new(metav1.NewMicroTime(time.Unix(100, 0))), Impact: &v1alpha1.FailoverImpact{TroubleFollowed: true},
 			Conditions: []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Reason: v1alpha1.ReasonUndone}},
@@ -101,8 +100,8 @@ func TestOneFaultAlertsOneOwner(t *testing.T) {
 	failover := func(presence, state string, at int64) *v1alpha1.Failover {
 		decidedAt := new(metav1.NewMicroTime(time.Unix(at, 0)))
 		return &v1alpha1.Failover{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", CreationTimestamp: metav1.Unix(at, 0)},
-			Spec:       v1alpha1.FailoverSpec{Presence: presence, Reason: v1alpha1.FailoverOverloaded},
+			Namespace: "shop", CreationTimestamp: metav1.Unix(at, 0),
+			Spec: v1alpha1.FailoverSpec{Presence: presence, Reason: v1alpha1.FailoverOverloaded},
 			Status: v1alpha1.FailoverStatus{
 				DecidedAt: decidedAt, CompletedAt: decidedAt, Conditions: []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Reason: state}},
 			},
@@ -146,9 +145,9 @@ func TestAMoveCountsAsActedOnceItsImpactIsKnown(t *testing.T) {
 			r := judgementOfShop(verdict.Brake{})
 			r.Controller.Now = startedAt.Add(tt.age)
 			r.Failovers = []*v1alpha1.Failover{{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop"},
-				Spec:       v1alpha1.FailoverSpec{Presence: "web", Reason: tt.reason},
-				Status:     v1alpha1.FailoverStatus{Moved: 3, FirstMovedAt: &metav1.MicroTime{Time: startedAt.Time}, Impact: tt.impact},
+				Namespace: "shop",
+				Spec:      v1alpha1.FailoverSpec{Presence: "web", Reason: tt.reason},
+				Status:    v1alpha1.FailoverStatus{Moved: 3, FirstMovedAt: &metav1.MicroTime{Time: startedAt.Time}, Impact: tt.impact},
 			}}
 			if _, got := lastFailoverTimes(r)[resultLabels{"shop", "web", resultActed}]; got != tt.want {
 				t.Errorf("got %t, want %t", got, tt.want)

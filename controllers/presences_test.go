@@ -40,8 +40,8 @@ func TestRefusedPresencesSayWhy(t *testing.T) {
 	younger := env.getPresence("servers").DeepCopy()
 	younger.ObjectMeta = metav1.ObjectMeta{Namespace: env.namespace, Name: "servers-too"}
 	elsewhere := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.controlPlane.CreateNamespace(t, "tenant"), Name: "nodes"},
-		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
+		Namespace: env.controlPlane.CreateNamespace(t, "tenant"), Name: "nodes",
+		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
 	}
 	env.create(younger)
 	env.create(elsewhere)
@@ -152,8 +152,8 @@ func TestRecreatedPodIsNotMistakenForOldServer(t *testing.T) {
 	env.eventually("the deleted pod isn't counted any more", func() bool { return env.getPresence("servers").Status.Counts.Members == 2 })
 	// A new pod with the same name is starting. Etcd still has the record of the old server.
 	env.create(&corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "server-2", Labels: old.pod.Labels},
-		Spec:       old.pod.Spec,
+		Namespace: env.namespace, Name: "server-2", Labels: old.pod.Labels,
+		Spec: old.pod.Spec,
 	})
 	env.eventually("the new pod is counted", func() bool { return env.getPresence("servers").Status.Counts.Members == 3 })
 	env.reportFromZones(old, wire.ProbeRefused, "a", "b", "c")
@@ -167,8 +167,8 @@ func TestOldFailoversAreDeleted(t *testing.T) {
 	env.waitUntilReady(c)
 	for i := range failover.FinishedFailoverLimit + 3 {
 		env.create(&v1alpha1.Failover{
-			ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: fmt.Sprintf("nobody-%d", i)},
-			Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "nobody"},
+			Namespace: env.namespace, Name: fmt.Sprintf("nobody-%d", i),
+			Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "nobody"},
 		})
 	}
 	env.eventually("only the newest Failovers remain", func() bool {

@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -20,9 +19,9 @@ import (
 func podAt(server *httptest.Server, app, component string) *corev1.Pod {
 	port := int32(server.Listener.Addr().(*net.TCPAddr).Port)
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{pods.NameLabel: app, pods.ComponentLabel: component}},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: port}}}}},
-		Status:     corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "127.0.0.1"},
+		Labels: map[string]string{pods.NameLabel: app, pods.ComponentLabel: component},
+		Spec:   corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: port}}}}},
+		Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "127.0.0.1"},
 	}
 }
 

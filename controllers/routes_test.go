@@ -15,7 +15,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
@@ -79,8 +78,8 @@ func getFrom(t *testing.T, source, url string, header http.Header) (status int, 
 func (env *testEnv) addRunningPod(namespace, name string, addresses ...string) *corev1.Pod {
 	env.t.Helper()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none"}}},
+		Namespace: namespace, Name: name,
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none"}}},
 	}
 	env.create(pod)
 	pod.Status.Phase = corev1.PodRunning
@@ -100,8 +99,8 @@ func (env *testEnv) addSevererAt(name string, routes http.HandlerFunc) {
 	env.t.Cleanup(server.Close)
 	port := corev1.ContainerPort{Name: "http", ContainerPort: int32(server.Listener.Addr().(*net.TCPAddr).Port)}
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: map[string]string{pods.NameLabel: pods.RollcallName, pods.ComponentLabel: pods.SevererComponent}},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none", Ports: []corev1.ContainerPort{port}}}},
+		Namespace: env.namespace, Name: name, Labels: map[string]string{pods.NameLabel: pods.RollcallName, pods.ComponentLabel: pods.SevererComponent},
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none", Ports: []corev1.ContainerPort{port}}}},
 	}
 	env.create(pod)
 	pod.Status.Phase, pod.Status.PodIP = corev1.PodRunning, "127.0.0.1"

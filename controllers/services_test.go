@@ -39,7 +39,7 @@ func (env *testEnv) reportFromSeverer(node string, seq int64, s *fakeServer, res
 func (env *testEnv) createServicePod(name, node string) *fakeServer {
 	env.t.Helper()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"}},
+		Namespace: env.namespace, Name: name, Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"},
 		Spec: corev1.PodSpec{NodeName: node, TerminationGracePeriodSeconds: new(int64(7200)), Containers: []corev1.Container{
 			{Name: "web", Image: "none", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}}},
 		}},
@@ -56,7 +56,7 @@ func (env *testEnv) createServicePod(name, node string) *fakeServer {
 func (env *testEnv) createWebPresence(change ...func(*v1alpha1.FailoverPolicy)) {
 	env.t.Helper()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
+		Namespace: env.namespace, Name: "web",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}, Port: namedPort("web"),
 			Probe:    v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{Path: "/healthz"}},
@@ -74,7 +74,7 @@ func (env *testEnv) createWebPresence(change ...func(*v1alpha1.FailoverPolicy)) 
 func (env *testEnv) createServiceWithAcceptingLabel() *corev1.Service {
 	env.t.Helper()
 	s := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
+		Namespace: env.namespace, Name: "web",
 		Spec: corev1.ServiceSpec{
 			Selector: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"},
 			Ports:    []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}},
@@ -186,7 +186,7 @@ func TestTheClientsOfAServiceAreMoved(t *testing.T) {
 	env.reportFromZones(pods[1], wire.ProbeOK, "a", "b")
 	env.eventually("the pod is back in service", func() bool { return env.acceptingLabel("web-1") == "true" && env.currentDirective("web-1") == nil })
 	env.consistently("no clients are moved back, because the other pods are healthy", 4*time.Second, func() bool { return len(env.listFailovers()) == 1 })
-	drain := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}}
+	drain := &v1alpha1.Failover{Namespace: env.namespace, Name: "by-hand", Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0"}}
 
 	service.Spec.Selector = map[string]string{"app": "web"}
 	if err := env.api.Update(t.Context(), service); err != nil {
@@ -254,8 +254,8 @@ func TestAPodThatStaysOverloadedIsEvicted(t *testing.T) {
 		p.Restart = &v1alpha1.RestartPolicy{After: metav1.Duration{Duration: 10 * time.Second}}
 	})
 	budget := &policyv1.PodDisruptionBudget{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
-		Spec:       policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}},
+		Namespace: env.namespace, Name: "web",
+		Spec: policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}},
 	}
 	env.create(budget) // Without a controller for budgets, the budget allows no eviction.
 	c, _ := env.startController("one")

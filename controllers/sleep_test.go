@@ -83,8 +83,8 @@ func (env *testEnv) readSensor(id string) record.Session {
 func TestSleeperOfKilledServerIsOfflineOnlyAfterMissedWakeUp(t *testing.T) {
 	env := newTestEnv(t, 0)
 	env.create(&v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "sensors"},
-		Spec:       v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{OnDisconnect: v1alpha1.DisconnectKeepLease, Grace: &metav1.Duration{}}},
+		Namespace: env.namespace, Name: "sensors",
+		Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{OnDisconnect: v1alpha1.DisconnectKeepLease, Grace: &metav1.Duration{}}},
 	})
 	a, kill := env.startSensorServer("a")
 	b, _ := env.startSensorServer("b")

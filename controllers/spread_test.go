@@ -39,9 +39,9 @@ func cpu(amount string) corev1.ResourceList {
 func newOwnPod(name, node, cpuRequest string) *corev1.Pod {
 	requests := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpuRequest)}
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: name},
-		Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: requests}}}},
-		Status:     corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(spreadStart.Add(-time.Hour))}}},
+		Namespace: "rollcall-system", Name: name,
+		Spec:   corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: requests}}}},
+		Status: corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(spreadStart.Add(-time.Hour))}}},
 	}
 }
 
@@ -50,8 +50,8 @@ func newSpreadWorld() *spreadWorld {
 	w.judgement.NodeJudgement.Verdicts = map[string]verdict.Verdict{}
 	for i, home := range []string{"node-0", "node-0", "node-1"} {
 		name, inv := fmt.Sprint("node-", i), w.judgement.Inventory
-		w.nodes = append(w.nodes, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Status: corev1.NodeStatus{Allocatable: cpu("1")}})
-		inv.Nodes[name], inv.ObserverCandidates = cluster.Node{Name: name}, append(inv.ObserverCandidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: name}})
+		w.nodes = append(w.nodes, &corev1.Node{Name: name, Status: corev1.NodeStatus{Allocatable: cpu("1")}})
+		inv.Nodes[name], inv.ObserverCandidates = cluster.Node{Name: name}, append(inv.ObserverCandidates, verdict.ObserverCandidate{Name: name})
 		w.judgement.NodeJudgement.Verdicts[name] = verdict.Verdict{State: verdict.Alive}
 		p := newOwnPod(fmt.Sprint("server-", i), home, "200m")
 		p.Labels = map[string]string{pods.NameLabel: pods.RollcallName, pods.ComponentLabel: pods.ServerComponent}
@@ -74,9 +74,8 @@ func (w *spreadWorld) newSpreader() *spreader {
 		w.evicted = append(w.evicted, pod.GetName())
 		return nil
 	}}).Build()
-	return &spreader{spreadConfig: spreadConfig{
-		Namespace: "rollcall-system", Self: "server-1", Judgement: func() *assess.Result { return w.judgement }, API: api, Live: api, Logger: slog.New(slog.DiscardHandler),
-	}}
+	return &spreader{
+		Namespace: "rollcall-system", Self: "server-1", Judgement: func() *assess.Result { return w.judgement }, API: api, Live: api, Logger: slog.New(slog.DiscardHandler)}
 }
 
 func TestAPodMovesOnlyIfThatIsSafeAndHelps(t *testing.T) {
@@ -113,10 +112,10 @@ func TestAPodMovesOnlyIfThatIsSafeAndHelps(t *testing.T) {
 		}},
 		"Rollcall is paused": {change: func(w *spreadWorld) { w.judgement.NodeJudgement.Brake.FailoverStopped = true }},
 		"a failover has just begun": {change: func(w *spreadWorld) {
-			w.judgement.Failovers = []*v1alpha1.Failover{{ObjectMeta: metav1.ObjectMeta{CreationTimestamp: metav1.NewTime(spreadStart)}}}
+			w.judgement.Failovers = []*v1alpha1.Failover{{CreationTimestamp: metav1.NewTime(spreadStart)}}
 		}},
 		"the pod has a volume": {change: func(w *spreadWorld) {
-			w.pods[0].Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{}}}}
+			w.pods[0].Spec.Volumes = []corev1.Volume{{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{}}}
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -34,7 +34,7 @@ type failableNode struct {
 func (env *testEnv) addFailableNode() *failableNode {
 	env.t.Helper()
 	m := &failableNode{env: env, name: env.namespace + "-mortal"}
-	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: m.name, Labels: map[string]string{corev1.LabelTopologyZone: "d"}},
+	node := &corev1.Node{Name: m.name, Labels: map[string]string{corev1.LabelTopologyZone: "d"},
 		Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "someone.example/else", Effect: corev1.TaintEffectNoSchedule}}}}
 	env.create(node)
 	env.t.Cleanup(func() { _ = env.api.Delete(context.Background(), node) })
@@ -105,8 +105,8 @@ func (m *failableNode) isTainted() bool {
 func (env *testEnv) createNodesPresence(mode v1alpha1.OnDeadMode) *v1alpha1.Presence {
 	env.t.Helper()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "nodes"},
-		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
+		Namespace: env.namespace, Name: "nodes",
+		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
 	}
 	env.create(p)
 	return p
@@ -116,9 +116,9 @@ func (env *testEnv) createNodesPresence(mode v1alpha1.OnDeadMode) *v1alpha1.Pres
 func (env *testEnv) createReplicaSetPod(name, node string, ready bool) *corev1.Pod {
 	env.t.Helper()
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, OwnerReferences: []metav1.OwnerReference{
+		Namespace: env.namespace, Name: name, OwnerReferences: []metav1.OwnerReference{
 			{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "web-of-" + types.UID(env.namespace), Controller: new(true)},
-		}},
+		},
 		Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "web", Image: "none"}}},
 	}
 	env.create(p)
@@ -256,7 +256,7 @@ func (env *testEnv) configWithRoles(roles ...string) *rest.Config {
 		env.t.Fatal(err)
 	}
 	user := strings.Join(roles, "+") + "-of-" + env.namespace
-	combined := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: user}}
+	combined := &rbacv1.ClusterRole{Name: user}
 	for document := range bytes.SplitSeq(raw, []byte("\n---\n")) {
 		var role rbacv1.ClusterRole
 		if err := yaml.Unmarshal(document, &role); err != nil {
@@ -267,9 +267,9 @@ func (env *testEnv) configWithRoles(roles ...string) *rest.Config {
 		}
 	}
 	for _, o := range []client.Object{combined, &rbacv1.ClusterRoleBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: user},
-		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: user},
-		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
+		Name:     user,
+		RoleRef:  rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: user},
+		Subjects: []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
 	}} {
 		env.create(o)
 		env.t.Cleanup(func() { _ = env.api.Delete(context.Background(), o) })

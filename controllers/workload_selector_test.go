@@ -17,8 +17,8 @@ func TestPodKeepsLabelThatItsWorkloadSelects(t *testing.T) {
 	env := newTestEnv(t, 0)
 	both := map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"}
 	set := &appsv1.ReplicaSet{
-		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
-		Spec:       appsv1.ReplicaSetSpec{Replicas: new(int32(3)), Selector: &metav1.LabelSelector{MatchLabels: both}},
+		Namespace: env.namespace, Name: "web",
+		Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(3)), Selector: &metav1.LabelSelector{MatchLabels: both}},
 	}
 	var pods []*fakeServer
 	for i := range 3 {

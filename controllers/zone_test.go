@@ -120,10 +120,9 @@ func newZonedCluster(env *testEnv, nodes, podsPerSlice int) *zonedCluster {
 		endpoints = append(endpoints, discoveryv1.Endpoint{Addresses: []string{ip}, TargetRef: &corev1.ObjectReference{UID: pod.UID}})
 	}
 	for part := range slices.Chunk(endpoints, podsPerSlice) {
-		env.create(&discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Endpoints: part, ObjectMeta: metav1.ObjectMeta{
+		env.create(&discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Endpoints: part,
 			Namespace: env.namespace, GenerateName: "web-",
-			Labels: map[string]string{discoveryv1.LabelServiceName: "web", discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io"},
-		}})
+			Labels: map[string]string{discoveryv1.LabelServiceName: "web", discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io"}})
 	}
 	z.setPower(true)
 	return z
@@ -132,8 +131,8 @@ func newZonedCluster(env *testEnv, nodes, podsPerSlice int) *zonedCluster {
 func (z *zonedCluster) addNodeOfLostZone(name string) {
 	z.lost = append(z.lost, name)
 	for _, o := range []client.Object{
-		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: "lost"}}},
-		&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: corev1.NamespaceNodeLease, Name: name}, Spec: coordinationv1.LeaseSpec{RenewTime: new(metav1.NowMicro())}},
+		&corev1.Node{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: "lost"}},
+		&coordinationv1.Lease{Namespace: corev1.NamespaceNodeLease, Name: name, Spec: coordinationv1.LeaseSpec{RenewTime: new(metav1.NowMicro())}},
 	} {
 		z.create(o)
 		z.t.Cleanup(func() { _ = z.api.Delete(context.Background(), o) })

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/eclipse/paho.golang/autopaho"
-	"github.com/eclipse/paho.golang/paho"
 
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
@@ -36,7 +35,7 @@ func TestDuplicateClientIDIsReported(t *testing.T) {
 				d, err := autopaho.NewConnection(ctx, autopaho.ClientConfig{
 					ServerUrls: []*url.URL{{Scheme: "mqtt", Host: at.addr()}}, KeepAlive: 5,
 					ConnectUsername: "im/phone", ConnectPassword: []byte("alice"), ReconnectBackoff: func(int) time.Duration { return 50 * time.Millisecond },
-					ClientConfig: paho.ClientConfig{ClientID: c.client},
+					ClientID: c.client,
 				})
 				if err != nil {
 					t.Fatal(err)

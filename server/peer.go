@@ -285,8 +285,7 @@ func (p *clientPeer) renewLease(m transport.ReadInfo) {
 
 func (p *clientPeer) refuseInvalidPacket(b []byte, err error) {
 	r := refusal{cause: refusals.Malformed, reasonCode: mqtt.MalformedPacket, detail: err.Error()}
-	var e *mqtt.PacketError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*mqtt.PacketError](err); ok {
 		r.reasonCode, r.detail = e.Reason, e.Detail
 		switch e.Reason {
 		case mqtt.PacketTooLarge:

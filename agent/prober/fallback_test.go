@@ -3,6 +3,7 @@ package prober
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -54,9 +55,7 @@ func (s *observationWatcher) waitFor(what string, done func(o record.Observation
 			if u.Reset {
 				clear(s.observations)
 			}
-			for k, o := range u.Put {
-				s.observations[k] = o
-			}
+			maps.Copy(s.observations, u.Put)
 			for _, k := range u.Deleted {
 				delete(s.observations, k)
 			}

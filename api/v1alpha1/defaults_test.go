@@ -92,8 +92,8 @@ func TestPresenceDefaults(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &v1alpha1.Presence{
-				ObjectMeta: metav1.ObjectMeta{GenerateName: "any-", Namespace: a.namespace},
-				Spec:       tt.given,
+				GenerateName: "any-", Namespace: a.namespace,
+				Spec: tt.given,
 			}
 			if err := a.Create(t.Context(), p, client.FieldValidation("Strict")); err != nil {
 				t.Fatal(err)
@@ -108,8 +108,8 @@ func TestPresenceDefaults(t *testing.T) {
 func TestFailoverReasonDefaultsToDrain(t *testing.T) {
 	a := newTestAPIServer(t)
 	f := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "any-", Namespace: a.namespace},
-		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"},
+		GenerateName: "any-", Namespace: a.namespace,
+		Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"},
 	}
 	if err := a.Create(t.Context(), f, client.FieldValidation("Strict")); err != nil {
 		t.Fatal(err)

@@ -72,9 +72,8 @@ func TestResolvedFillsInWhatTheUserHasLeftOut(t *testing.T) {
 
 func TestUsersPresencesComeFirstAndThenOlderOnes(t *testing.T) {
 	presence := func(namespace, name string, created int64, derived string) *v1alpha1.Presence {
-		return &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{
-			Namespace: namespace, Name: name, CreationTimestamp: metav1.Unix(created, 0), Labels: map[string]string{v1alpha1.DerivedLabel: derived},
-		}}
+		return &v1alpha1.Presence{
+			Namespace: namespace, Name: name, CreationTimestamp: metav1.Unix(created, 0), Labels: map[string]string{v1alpha1.DerivedLabel: derived}}
 	}
 	want := []*v1alpha1.Presence{
 		presence("z", "z", 5, ""), presence("a", "z", 6, "false"), presence("b", "a", 6, ""), presence("b", "b", 6, ""),

@@ -44,7 +44,7 @@ func newCondition(kind string, status metav1.ConditionStatus, reason string) met
 
 func (a testAPIServer) createPresence(t *testing.T, name string, spec v1alpha1.PresenceSpec, status v1alpha1.PresenceStatus) {
 	t.Helper()
-	p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: a.namespace}, Spec: spec}
+	p := &v1alpha1.Presence{Name: name, Namespace: a.namespace, Spec: spec}
 	if err := a.Create(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func (a testAPIServer) createPresence(t *testing.T, name string, spec v1alpha1.P
 
 func (a testAPIServer) createFailover(t *testing.T, name string, spec v1alpha1.FailoverSpec, status v1alpha1.FailoverStatus) {
 	t.Helper()
-	f := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: a.namespace}, Spec: spec}
+	f := &v1alpha1.Failover{Name: name, Namespace: a.namespace, Spec: spec}
 	if err := a.Create(t.Context(), f); err != nil {
 		t.Fatal(err)
 	}

@@ -47,9 +47,9 @@ func TestALivenessProbeIsReplacedAndRestoredExactly(t *testing.T) {
 	d.Spec.Template.Spec.Containers = append(d.Spec.Template.Spec.Containers, corev1.Container{Name: "proxy", Image: "none"})
 	d.Spec.Template.Spec.Containers[0].Ports = []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}}
 	d.Spec.Template.Spec.Containers[0].LivenessProbe = &corev1.Probe{
-		ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{
+		HTTPGet: &corev1.HTTPGetAction{
 			Path: "/live", Port: intstr.FromString("web"), HTTPHeaders: []corev1.HTTPHeader{{Name: "X-Probe", Value: "1"}},
-		}},
+		},
 		InitialDelaySeconds: 7, PeriodSeconds: 5, TerminationGracePeriodSeconds: new(int64(3)),
 	}
 	d.ResourceVersion = ""
@@ -58,7 +58,7 @@ func TestALivenessProbeIsReplacedAndRestoredExactly(t *testing.T) {
 	}
 	rollOut()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "web"},
+		Namespace: w.namespace, Name: "web",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}, Port: intstr.FromString("web"),
 			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{Path: "/live"}}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},

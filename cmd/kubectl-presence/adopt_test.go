@@ -28,26 +28,24 @@ func newAdoptEnv(t *testing.T) *adoptEnv {
 	w := &adoptEnv{testEnv: newTestEnv(t)}
 	app := map[string]string{"app": "web"}
 	template := corev1.PodTemplateSpec{
-		ObjectMeta: metav1.ObjectMeta{Labels: app},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none"}}},
+		Labels: app,
+		Spec:   corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none"}}},
 	}
 	w.create(&corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "web"},
-		Spec:       corev1.ServiceSpec{Selector: app, Ports: []corev1.ServicePort{{Port: 80}}},
+		Namespace: w.namespace, Name: "web",
+		Spec: corev1.ServiceSpec{Selector: app, Ports: []corev1.ServicePort{{Port: 80}}},
 	})
 	d := &appsv1.Deployment{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "web"},
-		Spec:       appsv1.DeploymentSpec{Replicas: new(int32(2)), Selector: &metav1.LabelSelector{MatchLabels: app}, Template: template},
+		Namespace: w.namespace, Name: "web",
+		Spec: appsv1.DeploymentSpec{Replicas: new(int32(2)), Selector: &metav1.LabelSelector{MatchLabels: app}, Template: template},
 	}
 	w.create(d)
 	hashed := map[string]string{"app": "web", appsv1.DefaultDeploymentUniqueLabelKey: "1"}
 	template.Labels = hashed
 	rs := &appsv1.ReplicaSet{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: w.namespace, Name: "web-1", Labels: hashed,
-			OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(d, appsv1.SchemeGroupVersion.WithKind("Deployment"))},
-		},
-		Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(2)), Selector: &metav1.LabelSelector{MatchLabels: hashed}, Template: template},
+		Namespace: w.namespace, Name: "web-1", Labels: hashed,
+		OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(d, appsv1.SchemeGroupVersion.WithKind("Deployment"))},
+		Spec:            appsv1.ReplicaSetSpec{Replicas: new(int32(2)), Selector: &metav1.LabelSelector{MatchLabels: hashed}, Template: template},
 	}
 	w.create(rs)
 	for _, name := range []string{"web-1-a", "web-1-b"} {
@@ -60,8 +58,8 @@ func newAdoptEnv(t *testing.T) *adoptEnv {
 func (w *adoptEnv) createOwnedPod(name string, labels map[string]string, owner *metav1.OwnerReference) *corev1.Pod {
 	w.t.Helper()
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, Labels: labels, OwnerReferences: []metav1.OwnerReference{*owner}},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none"}}},
+		Namespace: w.namespace, Name: name, Labels: labels, OwnerReferences: []metav1.OwnerReference{*owner},
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none"}}},
 	}
 	w.create(p)
 	return p

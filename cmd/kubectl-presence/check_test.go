@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -21,7 +20,7 @@ import (
 
 func (w *testEnv) createServiceOf(name, app string, labels map[string]string) {
 	w.t.Helper()
-	s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name, Labels: labels}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 8080}}}}
+	s := &corev1.Service{Namespace: w.namespace, Name: name, Labels: labels, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 8080}}}}
 	if app != "" {
 		s.Spec.Selector = map[string]string{"app": app}
 	}
@@ -89,7 +88,7 @@ func TestCheckReportsOnANamespaceToAViewer(t *testing.T) {
 	if len(r.Services) != 11 || len(r.Warnings) > 0 {
 		t.Errorf("got %+v, want each Service and no warning", r)
 	}
-	w.requireNoError(w.kubeClient.Patch(t.Context(), &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "search"}},
+	w.requireNoError(w.kubeClient.Patch(t.Context(), &corev1.Service{Namespace: w.namespace, Name: "search"},
 		client.RawPatch(types.MergePatchType, []byte(`{"metadata": {"labels": {"rollcall.dev/mode": "Automatic"}}}`))))
 	if text := check(); !strings.Contains(text, "Service search has the label, but its Presence only advises") {
 		t.Errorf("no warning about a label without effect:\n%s", text)

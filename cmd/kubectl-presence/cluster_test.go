@@ -105,8 +105,8 @@ func (w *testEnv) updateStatus(o client.Object) {
 func (w *testEnv) createPod(namespace, name string, labels map[string]string, ports ...corev1.ContainerPort) *corev1.Pod {
 	w.t.Helper()
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: labels},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none", Ports: ports}}},
+		Namespace: namespace, Name: name, Labels: labels,
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "none", Ports: ports}}},
 	}
 	w.create(p)
 	return p
@@ -115,7 +115,7 @@ func (w *testEnv) createPod(namespace, name string, labels map[string]string, po
 func (w *testEnv) createPresence(name string, labels map[string]string) *v1alpha1.Presence {
 	w.t.Helper()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: name},
+		Namespace: w.namespace, Name: name,
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: labels}, Port: intstr.FromInt32(1883),
 			Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
@@ -152,7 +152,7 @@ func (o fakeController) Explain(podName string) (explain.Explanation, bool) {
 }
 
 func (o fakeController) Overview() (explain.Overview, bool) {
-	return explain.Overview{At: o.env.fixedNow, Pods: []explain.Pod{{Member: explain.Member{Name: o.env.namespace + "/server-2"}, Clients: 100}}}, true
+	return explain.Overview{At: o.env.fixedNow, Pods: []explain.Pod{{Name: o.env.namespace + "/server-2", Clients: 100}}}, true
 }
 
 func (o fakeController) Leading() bool { return true }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/plugin/drain"
@@ -58,8 +57,8 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 		return err
 	}
 	fo := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: key.Name + "-", Namespace: key.Namespace},
-		Spec:       v1alpha1.FailoverSpec{Presence: owner.Name, Server: key.Name, Reason: v1alpha1.FailoverDrain},
+		GenerateName: key.Name + "-", Namespace: key.Namespace,
+		Spec: v1alpha1.FailoverSpec{Presence: owner.Name, Server: key.Name, Reason: v1alpha1.FailoverDrain},
 	}
 	if name := v1alpha1.InstallationOf(owner); name != "" {
 		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // this label identifies the installation even after the Presence is deleted

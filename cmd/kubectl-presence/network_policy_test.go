@@ -76,8 +76,8 @@ func TestAHandoverNeedsNoNetworkPolicy(t *testing.T) {
 	w.createPod(w.namespace, "web-0", web)
 	w.createPod(w.namespace, "web-1", web)
 	presence := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "web.derived", Labels: map[string]string{v1alpha1.DerivedLabel: "true"}},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web", Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Handover: v1alpha1.HandoverHTTP}}},
+		Namespace: w.namespace, Name: "web.derived", Labels: map[string]string{v1alpha1.DerivedLabel: "true"},
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web", Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Handover: v1alpha1.HandoverHTTP}}},
 	}
 	w.create(presence)
 	presence.Status.FromService = &v1alpha1.ServiceSettings{Service: "web", Selector: web, Port: intstr.FromInt32(8080), Probe: v1alpha1.ProbeSpec{Kernel: &v1alpha1.KernelProbe{}}}

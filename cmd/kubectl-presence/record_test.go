@@ -52,9 +52,9 @@ func startFakeAPIProxy(t *testing.T, controllers map[string]http.Handler) (kubec
 	t.Helper()
 	api := http.NewServeMux()
 	api.HandleFunc("GET /api/v1/namespaces/system/pods", func(w http.ResponseWriter, _ *http.Request) {
-		list := corev1.PodList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "PodList"}}
+		list := corev1.PodList{APIVersion: "v1", Kind: "PodList"}
 		for name := range controllers {
-			list.Items = append(list.Items, corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "system", Name: name, Labels: map[string]string{cluster.ComponentLabel: "controller"}}})
+			list.Items = append(list.Items, corev1.Pod{Namespace: "system", Name: name, Labels: map[string]string{cluster.ComponentLabel: "controller"}})
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(list)

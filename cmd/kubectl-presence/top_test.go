@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
@@ -29,15 +28,15 @@ func serveJSON(v any) http.HandlerFunc {
 
 // serveRollcallPods lists a controller, or the severer of one node. A severer has the name of its node.
 func serveRollcallPods(w http.ResponseWriter, r *http.Request) {
-	list := corev1.PodList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "PodList"}}
+	list := corev1.PodList{APIVersion: "v1", Kind: "PodList"}
 	switch node := strings.TrimPrefix(r.FormValue("fieldSelector"), "spec.nodeName="); {
 	case node == "bare", r.PathValue("namespace") != defaultSystemNamespace:
 	case node == "":
-		list.Items = []corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Namespace: defaultSystemNamespace, Name: "controller", Labels: map[string]string{cluster.ComponentLabel: "controller"}}}}
+		list.Items = []corev1.Pod{{Namespace: defaultSystemNamespace, Name: "controller", Labels: map[string]string{cluster.ComponentLabel: "controller"}}}
 	case node == "pending":
-		list.Items = []corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: node}}}
+		list.Items = []corev1.Pod{{Name: node}}
 	default:
-		list.Items = []corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: node}, Status: corev1.PodStatus{Phase: corev1.PodRunning}}}
+		list.Items = []corev1.Pod{{Name: node, Status: corev1.PodStatus{Phase: corev1.PodRunning}}}
 	}
 	serveJSON(list)(w, r)
 }
@@ -53,7 +52,7 @@ func startFakeSeverers(t *testing.T) string {
 		"im/servers": {"good"},
 	} {
 		for i, node := range nodes {
-			s := explain.Pod{Member: explain.Member{Name: fmt.Sprint(presence, "-", i), State: "Alive"}, Presence: presence, Node: node}
+			s := explain.Pod{Name: fmt.Sprint(presence, "-", i), State: "Alive", Presence: presence, Node: node}
 			s.Slow = s.Name == "shop/web-1"
 			if s.Name == "shop/web-2" {
 				s.State, s.Out = "Overloaded", true

@@ -36,9 +36,9 @@ func (w *testEnv) createViewer() (kubeconfig string) {
 	w.requireNoError(w.kubeClient.List(w.t.Context(), &roles, client.MatchingLabels{partOfView: "true"}))
 	for _, role := range roles.Items {
 		w.create(&rbacv1.RoleBinding{
-			ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: role.Name},
-			RoleRef:    rbacv1.RoleRef{Kind: "ClusterRole", Name: role.Name},
-			Subjects:   []rbacv1.Subject{{Kind: rbacv1.UserKind, Name: "viewer"}},
+			Namespace: w.namespace, Name: role.Name,
+			RoleRef:  rbacv1.RoleRef{Kind: "ClusterRole", Name: role.Name},
+			Subjects: []rbacv1.Subject{{Kind: rbacv1.UserKind, Name: "viewer"}},
 		})
 	}
 	kubeconfig, err = w.controlPlane.WriteKubeconfig("viewer")
@@ -60,10 +60,10 @@ func (w *testEnv) ago(d time.Duration) metav1.MicroTime {
 func (w *testEnv) createPodEvent(pod, reason, note string, age time.Duration) {
 	w.t.Helper()
 	w.create(&eventsv1.Event{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, GenerateName: "web-"},
-		Regarding:  corev1.ObjectReference{Kind: "Presence", Namespace: w.namespace, Name: "web"},
-		Related:    &corev1.ObjectReference{Kind: "Pod", Namespace: w.namespace, Name: pod},
-		EventTime:  w.ago(age), Type: corev1.EventTypeWarning, Reason: reason, Note: pod + " " + note,
+		Namespace: w.namespace, GenerateName: "web-",
+		Regarding: corev1.ObjectReference{Kind: "Presence", Namespace: w.namespace, Name: "web"},
+		Related:   &corev1.ObjectReference{Kind: "Pod", Namespace: w.namespace, Name: pod},
+		EventTime: w.ago(age), Type: corev1.EventTypeWarning, Reason: reason, Note: pod + " " + note,
 		Action: "Judge", ReportingController: "rollcall-controller", ReportingInstance: "test",
 	})
 }
@@ -75,8 +75,8 @@ func (w *testEnv) createHungPod(evidence string) (*corev1.Pod, *v1alpha1.Presenc
 	pod, p := w.createPod(w.namespace, "web-0", labels), w.createPresence("web", labels)
 	cause := &v1alpha1.HangCause{Reason: v1alpha1.CauseIdle, Message: "The pod uses no CPU."}
 	fo := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "web-0-x7k4q"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: v1alpha1.FailoverOverloaded, Evidence: evidence},
+		Namespace: w.namespace, Name: "web-0-x7k4q",
+		Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: v1alpha1.FailoverOverloaded, Evidence: evidence},
 	}
 	w.create(fo)
 	w.fixedNow = fo.CreationTimestamp.Add(20 * time.Minute)

@@ -69,7 +69,7 @@ func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 		t: t, coreClient: client.CoreV1(), namespace: cp.CreateNamespace(t, "etcd"), etcdBinary: filepath.Join(programs, "etcd"), dir: t.TempDir(),
 		spawner: process.NewSpawner(), ports: map[string][2]int{}, podsByName: map[string]*podHandle{},
 	}
-	if _, err := f.coreClient.ConfigMaps(f.namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: pause.ConfigMap}}, metav1.CreateOptions{}); err != nil {
+	if _, err := f.coreClient.ConfigMaps(f.namespace).Create(t.Context(), &corev1.ConfigMap{Name: pause.ConfigMap}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	authority := certificatetest.New(t, "etcd")
@@ -121,8 +121,8 @@ func (f *fakeStatefulSet) scale(replicas int) {
 func (f *fakeStatefulSet) runPod(ctx context.Context, name string, loseDisk <-chan struct{}) {
 	pods := f.coreClient.Pods(f.namespace)
 	spec := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "etcd", Image: "none"}}},
+		Name: name,
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "etcd", Image: "none"}}},
 	}
 	pod, err := pods.Create(ctx, spec, metav1.CreateOptions{})
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -28,8 +27,8 @@ func TestPresencesOfOtherInstallationsAreForeign(t *testing.T) {
 		t.Fatal(err)
 	}
 	phones := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "phones"},
-		Spec:       v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}},
+		Namespace: namespace, Name: "phones",
+		Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}},
 	}
 	if err := api.Create(t.Context(), phones); err != nil {
 		t.Fatal(err)

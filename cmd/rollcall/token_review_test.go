@@ -35,7 +35,7 @@ func TestRBACDecidesWhichTokenReadsWhichPath(t *testing.T) {
 		return answer.Status.Token
 	}
 	for _, name := range []string{"monitor", "tenant"} {
-		must(api.CoreV1().ServiceAccounts("default").Create(ctx, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, create))
+		must(api.CoreV1().ServiceAccounts("default").Create(ctx, &corev1.ServiceAccount{Name: name}, create))
 	}
 	name := metav1.ObjectMeta{Name: "metrics"}
 	must(api.RbacV1().ClusterRoles().Create(ctx, &rbacv1.ClusterRole{ObjectMeta: name, Rules: []rbacv1.PolicyRule{{NonResourceURLs: []string{"/metrics"}, Verbs: []string{"get"}}}}, create))

@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -148,7 +147,7 @@ func IsManaged(p *v1alpha1.Presence) bool { return derivation.IsManaged(p) }
 // Delete deletes a derived Presence, but no newer one with the same name. It reports whether the Presence
 // still existed.
 func Delete(ctx context.Context, api client.Writer, p *v1alpha1.Presence) (deleted bool, err error) {
-	object := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name}}
+	object := &v1alpha1.Presence{Namespace: p.Namespace, Name: p.Name}
 	switch err := api.Delete(ctx, object, client.Preconditions{UID: &p.UID}); {
 	case apierrors.IsNotFound(err), apierrors.IsConflict(err):
 		return false, nil

@@ -150,7 +150,7 @@ func mustFinish(e effect.Effect) bool {
 func (q *Queue) giveBack(j *job) {
 	heap.Remove(&q.lanes[j.lane].waiting, j.index)
 	delete(q.jobs, j.key)
-	q.results(core.EffectDone{Result: effect.Result{Request: effect.Envelope{Effect: j.effect}, Error: notBegun, NeverBegan: true}})
+	q.results(core.EffectDone{Request: effect.Envelope{Effect: j.effect}, Error: notBegun, NeverBegan: true})
 }
 
 // Enqueue takes the result of an effect from the Executor, and passes it on. It doesn't block.

@@ -80,7 +80,7 @@ func (b *bench) wantBegun(want int) (begun []effect.Effect) {
 
 func (b *bench) finish(effects ...effect.Effect) {
 	for _, e := range effects {
-		b.Enqueue(core.EffectDone{Result: effect.Result{Request: effect.Envelope{Effect: e}}})
+		b.Enqueue(core.EffectDone{Request: effect.Envelope{Effect: e}})
 	}
 }
 
@@ -118,7 +118,7 @@ func presenceStatus(name, subject string, members int32) effect.Effect {
 }
 
 func nodeFailover(name string, round int32) *v1alpha1.Failover {
-	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1alpha1.FailoverSpec{Server: name, Scope: v1alpha1.ScopeNode}}
+	fo := &v1alpha1.Failover{Name: name, Spec: v1alpha1.FailoverSpec{Server: name, Scope: v1alpha1.ScopeNode}}
 	fo.Status.Node = &v1alpha1.NodeFailoverStatus{Sweep: &v1alpha1.SweepOrder{Round: round}}
 	return fo
 }

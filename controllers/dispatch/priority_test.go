@@ -24,7 +24,7 @@ func (b *bench) addPod(node string, reason v1alpha1.FailoverReason) *v1alpha1.Fa
 	group.Diversion.DivertMode = v1alpha1.DivertEndpointSlice
 	b.result.Groups = map[types.NamespacedName]*assess.MemberGroup{{Namespace: "shop", Name: "web"}: group}
 	b.result.Inventory = &cluster.Inventory{PresenceByPod: map[string]string{podName: "shop/web"}}
-	return &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: reason}}
+	return &v1alpha1.Failover{Namespace: "shop", Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: reason}}
 }
 
 func finalStatus(fo *v1alpha1.Failover) effect.Effect {

@@ -62,7 +62,7 @@ func (s SliceWriter) patchAnnotation(ctx context.Context, key types.NamespacedNa
 	if err != nil {
 		return nil, err
 	}
-	slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}}
+	slice := &discoveryv1.EndpointSlice{Namespace: key.Namespace, Name: key.Name}
 	return slice, s.API.Patch(ctx, slice, client.RawPatch(types.MergePatchType, patch), append(options, client.FieldOwner(effect.FieldManager))...)
 }
 

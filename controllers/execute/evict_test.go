@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/decision/effect"
@@ -18,8 +17,8 @@ func TestDryRunOfAnEvictionLeavesThePodUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: cp.CreateNamespace(t, "shop"), Name: "web"},
-		Spec:       corev1.PodSpec{NodeName: "far", Containers: []corev1.Container{{Name: "web", Image: "none"}}},
+		Namespace: cp.CreateNamespace(t, "shop"), Name: "web",
+		Spec: corev1.PodSpec{NodeName: "far", Containers: []corev1.Container{{Name: "web", Image: "none"}}},
 	}
 	if err := api.Create(t.Context(), pod); err != nil {
 		t.Fatal(err)

@@ -49,7 +49,7 @@ func (x *Executor) createFailover(ctx context.Context, e effect.CreateFailover) 
 
 // deleteFailover deletes a Failover. The UID precondition protects a newer Failover with the same name.
 func (x *Executor) deleteFailover(ctx context.Context, e effect.DeleteFailover) error {
-	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: e.Failover.Namespace, Name: e.Failover.Name}}
+	fo := &v1alpha1.Failover{Namespace: e.Failover.Namespace, Name: e.Failover.Name}
 	return client.IgnoreNotFound(x.cfg.Client.Delete(ctx, fo, client.Preconditions{UID: &e.UID}))
 }
 
@@ -136,7 +136,7 @@ func (x *Executor) recordEvent(e effect.Event) {
 
 // objectMetadataForEvent returns the fields of an object that an Event needs.
 func objectMetadataForEvent(r effect.ObjectRef) *metav1.PartialObjectMetadata {
-	o := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Namespace: r.Namespace, Name: r.Name, UID: r.UID}}
+	o := &metav1.PartialObjectMetadata{Namespace: r.Namespace, Name: r.Name, UID: r.UID}
 	kind := schema.GroupVersionKind{Version: "v1", Kind: r.Kind}
 	if r.Kind == "Presence" || r.Kind == "Failover" {
 		kind = v1alpha1.GroupVersion.WithKind(r.Kind)

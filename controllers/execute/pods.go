@@ -52,7 +52,7 @@ func (p PodWriter) SetLabel(ctx context.Context, podName string, uid types.UID, 
 		return err
 	}
 	key := parsePodKey(podName)
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}}
+	pod := &corev1.Pod{Namespace: key.Namespace, Name: key.Name}
 	return client.IgnoreNotFound(p.API.Patch(ctx, pod, client.RawPatch(types.MergePatchType, patch), client.FieldOwner(effect.FieldManager)))
 }
 
@@ -129,7 +129,7 @@ func (p PodWriter) Evict(ctx context.Context, podName string, uid types.UID) (ev
 		options.GracePeriodSeconds = new(int64(maxEvictionGraceSeconds))
 	}
 	err = p.API.SubResource("eviction").Create(ctx, pod, &policyv1.Eviction{
-		ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, DeleteOptions: options,
+		Namespace: key.Namespace, Name: key.Name, DeleteOptions: options,
 	})
 	if apierrors.IsConflict(err) || apierrors.IsNotFound(err) { // the pod was replaced or deleted
 		return false, nil

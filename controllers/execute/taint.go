@@ -110,7 +110,7 @@ func (n NodeWriter) patchCondition(ctx context.Context, node string, condition a
 	if err != nil {
 		return err
 	}
-	object := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}}
+	object := &corev1.Node{Name: node}
 	return n.API.Status().Patch(ctx, object, client.RawPatch(types.StrategicMergePatchType, body), client.FieldOwner(effect.FieldManager))
 }
 

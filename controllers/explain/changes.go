@@ -182,7 +182,7 @@ func minimalChangeSet(all []evidenceChange, reachesGoal func([]evidenceChange) b
 		return nil
 	}
 	set := slices.Clone(all)
-	for i := len(set) - 1; i >= 0; i-- {
+	for i := range slices.Backward(set) {
 		if reduced := slices.Delete(slices.Clone(set), i, i+1); reachesGoal(reduced) {
 			set = reduced
 		}

@@ -259,7 +259,7 @@ func (o *fakeController) Explain(podName string) (Explanation, bool) {
 }
 
 func (o *fakeController) Overview() (Overview, bool) {
-	return Overview{Pods: []Pod{{Member: Member{Name: "im/server-2"}}}}, len(o.explanations) > 0
+	return Overview{Pods: []Pod{{Name: "im/server-2"}}}, len(o.explanations) > 0
 }
 
 func (o *fakeController) Leading() bool { return true }

@@ -32,7 +32,7 @@ func TestOneSearchFindsAllAPIServersBehindAService(t *testing.T) {
 	service.StartTLS()
 	defer service.Close()
 	g, err := New(Config{
-		Namespace: "rollcall-system", PodName: "one", RestConfig: &rest.Config{Host: service.URL, TLSClientConfig: rest.TLSClientConfig{Insecure: true}},
+		Namespace: "rollcall-system", PodName: "one", RestConfig: &rest.Config{Host: service.URL, Insecure: true},
 		Pods: func(func(*corev1.Pod) bool) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {

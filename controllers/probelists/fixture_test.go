@@ -66,13 +66,13 @@ type testPod struct {
 func (f *fixture) group(namespace string, pods ...testPod) *assess.MemberGroup {
 	g := &assess.MemberGroup{Evidence: map[string]verdict.PodEvidence{}}
 	g.MemberKind, g.Presence = v1alpha1.SubjectServers, &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "web"},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
+		Namespace: namespace, Name: "web",
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
 	}
 	for _, p := range pods {
 		pod := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: p.name, UID: types.UID(p.uid)},
-			Status:     corev1.PodStatus{Phase: corev1.PodRunning, PodIP: p.ip},
+			Namespace: namespace, Name: p.name, UID: types.UID(p.uid),
+			Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: p.ip},
 		}
 		judged := cluster.PodOf(pod)
 		f.pods.Store(judged.Name, pod)

@@ -23,7 +23,7 @@ import (
 // These tests measure time, so they use fake time, and therefore a fake API server.
 
 func newFakeFixture(t *testing.T) (*fixture, *fake.Clientset) {
-	api := fake.NewSimpleClientset(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "rc", Name: ownerName, UID: "owner"}})
+	api := fake.NewSimpleClientset(&corev1.ConfigMap{Namespace: "rc", Name: ownerName, UID: "owner"})
 	return &fixture{t: t, api: api, namespace: "rc"}, api
 }
 
@@ -214,7 +214,7 @@ func TestListsAreNotRecreatedWithoutTheirOwner(t *testing.T) {
 		if lists := f.lists(); len(lists) != 0 {
 			t.Errorf("got %q after the uninstallation, want no list", lists)
 		}
-		if _, err := configMaps.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ownerName, UID: "second"}}, metav1.CreateOptions{}); err != nil {
+		if _, err := configMaps.Create(t.Context(), &corev1.ConfigMap{Name: ownerName, UID: "second"}, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)

@@ -91,7 +91,7 @@ func keepOnlyDigest(o any) (any, error) {
 	}
 	d := digestOf(c)
 	return &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Namespace: c.Namespace, Name: c.Name, ResourceVersion: c.ResourceVersion},
+		Namespace: c.Namespace, Name: c.Name, ResourceVersion: c.ResourceVersion,
 		BinaryData: map[string][]byte{digestKey: d[:]},
 	}, nil
 }
@@ -134,8 +134,8 @@ func (s *storedLists) refreshOwner(ctx context.Context) (hasChanged bool, err er
 // configMap returns the object for an encoded list.
 func (s *storedLists) configMap(name, data string) *corev1.ConfigMap {
 	c := &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{pods.ProbeListLabel: "true"}},
-		Data:       map[string]string{pods.ProbeListKey: data},
+		Name: name, Labels: map[string]string{pods.ProbeListLabel: "true"},
+		Data: map[string]string{pods.ProbeListKey: data},
 	}
 	if s.owner != "" {
 		c.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "ConfigMap", Name: ownerName, UID: s.owner}}

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"maps"
 	"runtime"
 	"syscall"
 	"testing"
@@ -39,10 +40,9 @@ func benchPodName(n int) string {
 // nodeUpdateInput returns the input that the core gets when a kubelet updates its Node object. Each kubelet does so every five
 // minutes.
 func nodeUpdateInput(n, version int) core.Input {
-	return core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
+	return core.ObjectUpdate{Node: &corev1.Node{
 		Name: nodeName(n), UID: types.UID(nodeName(n)), ResourceVersion: fmt.Sprint(version),
-		Labels: map[string]string{corev1.LabelTopologyZone: zoneName(n), corev1.LabelHostname: nodeName(n), corev1.LabelOSStable: "linux", corev1.LabelInstanceTypeStable: "m7.large"},
-	}}}
+		Labels: map[string]string{corev1.LabelTopologyZone: zoneName(n), corev1.LabelHostname: nodeName(n), corev1.LabelOSStable: "linux", corev1.LabelInstanceTypeStable: "m7.large"}}}
 }
 
 // newLargeClusterLoop drives the core of a leader in a large cluster. All pods answer three agents in time.
@@ -54,9 +54,9 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 	}
 	pod := func(namespace, name string, node int, labels map[string]string) {
 		take(core.ObjectUpdate{Pod: &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: randomUID(), Labels: labels, OwnerReferences: []metav1.OwnerReference{{
+			Namespace: namespace, Name: name, UID: randomUID(), Labels: labels, OwnerReferences: []metav1.OwnerReference{{
 				APIVersion: "apps/v1", Kind: "ReplicaSet", Name: name[:len(name)-2], UID: types.UID(namespace + name[:len(name)-2]), Controller: new(true),
-			}}},
+			}},
 			Spec: corev1.PodSpec{NodeName: nodeName(node), Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}}}}},
 			Status: corev1.PodStatus{
 				Phase: corev1.PodRunning, PodIP: fmt.Sprintf("10.%d.%d.%d", node>>8, node&255, len(name)),
@@ -75,7 +75,7 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 	for n := range benchPresences {
 		app := fmt.Sprintf("shop-%d", n)
 		take(core.ObjectUpdate{Presence: &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app, UID: types.UID(app)},
+			Namespace: "shops", Name: app, UID: types.UID(app),
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": app}},
 				Port:     intstr.FromString("web"), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
@@ -83,7 +83,7 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 			}},
 		}})
 		take(core.ObjectUpdate{Service: &corev1.Service{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app},
+			Namespace: "shops", Name: app,
 			Spec: corev1.ServiceSpec{
 				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString("web")}},
 				Selector: map[string]string{"app": app, v1alpha1.AcceptingLabel: "true"},
@@ -92,9 +92,7 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 	}
 	for n := range benchWatchedPods {
 		pod("shops", benchPodName(n)[len("shops/"):], n, map[string]string{"app": fmt.Sprintf("shop-%d", n%benchPresences), v1alpha1.AcceptingLabel: "true"})
-		for key, o := range podObservations(n, wire.ProbeOK) {
-			observations[key] = o
-		}
+		maps.Copy(observations, podObservations(n, wire.ProbeOK))
 	}
 	for n := range benchPods - benchNodes - benchWatchedPods {
 		pod(fmt.Sprintf("team-%d", n%100), fmt.Sprintf("worker-%d-%d", n/10, n%10), n, map[string]string{"app": "worker", "pod-template-hash": "6d4cf56db6"})
@@ -123,7 +121,7 @@ func podObservations(pod int, result wire.ProbeResult) map[record.ObservationKey
 	for o := range 3 {
 		observer := nodeName(pod + 1 + o)
 		all[record.ObservationKey{Pod: benchPodName(pod), Observer: observer}] = record.Observation{
-			Observation: wire.Observation{Result: result, PodHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: zoneName(pod + 1 + o), ObserverBootTime: 1, Seq: 1,
+			Result: result, PodHasAnswered: true, AnswerTimeMicros: 900, Node: observer, Zone: zoneName(pod + 1 + o), ObserverBootTime: 1, Seq: 1,
 		}
 	}
 	return all
@@ -162,15 +160,13 @@ func (l *fakeLoop) simulateZoneFailure() {
 	for step := range steps {
 		observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
 		for n := step * 3; n < benchWatchedPods; n += steps * 3 {
-			for key, o := range podObservations(n, wire.ProbeHung) {
-				observations[key] = o
-			}
+			maps.Copy(observations, podObservations(n, wire.ProbeHung))
 		}
 		for n := step * 3; n < benchNodes; n += steps * 3 {
 			for r := range 5 {
 				by := nodeName(n + 1 + r*3)
 				suspicions[record.SuspicionKey{Node: nodeName(n), Reporter: by}] = record.Suspicion{
-					Suspicion: wire.Suspicion{State: wire.NodeSilent, Detail: "no answer for 1.2s"}, Zone: zoneName(n + 1), ReporterBootTime: 1, Seq: int64(l.updateCount),
+					State: wire.NodeSilent, Detail: "no answer for 1.2s", Zone: zoneName(n + 1), ReporterBootTime: 1, Seq: int64(l.updateCount),
 				}
 			}
 		}

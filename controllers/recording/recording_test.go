@@ -17,7 +17,6 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/core"
@@ -42,9 +41,8 @@ func newFakeLoop(cfg Config, now time.Time) *fakeLoop {
 func (l *fakeLoop) advanceTime(d time.Duration) {
 	for end := l.now.Add(d); l.now.Before(end); l.now = l.now.Add(10 * time.Second) {
 		l.updateCount++
-		in := core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{
-			Name: fmt.Sprintf("node-%d", l.updateCount%20), Labels: map[string]string{"n": rand.Text()},
-		}}}
+		in := core.ObjectUpdate{Node: &corev1.Node{
+			Name: fmt.Sprintf("node-%d", l.updateCount%20), Labels: map[string]string{"n": rand.Text()}}}
 		l.Input(l.now, in)
 		l.core.Apply(l.now, in)
 		l.decide()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -51,7 +50,7 @@ func startFakeControllers(t *testing.T, home string, existingConfigMaps ...strin
 }
 
 func newConfigMap(namespace, name string) *corev1.ConfigMap {
-	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}}
+	return &corev1.ConfigMap{Namespace: namespace, Name: name}
 }
 
 func (c *fakeControllers) isPodInService() bool {

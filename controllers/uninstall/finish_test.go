@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -35,8 +34,8 @@ func TestFinishCompletesAnInterruptedCleanup(t *testing.T) {
 	c, cp, log := newTestCluster(t), controlplane.ForTest(t), slog.New(slog.DiscardHandler)
 	home, tenant := cp.CreateNamespace(t, "home"), cp.CreateNamespace(t, "tenant")
 	derived := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: tenant, Name: "chat.derived", Labels: map[string]string{v1alpha1.DerivedLabel: "true"}},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "chat"}},
+		Namespace: tenant, Name: "chat.derived", Labels: map[string]string{v1alpha1.DerivedLabel: "true"},
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "chat"}},
 	}
 	c.mustCreate(derived, func() {
 		derived.Status.FromService = &v1alpha1.ServiceSettings{Service: "chat", Selector: map[string]string{"app": "chat"}}

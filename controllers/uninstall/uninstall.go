@@ -102,7 +102,7 @@ func restoreEndpoints(ctx context.Context, api client.Client, cfg Config) error 
 // releaseReadinessGates makes sure that no pod waits forever for a controller to set its readiness gate. New pods
 // get no gate any more, and the gates of existing pods are set to true.
 func releaseReadinessGates(ctx context.Context, api client.Client, cfg Config) error {
-	binding := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: cfg.Installation.Namespace, Name: readinessGateRoleBinding}}
+	binding := &rbacv1.RoleBinding{Namespace: cfg.Installation.Namespace, Name: readinessGateRoleBinding}
 	if err := api.Delete(ctx, binding); client.IgnoreNotFound(err) != nil && !apierrors.IsForbidden(err) { // Helm may have deleted this permission already
 		return fmt.Errorf("deleting RoleBinding %s: %w", readinessGateRoleBinding, err)
 	}

@@ -55,7 +55,7 @@ func (c testCluster) mustGet(o client.Object) {
 
 func (c testCluster) createPresence(namespace, installation string) {
 	c.mustCreate(&v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "chat", Labels: map[string]string{v1alpha1.InstallationLabel: installation}},
+		Namespace: namespace, Name: "chat", Labels: map[string]string{v1alpha1.InstallationLabel: installation},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "chat"}}, Port: intstr.FromInt32(1883), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
 		}},
@@ -65,7 +65,7 @@ func (c testCluster) createPresence(namespace, installation string) {
 // createOutOfServicePod creates a pod that is out of service, both by its label and by its readiness gate.
 func (c testCluster) createOutOfServicePod(namespace, name, app string) *corev1.Pod {
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"app": app, v1alpha1.AcceptingLabel: "false"}},
+		Namespace: namespace, Name: name, Labels: map[string]string{"app": app, v1alpha1.AcceptingLabel: "false"},
 		Spec: corev1.PodSpec{
 			Containers:     []corev1.Container{{Name: "chat", Image: "chat"}},
 			ReadinessGates: []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}},
@@ -79,7 +79,7 @@ func (c testCluster) createOutOfServicePod(namespace, name, app string) *corev1.
 
 func (c testCluster) createTaintedNode(name, taintedBy string) *corev1.Node {
 	n := &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{v1alpha1.TaintedByAnnotation: taintedBy}},
+		Name: name, Annotations: map[string]string{v1alpha1.TaintedByAnnotation: taintedBy},
 		Spec: corev1.NodeSpec{Taints: []corev1.Taint{
 			{Key: "someone.example/else", Effect: corev1.TaintEffectNoSchedule},
 			{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute, TimeAdded: new(metav1.NewTime(time.Now()))},
@@ -127,8 +127,8 @@ func TestUninstallDeletesDerivedPresencesAndFollowsServices(t *testing.T) {
 	home, tenant := cp.CreateNamespace(t, "home"), cp.CreateNamespace(t, "tenant")
 	create := func(name, installation, derived string, settings *v1alpha1.ServiceSettings) *v1alpha1.Presence {
 		p := &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: tenant, Name: name, Labels: map[string]string{v1alpha1.InstallationLabel: installation, v1alpha1.DerivedLabel: derived}},
-			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "chat"}},
+			Namespace: tenant, Name: name, Labels: map[string]string{v1alpha1.InstallationLabel: installation, v1alpha1.DerivedLabel: derived},
+			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "chat"}},
 		}
 		c.mustCreate(p, func() { p.Status.FromService = settings })
 		return p
@@ -160,14 +160,13 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	out, unselected, theirs := c.createOutOfServicePod(tenant, "chat-0", "chat"), c.createOutOfServicePod(tenant, "web-0", "web"), c.createOutOfServicePod(foreign, "chat-0", "chat")
 	ours, notOurs := c.createTaintedNode(home+"-1", home), c.createTaintedNode(home+"-2", otherInstallation)
 
-	gating := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: readinessGateRoleBinding}, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: readinessGateRoleBinding}}
+	gating := &rbacv1.RoleBinding{Namespace: home, Name: readinessGateRoleBinding, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: readinessGateRoleBinding}}
 	c.mustCreate(gating)
-	waiting := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: foreign, Name: "new"}, Spec: *out.Spec.DeepCopy()}
+	waiting := &corev1.Pod{Namespace: foreign, Name: "new", Spec: *out.Spec.DeepCopy()}
 	c.mustCreate(waiting)
-	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, ObjectMeta: metav1.ObjectMeta{
+	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4,
 		Namespace: foreign, Name: "chat-abc", // no Presence of this installation selects its pods any more
-		Annotations: map[string]string{v1alpha1.OutOfServiceAnnotation(home): "a", v1alpha1.OutOfServiceAnnotation(otherInstallation): "b"},
-	}}
+		Annotations: map[string]string{v1alpha1.OutOfServiceAnnotation(home): "a", v1alpha1.OutOfServiceAnnotation(otherInstallation): "b"}}
 	c.mustCreate(slice)
 
 	c.mustUndoChanges(home)
@@ -175,7 +174,7 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	if err := c.Get(t.Context(), client.ObjectKeyFromObject(gating), gating); !apierrors.IsNotFound(err) {
 		t.Errorf("new pods still get readiness gates: %v", err)
 	}
-	restored := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: slice.Namespace, Name: slice.Name}}
+	restored := &discoveryv1.EndpointSlice{Namespace: slice.Namespace, Name: slice.Name}
 	if c.mustGet(restored); len(cluster.OutOfServicePods(restored, home)) != 0 || len(cluster.OutOfServicePods(restored, otherInstallation)) != 1 {
 		t.Errorf("the EndpointSlice has the annotations %v, want only that of the other installation", restored.Annotations)
 	}
@@ -201,7 +200,7 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 		}
 	}
 	for namespace, wantNotRunning := range map[string]bool{tenant: true, foreign: false} {
-		p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "chat"}}
+		p := &v1alpha1.Presence{Namespace: namespace, Name: "chat"}
 		c.mustGet(p)
 		for kind, status := range map[string]metav1.ConditionStatus{
 			v1alpha1.ConditionReady: metav1.ConditionFalse, v1alpha1.ConditionHealthy: metav1.ConditionUnknown, v1alpha1.ConditionFrozen: metav1.ConditionTrue,

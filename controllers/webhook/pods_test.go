@@ -49,16 +49,16 @@ func newPodFixture(t *testing.T) *podFixture {
 	}
 	labels := map[string]string{"app": "web", appsv1.DefaultDeploymentUniqueLabelKey: "abc"}
 	selector := &metav1.LabelSelector{MatchLabels: labels}
-	template := corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Namespace: ns, Labels: labels}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "app", Image: "app"}}}}
+	template := corev1.PodTemplateSpec{Namespace: ns, Labels: labels, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "app", Image: "app"}}}}
 	must(f.api.CoreV1().Services(ns).Create(ctx, &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: "web", Labels: map[string]string{v1alpha1.ModeLabel: "Automatic"}},
-		Spec:       corev1.ServiceSpec{Selector: labels, ClusterIP: corev1.ClusterIPNone},
+		Name: "web", Labels: map[string]string{v1alpha1.ModeLabel: "Automatic"},
+		Spec: corev1.ServiceSpec{Selector: labels, ClusterIP: corev1.ClusterIPNone},
 	}, metav1.CreateOptions{}))
 	must(f.api.AppsV1().Deployments(ns).Create(ctx, &appsv1.Deployment{
-		ObjectMeta: metav1.ObjectMeta{Name: "web"}, Spec: appsv1.DeploymentSpec{Selector: selector, Template: template},
+		Name: "web", Spec: appsv1.DeploymentSpec{Selector: selector, Template: template},
 	}, metav1.CreateOptions{}))
 	rs, err := f.api.AppsV1().ReplicaSets(ns).Create(ctx, &appsv1.ReplicaSet{
-		ObjectMeta: metav1.ObjectMeta{Name: "web-abc"}, Spec: appsv1.ReplicaSetSpec{Selector: selector, Template: template},
+		Name: "web-abc", Spec: appsv1.ReplicaSetSpec{Selector: selector, Template: template},
 	}, metav1.CreateOptions{})
 	must(rs, err)
 	f.pod = &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}

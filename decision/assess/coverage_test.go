@@ -33,15 +33,13 @@ func TestCoverageListsPodsWithTooFewObservers(t *testing.T) {
 				node := fmt.Sprintf("node-%d", i)
 				r.Inventory.Nodes[node] = cluster.Node{}
 				if i < c.agents {
-					candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: node}})
+					candidates = append(candidates, verdict.ObserverCandidate{Name: node})
 				}
 			}
 			p := &MemberGroup{
-				PresenceSelection: cluster.PresenceSelection{
-					Presence:   &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: int32(c.wanted)}}}},
-					MemberKind: v1alpha1.SubjectServers,
-				},
-				Evidence: map[string]verdict.PodEvidence{},
+				Presence:   &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: int32(c.wanted)}}}},
+				MemberKind: v1alpha1.SubjectServers,
+				Evidence:   map[string]verdict.PodEvidence{},
 			}
 			for i := range c.nodes {
 				name, node := fmt.Sprintf("im/server-%d", i), fmt.Sprintf("node-%d", i)
@@ -88,9 +86,9 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 				e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: a})
 			}
 			p := &MemberGroup{
-				PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+				MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 					Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Overload: v1alpha1.OverloadSpec{Observers: 3},
-				}}}},
+				}}},
 				Evidence: map[string]verdict.PodEvidence{pod: e},
 			}
 			p.Judgement.PodsLackingObservers = []string{pod}

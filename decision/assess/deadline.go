@@ -28,7 +28,7 @@ func (g *MemberGroup) keepsSessionsUntil(s *plan.PodState, outage verdict.Outage
 	if !s.HasAffinity && !s.PinnedCallers.Exist || !v.State.IsFailed() || hasProcessEnded(v) {
 		return time.Time{}
 	}
-	pod := policy.FailedPod{Limits: policy.Limits{Deadline: g.SeverAfter()}, FailedAt: v.FailedAt, StalledSince: v.StalledSince}
+	pod := policy.FailedPod{Deadline: g.SeverAfter(), FailedAt: v.FailedAt, StalledSince: v.StalledSince}
 	return timing.Earliest(pod.LosesSessionsAt(), outage.LosesSessionsAt(pod.Deadline))
 }
 

@@ -104,7 +104,7 @@ func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []
 		isInService := p.Ready && !p.Terminating && !r.Directives[p.Name].Drain
 		hasHungProcess := kernel.StuckConnections(r.Controller.Now).Process != ""
 		all = append(all, policy.HandoverPod{
-			PodRun:           policy.PodRun{PodName: name, UID: string(p.UID), Restarts: p.Restarts},
+			PodName: name, UID: string(p.UID), Restarts: p.Restarts,
 			Works:            v.State == verdict.Alive && isInService && !readsNothing(kernel) && !failsMostRequests(kernel) && v.LooksBrokenSinceMillis == 0,
 			HasFailed:        v.State.IsFailed() || v.StateWithoutExemption.IsFailed() || hasHungProcess,
 			IsSource:         isSource[p.Name],

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -33,7 +32,7 @@ func groupWithHandover(hung string) *MemberGroup {
 }
 
 func failoverOfShop(pod string, reason v1alpha1.FailoverReason) *v1alpha1.Failover {
-	return &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: pod}, Spec: v1alpha1.FailoverSpec{Server: pod, Reason: reason}}
+	return &v1alpha1.Failover{Namespace: "shop", Name: pod, Spec: v1alpha1.FailoverSpec{Server: pod, Reason: reason}}
 }
 
 func planAsNewLeader(g *MemberGroup, failovers ...*v1alpha1.Failover) {

@@ -33,9 +33,9 @@ func TestMessageTellsWhenDeadNodeWillBeTainted(t *testing.T) {
 			if c.storeUpFor > 0 {
 				r.Controller.StoreRecoveredAt = now.Add(-c.storeUpFor)
 			}
-			p := &MemberGroup{Members: []string{"n1"}, Judgement: r.NodeJudgement, PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{
+			p := &MemberGroup{Members: []string{"n1"}, Judgement: r.NodeJudgement, Presence: &v1alpha1.Presence{
 				Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: c.mode}}},
-			}}}
+			}}
 			r.appendTimeUntilTaint(p)
 			if got := p.Judgement.Verdicts["n1"].Message; !strings.Contains(got, c.want) || (c.want == "") != (got == "") {
 				t.Errorf("got message %q, want %q", got, c.want)

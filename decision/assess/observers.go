@@ -150,7 +150,7 @@ func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1
 	add := func(name, node, zone string, boot int64) {
 		zone = cmp.Or(j.inventory.Nodes[node].Zone, zone)
 		boots[name] = boot
-		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: name, Zone: zone, Node: node}})
+		candidates = append(candidates, verdict.ObserverCandidate{Name: name, Zone: zone, Node: node})
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Servers)) {
 		s := r.Servers[name]

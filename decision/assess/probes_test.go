@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/evidence"
@@ -34,8 +32,8 @@ func TestOnlyHeartbeatServersAreEvidenceAboutNodes(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			pod, cache := cluster.Pod{Name: tt.namespace + "/mqtt-0", Node: "node-0"}, evidence.New()
 			selection := cluster.PresenceSelection{Pods: []cluster.Pod{pod}, Presence: &v1alpha1.Presence{
-				ObjectMeta: metav1.ObjectMeta{Namespace: tt.namespace},
-				Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: 3}}},
+				Namespace: tt.namespace,
+				Spec:      v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: 3}}},
 			}}
 			j := New(Config{Evidence: cache, Installation: v1alpha1.Installation{Namespace: system}}, now)
 			j.inventory = &cluster.Inventory{Presences: []cluster.PresenceSelection{selection}}
@@ -45,9 +43,9 @@ func TestOnlyHeartbeatServersAreEvidenceAboutNodes(t *testing.T) {
 			}
 			sessions, reports := map[record.SessionKey]record.Session{}, map[record.ObservationKey]record.Observation{}
 			for _, node := range []string{"node-1", "node-2", "node-3"} {
-				j.inventory.ObserverCandidates = append(j.inventory.ObserverCandidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: node}})
+				j.inventory.ObserverCandidates = append(j.inventory.ObserverCandidates, verdict.ObserverCandidate{Name: node})
 				sessions[record.SessionKey{Namespace: system, Presence: evidence.NodesPresenceName, Client: node + ":0"}] = record.Session{Server: system + "/server-0", Incarnation: "1"}
-				reports[record.ObservationKey{Pod: pod.Name, Observer: node}] = record.Observation{Observation: wire.Observation{Result: tt.result}}
+				reports[record.ObservationKey{Pod: pod.Name, Observer: node}] = record.Observation{Result: tt.result}
 			}
 			cache.Apply(now, record.WatchUpdate[string, record.Server]{Reset: true, Put: servers})
 			cache.Apply(now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: sessions})

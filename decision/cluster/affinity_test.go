@@ -15,12 +15,12 @@ import (
 
 func TestRoutedServicesFollowIngressesAndRoutes(t *testing.T) {
 	b, app := NewInventoryBuilder(NewObjectCache(), v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{}), map[string]string{"app": "web"}
-	b.Apply(&v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}, Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+	b.Apply(&v1alpha1.Presence{Namespace: "shop", Name: "web", Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 		Selector: metav1.LabelSelector{MatchLabels: app}, Probe: v1alpha1.ProbeSpec{Kernel: &v1alpha1.KernelProbe{}},
 	}}}, false)
-	b.Apply(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-0", Labels: app}}, false)
+	b.Apply(&corev1.Pod{Namespace: "shop", Name: "web-0", Labels: app}, false)
 	putService := func(name string, selector, annotations map[string]string) {
-		s := slimService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Annotations: annotations}, Spec: corev1.ServiceSpec{Selector: selector}})
+		s := slimService(&corev1.Service{Namespace: "shop", Name: name, Annotations: annotations, Spec: corev1.ServiceSpec{Selector: selector}})
 		if strings.Contains(fmt.Sprint(s.Annotations), "password") {
 			t.Errorf("the cache keeps %v", s.Annotations)
 		}
@@ -63,7 +63,7 @@ func TestRoutedServicesFollowIngressesAndRoutes(t *testing.T) {
 
 func TestThePolicyKeyCoversOwnLabelsAndTheServiceAccount(t *testing.T) {
 	keyOf := func(account string, labels map[string]string) uint64 {
-		return PodOf(slimPod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: corev1.PodSpec{ServiceAccountName: account}})).PolicyKey
+		return PodOf(slimPod(&corev1.Pod{Labels: labels, Spec: corev1.PodSpec{ServiceAccountName: account}})).PolicyKey
 	}
 	key := keyOf("web", map[string]string{"app": "a", "tier": "b"})
 	if keyOf("web", map[string]string{"app": "a", "tier": "b", "pod-template-hash": "1", v1alpha1.AcceptingLabel: "false"}) != key {

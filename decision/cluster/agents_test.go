@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
@@ -12,8 +11,8 @@ import (
 func TestMessageExplainsMissingAgentOfNode(t *testing.T) {
 	pod := func(name, node string, status corev1.PodStatus) *corev1.Pod {
 		return &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "rc", Name: name, Labels: map[string]string{pods.ComponentLabel: pods.AgentComponent}},
-			Spec:       corev1.PodSpec{NodeName: node}, Status: status,
+			Namespace: "rc", Name: name, Labels: map[string]string{pods.ComponentLabel: pods.AgentComponent},
+			Spec: corev1.PodSpec{NodeName: node}, Status: status,
 		}
 	}
 	waitingStatus := func(reason, message string) corev1.PodStatus {

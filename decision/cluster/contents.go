@@ -53,7 +53,7 @@ func NamespacesWith(optedOut map[string]bool, modes map[string]v1alpha1.Failover
 	all := map[string]*corev1.Namespace{}
 	setLabel := func(name, key, value string) {
 		if all[name] == nil {
-			all[name] = &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
+			all[name] = &corev1.Namespace{Name: name}
 		}
 		metav1.SetMetaDataLabel(&all[name].ObjectMeta, key, value)
 	}

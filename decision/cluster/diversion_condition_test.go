@@ -26,18 +26,16 @@ func workloadWithTwoPods(kind string) []corev1.Pod {
 	var all []corev1.Pod
 	for _, name := range []string{"web-0", "web-1"} {
 		all = append(all, corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{
-				Namespace: "shop", Name: name, Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"},
-				OwnerReferences: []metav1.OwnerReference{{Kind: kind, Name: "web", UID: "1", Controller: new(true)}},
-			},
-			Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 80}}}}},
+			Namespace: "shop", Name: name, Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "true"},
+			OwnerReferences: []metav1.OwnerReference{{Kind: kind, Name: "web", UID: "1", Controller: new(true)}},
+			Spec:            corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 80}}}}},
 		})
 	}
 	return all
 }
 
 func newService(name string, selectsLabel bool) corev1.Service {
-	s := corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
+	s := corev1.Service{Name: name, Spec: corev1.ServiceSpec{
 		ClusterIP: "10.96.0.7", Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80}},
 	}}
 	if selectsLabel {

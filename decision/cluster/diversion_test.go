@@ -8,7 +8,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -17,7 +16,7 @@ import (
 func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 	pod := func(name, accepting string) corev1.Pod {
 		p := corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{"app": "web"}},
+			Namespace: "shop", Name: name, Labels: map[string]string{"app": "web"},
 			Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{
 				{Name: "web", ContainerPort: 8080}, {Name: "metrics", ContainerPort: 9090},
 			}}}},
@@ -28,7 +27,7 @@ func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 		return p
 	}
 	service := func(name string, selectsLabel bool, target intstr.IntOrString) corev1.Service {
-		s := corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
+		s := corev1.Service{Name: name, Spec: corev1.ServiceSpec{
 			ClusterIP: "10.96.0.7", Selector: map[string]string{"app": "web"},
 			Ports: []corev1.ServicePort{{Port: 8080, TargetPort: target}},
 		}}
@@ -82,11 +81,11 @@ func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 }
 
 func TestServicesWithSessionAffinityAreFound(t *testing.T) {
-	pod := corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-0", Labels: map[string]string{"app": "web"}}}
+	pod := corev1.Pod{Namespace: "shop", Name: "web-0", Labels: map[string]string{"app": "web"}}
 	pod.Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 8080}, {ContainerPort: 9090}}}}
 	var all []corev1.Service
 	for name, port := range map[string]int32{"web": 8080, "metrics": 9090, "plain": 8080} {
-		s := corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		s := corev1.Service{Name: name}
 		s.Spec.Selector, s.Spec.Ports = map[string]string{"app": "web"}, []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(port)}}
 		if name != "plain" {
 			s.Spec.SessionAffinity = corev1.ServiceAffinityClientIP
@@ -105,7 +104,7 @@ func TestServicesWithSessionAffinityAreFound(t *testing.T) {
 func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 	pod := func(name, kind string, gated bool) corev1.Pod {
 		p := corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{"app": "web", "kind": kind}},
+			Namespace: "shop", Name: name, Labels: map[string]string{"app": "web", "kind": kind},
 			Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{
 				{Name: "web", ContainerPort: 8080}, {Name: "metrics", ContainerPort: 9090},
 			}}}},
@@ -116,7 +115,7 @@ func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 		return p
 	}
 	service := func(name string, selector map[string]string, target string) corev1.Service {
-		return corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
+		return corev1.Service{Name: name, Spec: corev1.ServiceSpec{
 			ClusterIP: "10.96.0.7", Selector: selector, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString(target)}},
 		}}
 	}

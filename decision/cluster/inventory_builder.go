@@ -136,7 +136,7 @@ func (b *InventoryBuilder) updateNodes(inv *Inventory) {
 		}
 		zone := n.Labels[corev1.LabelTopologyZone]
 		inv.Nodes[name] = Node{name, zone, NodeMarkersOf(n), n.Labels, blockingTaints(n)}
-		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: name, Zone: zone}})
+		candidates = append(candidates, verdict.ObserverCandidate{Name: name, Zone: zone})
 	}
 	slices.SortFunc(candidates, func(a, b verdict.ObserverCandidate) int { return cmp.Compare(a.Name, b.Name) })
 	inv.ObserverCandidates = candidates

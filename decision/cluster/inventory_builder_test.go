@@ -15,15 +15,15 @@ func TestPresenceBeyondLimitGetsItsPodsWhenAnotherIsDeleted(t *testing.T) {
 	b := NewInventoryBuilder(NewObjectCache(), v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{})
 	presence := func(i int) *v1alpha1.Presence {
 		return &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: fmt.Sprintf("team-%04d", i), Name: "web"},
-			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}}},
+			Namespace: fmt.Sprintf("team-%04d", i), Name: "web",
+			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}}},
 		}
 	}
 	for i := range v1alpha1.MaxServerPresences + 1 {
 		b.Apply(presence(i), false)
 	}
 	b.Inventory()
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: presence(v1alpha1.MaxServerPresences).Namespace, Name: "web-0", Labels: map[string]string{"app": "web"}}}
+	pod := &corev1.Pod{Namespace: presence(v1alpha1.MaxServerPresences).Namespace, Name: "web-0", Labels: map[string]string{"app": "web"}}
 	if change := b.Apply(pod, false); change != UnwatchedChange {
 		t.Errorf("the pod of a refused Presence is the change %d, want an unwatched one", change)
 	}
@@ -42,10 +42,10 @@ func TestPresenceBeyondLimitGetsItsPodsWhenAnotherIsDeleted(t *testing.T) {
 
 func TestInventoryFollowsAgentPods(t *testing.T) {
 	b := NewInventoryBuilder(NewObjectCache(), v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{})
-	b.Apply(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "a"}}, false)
+	b.Apply(&corev1.Node{Name: "a"}, false)
 	agent := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "rc", Name: "agent", Labels: map[string]string{"app.kubernetes.io/name": "rollcall", pods.ComponentLabel: pods.AgentComponent}},
-		Spec:       corev1.PodSpec{NodeName: "a"},
+		Namespace: "rc", Name: "agent", Labels: map[string]string{"app.kubernetes.io/name": "rollcall", pods.ComponentLabel: pods.AgentComponent},
+		Spec: corev1.PodSpec{NodeName: "a"},
 	}
 	for _, deleted := range []bool{false, true} {
 		b.Inventory()

@@ -14,13 +14,13 @@ import (
 
 func TestNodesThatCannotHaveAnAgentAreNotWatched(t *testing.T) {
 	node := func(name, label, value string) *corev1.Node {
-		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{label: value}}}
+		return &corev1.Node{Name: name, Labels: map[string]string{label: value}}
 	}
 	objects := NewObjectCache()
 	for _, o := range []metav1.Object{
 		node("ec2", "eks.amazonaws.com/compute-type", "ec2"), node("fargate", "eks.amazonaws.com/compute-type", "fargate"),
 		node("gpu", "type", "gpu"), node("virtual", "type", "virtual-kubelet"),
-		&v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "rc", Name: "nodes"}, Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}}},
+		&v1alpha1.Presence{Namespace: "rc", Name: "nodes", Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}}},
 	} {
 		objects.Put(o)
 	}

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -56,13 +55,13 @@ func TestLabelIndexFindsSameObjectsAsFullSearch(t *testing.T) {
 		objects := NewObjectCache()
 		for i := range rapid.IntRange(0, 12).Draw(t, "pods") {
 			objects.Put(&corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: fmt.Sprint("pod-", i), Labels: drawLabels(t, "pod", true)},
-				Spec:       corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}}},
+				Namespace: "shop", Name: fmt.Sprint("pod-", i), Labels: drawLabels(t, "pod", true),
+				Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}}},
 			})
 		}
 		for i := range rapid.IntRange(0, 12).Draw(t, "services") {
 			objects.Put(&corev1.Service{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: fmt.Sprint("service-", i)},
+				Namespace: "shop", Name: fmt.Sprint("service-", i),
 				Spec: corev1.ServiceSpec{
 					Selector: drawLabels(t, "service", true), ClusterIP: rapid.SampledFrom([]string{"10.0.0.1", corev1.ClusterIPNone}).Draw(t, "address"),
 					Ports: []corev1.ServicePort{{Port: 80}},
@@ -70,10 +69,10 @@ func TestLabelIndexFindsSameObjectsAsFullSearch(t *testing.T) {
 			})
 		}
 		// The labelIndex must never return objects of another namespace.
-		objects.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "other", Name: "other", Labels: map[string]string{"app": "a"}}})
+		objects.Put(&corev1.Pod{Namespace: "other", Name: "other", Labels: map[string]string{"app": "a"}})
 		objects.Put(&corev1.Service{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "other", Name: "other"},
-			Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "a"}, Ports: []corev1.ServicePort{{Port: 80}}},
+			Namespace: "other", Name: "other",
+			Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "a"}, Ports: []corev1.ServicePort{{Port: 80}}},
 		})
 		d := newLabelIndex(objects)
 		for query := range maxUnindexedLookups + 4 {

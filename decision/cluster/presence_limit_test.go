@@ -14,7 +14,7 @@ import (
 func TestPresencesBeyondTheLimitAreRejected(t *testing.T) {
 	presence := func(name string, created int64, labels map[string]string) *v1alpha1.Presence {
 		return &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, CreationTimestamp: metav1.Unix(created, 0), Labels: labels},
+			Namespace: "shop", Name: name, CreationTimestamp: metav1.Unix(created, 0), Labels: labels,
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": name}}, Port: intstr.FromInt32(80),
 			}},
@@ -77,8 +77,8 @@ func TestNoNamespaceUsesUpAllPlaces(t *testing.T) {
 				for range g.count {
 					created++
 					objects.Put(&v1alpha1.Presence{
-						ObjectMeta: metav1.ObjectMeta{Namespace: g.namespace, Name: fmt.Sprint("app-", created), CreationTimestamp: metav1.Unix(created, 0)},
-						Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: g.mode}}},
+						Namespace: g.namespace, Name: fmt.Sprint("app-", created), CreationTimestamp: metav1.Unix(created, 0),
+						Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: g.mode}}},
 					})
 				}
 			}

@@ -129,10 +129,9 @@ func slimService(s *corev1.Service) *corev1.Service {
 }
 
 func slimEndpointSlice(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
-	slim := &discoveryv1.EndpointSlice{TypeMeta: s.TypeMeta, ObjectMeta: metav1.ObjectMeta{
+	slim := &discoveryv1.EndpointSlice{TypeMeta: s.TypeMeta,
 		Namespace: s.Namespace, Name: s.Name, ResourceVersion: s.ResourceVersion,
-		Labels: pickKeys(s.Labels, discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy),
-	}}
+		Labels: pickKeys(s.Labels, discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy)}
 	for key, value := range s.Annotations {
 		if strings.HasPrefix(key, v1alpha1.OutOfServicePrefix) {
 			metav1.SetMetaDataAnnotation(&slim.ObjectMeta, key, value)

@@ -20,12 +20,10 @@ import (
 func TestCacheKeepsPodFieldsThatControllerReads(t *testing.T) {
 	started := metav1.NewTime(time.Unix(1_000_000, 0))
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "im", Name: "chat-0", UID: "7", CreationTimestamp: started, DeletionTimestamp: &started,
-			Labels:      map[string]string{v1alpha1.AcceptingLabel: "true", appsv1.ControllerRevisionHashLabelKey: "1"},
-			Annotations: map[string]string{v1alpha1.PausedAnnotation: ""},
-		},
-		Spec: corev1.PodSpec{NodeName: "node1", ReadinessGates: []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}}},
+		Namespace: "im", Name: "chat-0", UID: "7", CreationTimestamp: started, DeletionTimestamp: &started,
+		Labels:      map[string]string{v1alpha1.AcceptingLabel: "true", appsv1.ControllerRevisionHashLabelKey: "1"},
+		Annotations: map[string]string{v1alpha1.PausedAnnotation: ""},
+		Spec:        corev1.PodSpec{NodeName: "node1", ReadinessGates: []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}}},
 		Status: corev1.PodStatus{
 			PodIP: "10.0.0.1",
 			Conditions: []corev1.PodCondition{
@@ -43,17 +41,15 @@ func TestCacheKeepsPodFieldsThatControllerReads(t *testing.T) {
 
 func TestCacheDropsUnusedFieldsOfPresence(t *testing.T) {
 	at := metav1.NewTime(time.Unix(1_000_000, 0))
-	got, err := StripUnusedFields(&v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{
+	got, err := StripUnusedFields(&v1alpha1.Presence{
 		Name: "servers", Annotations: map[string]string{v1alpha1.PausedAnnotation: "why", corev1.LastAppliedConfigAnnotation: "secret"},
-		ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "other", Subresource: "status", Time: &at, FieldsV1: metav1.NewFieldsV1("{}")}},
-	}})
+		ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "other", Subresource: "status", Time: &at, FieldsV1: metav1.NewFieldsV1("{}")}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{
+	want := &v1alpha1.Presence{
 		Name: "servers", Annotations: map[string]string{v1alpha1.PausedAnnotation: "why"},
-		ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "other", Subresource: "status", Time: &at}},
-	}}
+		ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "other", Subresource: "status", Time: &at}}}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
@@ -71,7 +67,7 @@ func TestCacheHidesPasswordsOfProbes(t *testing.T) {
 	}
 	meta := metav1.ObjectMeta{Annotations: map[string]string{corev1.LastAppliedConfigAnnotation: "password"}}
 	exec, get := &corev1.ExecAction{Command: []string{"check", "password"}}, &corev1.HTTPGetAction{Path: "/?token=password"}
-	podProbe, hook := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: exec, HTTPGet: get}}, &corev1.LifecycleHandler{Exec: exec, HTTPGet: get}
+	podProbe, hook := &corev1.Probe{Exec: exec, HTTPGet: get}, &corev1.LifecycleHandler{Exec: exec, HTTPGet: get}
 	containers := []corev1.Container{{
 		Args: []string{"password"}, Env: []corev1.EnvVar{{Name: "KEY", Value: "password"}},
 		ReadinessProbe: podProbe, LivenessProbe: podProbe, StartupProbe: podProbe, Lifecycle: &corev1.Lifecycle{PostStart: hook, PreStop: hook},

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -34,7 +33,7 @@ func TestTheProtocolComesFromCachedPodsServicesAndTheProbe(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			web := map[string]string{"app": "web"}
-			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: web}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "app"}, {Name: c.sidecar}}}}
+			pod := &corev1.Pod{Labels: web, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "app"}, {Name: c.sidecar}}}}
 			for i := range c.ports {
 				c.ports[i].TargetPort = intstr.FromInt32(c.port)
 			}
@@ -49,9 +48,9 @@ func TestTheProtocolComesFromCachedPodsServicesAndTheProbe(t *testing.T) {
 
 func TestAHeadlessServiceKeepsEndingPodsOnlyOnItsPorts(t *testing.T) {
 	db := map[string]string{"app": "db"}
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: db}, Spec: corev1.PodSpec{Hostname: "db-0", Subdomain: "db"}}
+	pod := &corev1.Pod{Labels: db, Spec: corev1.PodSpec{Hostname: "db-0", Subdomain: "db"}}
 	for port, want := range map[int32]bool{8080: true, 7000: false} {
-		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Selector: db, Ports: []corev1.ServicePort{{Port: port}}}}
+		s := &corev1.Service{Name: "db", Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Selector: db, Ports: []corev1.ServicePort{{Port: port}}}}
 		if got := trafficOf(&v1alpha1.ServersSpec{Port: intstr.FromInt32(8080)}, []*corev1.Pod{pod}, []*corev1.Service{s}); got.KeepsEndingPods != want {
 			t.Errorf("with the port %d: got %+v", port, got)
 		}
@@ -63,7 +62,7 @@ func TestAHeadlessServiceKeepsEndingPodsOnlyOnItsPorts(t *testing.T) {
 }
 
 func TestTheCacheKeepsOnlyThatAPodHasAProbe(t *testing.T) {
-	probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"password"}}}}
+	probe := &corev1.Probe{Exec: &corev1.ExecAction{Command: []string{"password"}}}
 	for name, want := range map[string]bool{"app": true, "istio-proxy": false} {
 		slim := slimPod(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: name, ReadinessProbe: probe}}}})
 		if kept := slim.Spec.Containers[0].ReadinessProbe; PodOf(slim).HasReadinessProbe != want || kept != nil && kept.Exec != nil {

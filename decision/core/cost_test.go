@@ -31,7 +31,7 @@ func newCoreWithPresences(presences int) *Core {
 	sessions := map[record.SessionKey]record.Session{}
 	for n := range nodes {
 		node := fmt.Sprintf("node-%d", n)
-		apply(ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
+		apply(ObjectUpdate{Node: &corev1.Node{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}})
 		for session := range 2 {
 			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: "nodes", Client: fmt.Sprintf("%s:%d", node, session)}] = record.Session{Server: "rollcall-system/server-0"}
 		}
@@ -39,7 +39,7 @@ func newCoreWithPresences(presences int) *Core {
 	for i := range presences {
 		app := fmt.Sprintf("shop-%d", i)
 		apply(ObjectUpdate{Presence: &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app, UID: types.UID(app)},
+			Namespace: "shops", Name: app, UID: types.UID(app),
 			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": app, "app.kubernetes.io/part-of": "shop"}},
 				Port:     intstr.FromString("web"), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
@@ -47,7 +47,7 @@ func newCoreWithPresences(presences int) *Core {
 				Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 			}},
 		}}, ObjectUpdate{Service: &corev1.Service{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: app},
+			Namespace: "shops", Name: app,
 			Spec: corev1.ServiceSpec{
 				ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString("web")}},
 				Selector: map[string]string{"app.kubernetes.io/name": app, "app.kubernetes.io/part-of": "shop", v1alpha1.AcceptingLabel: "true"},
@@ -55,10 +55,10 @@ func newCoreWithPresences(presences int) *Core {
 		}})
 		for n := range pods {
 			p := &corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shops", Name: fmt.Sprintf("%s-%d", app, n), UID: types.UID(fmt.Sprintf("%s-%d", app, n)), Labels: map[string]string{
+				Namespace: "shops", Name: fmt.Sprintf("%s-%d", app, n), UID: types.UID(fmt.Sprintf("%s-%d", app, n)), Labels: map[string]string{
 					"app.kubernetes.io/name": app, "app.kubernetes.io/part-of": "shop", "app.kubernetes.io/instance": app,
 					"pod-template-hash": "6d4cf56db6", v1alpha1.AcceptingLabel: "true",
-				}},
+				},
 				Spec: corev1.PodSpec{
 					NodeName:   fmt.Sprintf("node-%d", n%nodes),
 					Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}}}},
@@ -72,7 +72,7 @@ func newCoreWithPresences(presences int) *Core {
 			for o := range nodes {
 				observer := fmt.Sprintf("node-%d", o)
 				observations[record.ObservationKey{Pod: "shops/" + p.Name, Observer: observer}] = record.Observation{
-					Observation: wire.Observation{Result: wire.ProbeOK, PodHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: observer, ObserverBootTime: 1, Seq: 1,
+					Result: wire.ProbeOK, PodHasAnswered: true, AnswerTimeMicros: 900, Node: observer, Zone: observer, ObserverBootTime: 1, Seq: 1,
 				}
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/core"
@@ -24,7 +23,7 @@ func newSessionCluster(t *testing.T, divert v1alpha1.DivertMode) *webCluster {
 // beginDrain creates a user's drain of web-0.
 func (w *webCluster) beginDrain(name string) *v1alpha1.Failover {
 	fo := w.API.Create(w.now, &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: v1alpha1.FailoverDrain},
+		Namespace: "shop", Name: name, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: v1alpha1.FailoverDrain},
 	})
 	w.apply(core.ObjectUpdate{Failover: fo})
 	return fo

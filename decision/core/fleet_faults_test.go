@@ -12,7 +12,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/core"
-	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -197,7 +196,7 @@ func (f *faultyFleet) nodeFault() (undo func()) {
 		f.connect(node, false)
 		f.connect(wire.KernelObserverName(node), false)
 		f.reportNode(node, pick(f, wire.NodeDead, wire.NodeDead, wire.NodeAgentDown, wire.NodeLeft))
-		f.apply(core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: f.now, ReadStartedAt: f.now}})
+		f.apply(core.LeaseUpdate{Node: node, RenewTime: f.now, ReadStartedAt: f.now})
 		for _, name := range f.podNames() {
 			if p := f.pods[name]; p.Spec.NodeName == node {
 				f.reportPod(p, 3, pick(f, goodAnswer, wire.Observation{Result: wire.ProbeHung}, wire.Observation{Result: wire.ProbeUnreachable}))
@@ -219,7 +218,7 @@ func (f *faultyFleet) settingsFault() (undo func()) {
 	app := f.someApp()
 	switch p := f.presences[app]; f.rand.IntN(6) {
 	case 0:
-		f.apply(core.ObjectUpdate{Service: &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: app}}, Deleted: true})
+		f.apply(core.ObjectUpdate{Service: &corev1.Service{Namespace: "shop", Name: app}, Deleted: true})
 	case 1:
 		if p != nil {
 			delete(f.presences, app)

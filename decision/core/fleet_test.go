@@ -131,7 +131,7 @@ func (f *fleet) newObject(namespace, name string) metav1.ObjectMeta {
 }
 
 func (f *fleet) putNode(name, zone string) {
-	f.nodes[name], f.pool = &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone}}}, nil
+	f.nodes[name], f.pool = &corev1.Node{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone}}, nil
 	f.apply(core.ObjectUpdate{Node: f.nodes[name]})
 	f.connect(name, true)
 	f.connect(wire.KernelObserverName(name), true)
@@ -170,7 +170,7 @@ func (f *fleet) observersOf(subject, node string) []verdict.Observer {
 	if f.pool == nil {
 		var all []verdict.ObserverCandidate
 		for name, n := range f.nodes {
-			all = append(all, verdict.ObserverCandidate{Observer: verdict.Observer{Name: name, Zone: n.Labels[corev1.LabelTopologyZone]}})
+			all = append(all, verdict.ObserverCandidate{Name: name, Zone: n.Labels[corev1.LabelTopologyZone]})
 		}
 		f.pool = verdict.NewObserverPool(all)
 	}
@@ -180,14 +180,14 @@ func (f *fleet) observersOf(subject, node string) []verdict.Observer {
 func (f *fleet) reportNode(name string, state wire.NodeState) {
 	put := map[record.SuspicionKey]record.Suspicion{}
 	for _, o := range f.observersOf(name, name) {
-		put[record.SuspicionKey{Node: name, Reporter: o.Name}] = record.Suspicion{Suspicion: wire.Suspicion{State: state}, ReporterBootTime: f.bootTimes[o.Name]}
+		put[record.SuspicionKey{Node: name, Reporter: o.Name}] = record.Suspicion{State: state, ReporterBootTime: f.bootTimes[o.Name]}
 	}
 	f.apply(core.SuspicionUpdate{Put: put})
 }
 
 func (f *fleet) reportSeverer(node, problem string) {
 	severer := wire.KernelObserverName(node)
-	report := record.Suspicion{Suspicion: wire.Suspicion{Sweep: wire.SweepReport{SweepFailureReason: problem}}, ReporterBootTime: f.bootTimes[severer]}
+	report := record.Suspicion{Sweep: wire.SweepReport{SweepFailureReason: problem}, ReporterBootTime: f.bootTimes[severer]}
 	f.apply(core.SuspicionUpdate{Put: map[record.SuspicionKey]record.Suspicion{{Node: node, Reporter: severer}: report}})
 }
 

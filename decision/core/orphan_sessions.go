@@ -27,9 +27,9 @@ func DecideSessionExpiry(now time.Time, request effect.ExpireOrphans, installati
 	}
 	switch {
 	case isAgent:
-		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: AgentReconnectGrace}}
+		policy = effect.ClientPolicy{GracePeriod: AgentReconnectGrace}
 	case !known:
-		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: defaultReconnectGrace}}
+		policy = effect.ClientPolicy{GracePeriod: defaultReconnectGrace}
 	}
 	next = policy.OfflineAt(client, request.FailoverBrake)
 	if !next.IsZero() && !now.Before(next) {

@@ -69,7 +69,7 @@ func (c orphanCase) offlineAt() int {
 			"im/b": {RecordEverSeen: true, HasLiveRecord: true, Record: other},
 		}}
 		r.Controller.Now = at(now)
-		fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im"}, Spec: v1alpha1.FailoverSpec{Server: "a"}}
+		fo := &v1alpha1.Failover{Namespace: "im", Spec: v1alpha1.FailoverSpec{Server: "a"}}
 		if now >= c.failoverUntil {
 			fo.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionFalse}}
 			fo.Status.CompletedAt = new(cluster.APIMicroTime(at(c.failoverUntil)))

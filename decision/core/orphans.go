@@ -272,9 +272,8 @@ func clientPolicies(r *assess.Result) map[string]effect.ClientPolicy {
 		if spec == nil {
 			continue
 		}
-		policy := effect.ClientPolicy{OfflineRetention: spec.Retention.Duration, ClientPolicy: verdict.ClientPolicy{
-			MissesUntilLate: int(spec.MissesUntilLate), MissesUntilOffline: int(spec.MissesUntilOffline), GracePeriod: defaultReconnectGrace,
-		}}
+		policy := effect.ClientPolicy{OfflineRetention: spec.Retention.Duration,
+			MissesUntilLate: int(spec.MissesUntilLate), MissesUntilOffline: int(spec.MissesUntilOffline), GracePeriod: defaultReconnectGrace}
 		if spec.Grace != nil {
 			policy.GracePeriod = spec.Grace.Duration
 		}

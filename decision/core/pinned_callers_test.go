@@ -261,7 +261,7 @@ func TestAUsersDrainTakesAPinnedPodOut(t *testing.T) {
 			before(w)
 			w.runFor(5 * time.Second)
 			w.apply(core.ObjectUpdate{Failover: w.API.Create(w.now, &v1alpha1.Failover{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "mine"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: v1alpha1.FailoverDrain},
+				Namespace: "shop", Name: "mine", Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: v1alpha1.FailoverDrain},
 			})})
 			w.runFor(5 * time.Second)
 			w.wantOut("during the drain", "web-0")

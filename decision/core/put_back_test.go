@@ -10,13 +10,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/decision/effect"
-	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/decision/fake"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -168,7 +166,7 @@ func (w *webCluster) powerOff(node string) {
 	w.connect(node, false)
 	w.connect(wire.KernelObserverName(node), false)
 	w.reportNode(node, wire.NodeDead)
-	w.apply(core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: w.now, ReadStartedAt: w.now}})
+	w.apply(core.LeaseUpdate{Node: node, RenewTime: w.now, ReadStartedAt: w.now})
 	for _, p := range w.pods {
 		if p.Spec.NodeName == node && p.Labels["app"] != "other" {
 			w.reportPod(p, 3, wire.Observation{Result: wire.ProbeUnreachable})
@@ -179,7 +177,7 @@ func (w *webCluster) powerOff(node string) {
 func (w *webCluster) drain(pod string) *v1alpha1.Failover {
 	w.t.Helper()
 	fo := w.API.Create(w.now, &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "mine"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: pod, Reason: v1alpha1.FailoverDrain},
+		Namespace: "shop", Name: "mine", Spec: v1alpha1.FailoverSpec{Presence: "web", Server: pod, Reason: v1alpha1.FailoverDrain},
 	})
 	w.apply(core.ObjectUpdate{Failover: fo})
 	w.runFor(2 * time.Second)

@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
@@ -41,7 +39,7 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 	serverUpdate := func(clients ...string) ServerUpdate {
 		return ServerUpdate{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", DuplicateClientIDs: duplicatesOf(clients...)}}}
 	}
-	c.Apply(now, ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
+	c.Apply(now, ObjectUpdate{Presence: &v1alpha1.Presence{Namespace: "im", Name: "apps", Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
 	c.Apply(now, LeadershipChange{Term: 1})
 	for _, in := range []Input{
 		ServerUpdate{Reset: true}, ObservationUpdate{Reset: true}, SuspicionUpdate{Reset: true}, AgentSessionUpdate{Reset: true}, DirectiveUpdate{Reset: true},

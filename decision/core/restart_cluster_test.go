@@ -70,7 +70,7 @@ func newRestartCluster(t *testing.T, setup restartSetup) *restartCluster {
 	w.handleEffects()
 	for _, node := range restartNodes {
 		session := record.SessionKey{Namespace: "system", Presence: "nodes", Client: node + ":0"}
-		w.apply(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}}},
+		w.apply(core.ObjectUpdate{Node: &corev1.Node{Name: node}},
 			core.AgentSessionUpdate{Put: map[record.SessionKey]record.Session{session: {Server: "system/server", Incarnation: "1"}}})
 	}
 	policy := v1alpha1.FailoverPolicy{

@@ -217,5 +217,5 @@ func (s *state) addAnswers(add addInputFunc) {
 }
 
 func readSelectorOf(workload types.UID) effect.ReadWorkloadSelector {
-	return effect.ReadWorkloadSelector{Workload: cluster.Workload{OwnerRef: cluster.OwnerRef{UID: workload}}}
+	return effect.ReadWorkloadSelector{UID: workload}
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/effect"
@@ -35,9 +34,8 @@ func TestSnapshotKeepsEachKindOfInput(t *testing.T) {
 		FlapPenaltyUpdate{Reset: true, Put: map[string]record.FlapPenalty{"ns/a": {}}},
 		ServerUpdate{Deleted: []string{"ns/lost"}},
 		LeaseUpdate{evidence.KubeletLease{Node: "node-b", ReadStartedAt: now}},
-		ObjectUpdate{Namespace: &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
-			Name: "ns", Labels: map[string]string{v1alpha1.ModeLabel: "automatic", v1alpha1.FailoverLabel: "false"},
-		}}},
+		ObjectUpdate{Namespace: &corev1.Namespace{
+			Name: "ns", Labels: map[string]string{v1alpha1.ModeLabel: "automatic", v1alpha1.FailoverLabel: "false"}}},
 		IngressUpdate{Namespace: "ns", Name: "web", Ingress: &affinity.Ingress{IsPrimary: true}},
 		IngressAccessChange{IsDenied: true},
 		GatewayObjectUpdate{Ref: affinity.Ref{Kind: "HTTPRoute", Name: "web"}, Object: &affinity.Object{}},

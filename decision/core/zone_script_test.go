@@ -142,7 +142,7 @@ func (z *zoneScript) scriptGossip(node string) {
 	}
 	for _, o := range z.observersOf(node, node) {
 		report := func(state wire.NodeState) {
-			s := record.Suspicion{Suspicion: wire.Suspicion{State: state, Detail: fmt.Sprint("the pings show that it is ", state)}}
+			s := record.Suspicion{State: state, Detail: fmt.Sprint("the pings show that it is ", state)}
 			z.apply(core.SuspicionUpdate{Put: map[record.SuspicionKey]record.Suspicion{{Node: node, Reporter: o.Name}: s}})
 		}
 		if !z.isLost(o.Name) {
@@ -232,7 +232,7 @@ func (z *zoneScript) answerSweeps(size fleetSize) {
 			key := record.SuspicionKey{Node: fo.Spec.Server, Reporter: severers[i]}
 			if order := fo.Status.Node.Sweep; order != nil && order.Round != answeredRounds[fo.UID] {
 				report := wire.SweepReport{FailoverUID: string(fo.UID), Round: order.Round, ClosedConnections: int32(i % 3)}
-				update.Put[key] = record.Suspicion{Suspicion: wire.Suspicion{State: wire.NodeSweepReportOnly, Sweep: report}, ReporterBootTime: z.bootTimes[key.Reporter]}
+				update.Put[key] = record.Suspicion{State: wire.NodeSweepReportOnly, Sweep: report, ReporterBootTime: z.bootTimes[key.Reporter]}
 			} else if failover.IsFinished(fo) {
 				update.Deleted = append(update.Deleted, key)
 			}

@@ -123,7 +123,7 @@ func (c *fakeCluster) perform(namespace string, plan Plan) (hasRead bool) {
 	}
 	for _, name := range plan.Read {
 		note("read")
-		c.planner.PutSpec(c.objects[keyOf(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}})].(*corev1.Pod))
+		c.planner.PutSpec(c.objects[keyOf(&corev1.Pod{Namespace: namespace, Name: name})].(*corev1.Pod))
 	}
 	return len(plan.Read) > 0
 }
@@ -162,7 +162,7 @@ func inShop(name, labels string) metav1.ObjectMeta {
 }
 
 func shop(labels string) *corev1.Namespace {
-	return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: parseLabels(labels)}}
+	return &corev1.Namespace{Name: "shop", Labels: parseLabels(labels)}
 }
 
 func service(name, selector, labels string) *corev1.Service {
@@ -179,7 +179,7 @@ func headless(s *corev1.Service) *corev1.Service {
 // barePod returns a pod without an owner. Its readiness probe gets the path.
 func barePod(name, labels, path string) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: inShop(name, labels), Spec: corev1.PodSpec{Containers: []corev1.Container{{
-		ReadinessProbe: &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(80)}}},
+		ReadinessProbe: &corev1.Probe{HTTPGet: &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(80)}},
 	}}}}
 }
 

@@ -228,11 +228,9 @@ func (c *candidate) overlaps(selectors map[string]bool) bool {
 
 func newPresence(s *corev1.Service, installation string, mode v1alpha1.FailoverMode) *v1alpha1.Presence {
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: s.Namespace, Name: PresenceName(s.Name), Labels: map[string]string{v1alpha1.DerivedLabel: "true"},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: s.Name, UID: s.UID}},
-		},
-		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: s.Name, Failover: v1alpha1.FailoverPolicy{Mode: mode}}},
+		Namespace: s.Namespace, Name: PresenceName(s.Name), Labels: map[string]string{v1alpha1.DerivedLabel: "true"},
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: s.Name, UID: s.UID}},
+		Spec:            v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: s.Name, Failover: v1alpha1.FailoverPolicy{Mode: mode}}},
 	}
 	if installation != "" {
 		p.Labels[v1alpha1.InstallationLabel] = installation

@@ -154,8 +154,8 @@ func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMo
 func newFailover(now time.Time, presence *v1alpha1.Presence, pod string, adviseOnly bool) *v1alpha1.Failover {
 	name := strings.TrimRight(pod[:min(len(pod), maxNamePrefixLength)], ".-") + "-" + nameSuffix(presence.Namespace+"/"+pod, now)
 	fo := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: presence.Namespace, Name: name},
-		Spec:       v1alpha1.FailoverSpec{Presence: presence.Name, Server: pod, Mode: v1alpha1.ModeAutomatic},
+		Namespace: presence.Namespace, Name: name,
+		Spec: v1alpha1.FailoverSpec{Presence: presence.Name, Server: pod, Mode: v1alpha1.ModeAutomatic},
 	}
 	if adviseOnly {
 		fo.Spec.Mode = v1alpha1.ModeAdvise

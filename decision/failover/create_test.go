@@ -4,8 +4,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/effect"
@@ -18,7 +16,7 @@ import (
 func TestReplayDelaysRetryOfFailedFailoverCreation(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	f := New(v1alpha1.Installation{Namespace: "rollcall-system"}, cluster.NewObjectCache())
-	f.QueueCreation(now, &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers"}}, plan.ClientMove{Pod: "im/server-0"}, evidence.ClientBaseline{})
+	f.QueueCreation(now, &v1alpha1.Presence{Namespace: "im", Name: "servers"}, plan.ClientMove{Pod: "im/server-0"}, evidence.ClientBaseline{})
 	started := f.PendingCreationEffects(now)
 	if len(started) != 1 {
 		t.Fatalf("got %d effects, want 1", len(started))

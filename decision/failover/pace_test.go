@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/evidence"
@@ -16,8 +15,8 @@ import (
 
 func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	fo := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "a", Incarnation: "now", Clients: 1000, Reason: v1alpha1.FailoverOverloaded},
+		Namespace: "im", Name: "fo",
+		Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "a", Incarnation: "now", Clients: 1000, Reason: v1alpha1.FailoverOverloaded},
 	}
 	receiver := func(name string) plan.PodState {
 		return plan.PodState{Name: name, Address: name + ":1", Sessions: 100, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}}

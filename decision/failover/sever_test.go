@@ -18,7 +18,7 @@ import (
 
 // ignoredFailover returns a Failover whose directive was written ten seconds ago. The server has ignored it.
 func ignoredFailover() (*v1alpha1.Failover, Progress, StepInput) {
-	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", Generation: 1}}
+	fo := &v1alpha1.Failover{Namespace: "im", Name: "fo", Generation: 1}
 	fo.Spec = v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverOverloaded}
 	fo.Status.DecidedAt = new(cluster.APIMicroTime(start))
 	meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{

@@ -213,7 +213,7 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 }
 
 func (s stepTestCase) run(t *testing.T) {
-	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", Generation: 1}, Status: s.initialStatus}
+	fo := &v1alpha1.Failover{Namespace: "im", Name: "fo", Generation: 1, Status: s.initialStatus}
 	fo.Spec = v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: s.reason}
 	if s.reason == "" {
 		fo.Spec.Reason = v1alpha1.FailoverOverloaded
@@ -320,8 +320,8 @@ func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 
 func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 	fo := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverDead, Incarnation: "now", Clients: 100},
+		Namespace: "im", Name: "fo",
+		Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: v1alpha1.FailoverDead, Incarnation: "now", Clients: 100},
 		Status: v1alpha1.FailoverStatus{Lost: 3, Conditions: []metav1.Condition{
 			{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving},
 		}},

@@ -14,7 +14,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/decision/effect"
-	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/decision/fake"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -137,7 +136,7 @@ func (z *sweptZone) deliver(fo *v1alpha1.Failover) {
 func (z *sweptZone) run(d time.Duration) {
 	for end := z.now.Add(d); z.now.Before(end); z.now = z.now.Add(tickInterval) {
 		for i := 0; z.now.Nanosecond() == 0 && i < len(z.lost); i++ {
-			z.apply(core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: z.lost[i], RenewTime: time.Unix(1, 0), ReadStartedAt: z.now}})
+			z.apply(core.LeaseUpdate{Node: z.lost[i], RenewTime: time.Unix(1, 0), ReadStartedAt: z.now})
 		}
 		if z.core.NextDecisionAt().After(z.now) {
 			continue
@@ -286,7 +285,7 @@ func TestASweepWaitsForTheWriteOfItsOrder(t *testing.T) {
 		z.run(2 * time.Minute)
 		z.isStuck = nil
 		for _, e := range z.stuck {
-			z.apply(core.EffectDone{Result: effect.Result{Request: effect.Envelope{Effect: e}, Error: "the queue gives it back"}})
+			z.apply(core.EffectDone{Request: effect.Envelope{Effect: e}, Error: "the queue gives it back"})
 		}
 		z.runUntilOrdered()
 		z.run(9 * second)
@@ -344,7 +343,7 @@ func TestARenewalThatWaitsTooLongNoLongerServesOtherOrders(t *testing.T) {
 	first := z.stuck[0]
 	z.run(3 * second)
 	z.stuck = nil
-	z.apply(core.EffectDone{Result: effect.Result{Request: effect.Envelope{Effect: first}, Error: "the queue gives it back"}})
+	z.apply(core.EffectDone{Request: effect.Envelope{Effect: first}, Error: "the queue gives it back"})
 	z.run(2 * second)
 	i := slices.IndexFunc(z.stuck, func(e effect.Effect) bool { return e.Key() == first.Key() })
 	if i < 0 || orderOf(z.stuck[i].(effect.WriteFailoverStatus).Failover).RenewsBatch != 0 {
@@ -382,7 +381,7 @@ func TestAFinalStatusIsQueuedAgainOnceItsStoredOrderIsStale(t *testing.T) {
 	if z.run(second); !slices.Contains(z.stopped, z.stuck[0].Key()) {
 		t.Fatalf("The core has stopped %q, want %q", z.stopped, z.stuck[0].Key())
 	}
-	z.apply(core.EffectDone{Result: effect.Result{Request: effect.Envelope{Effect: z.stuck[0]}, Error: "the queue gives it back"}})
+	z.apply(core.EffectDone{Request: effect.Envelope{Effect: z.stuck[0]}, Error: "the queue gives it back"})
 	z.run(second)
 	if len(z.stuck) != 2 || z.stuck[0].(effect.WriteFailoverStatus).ReplacesStaleOrder || !z.stuck[1].(effect.WriteFailoverStatus).ReplacesStaleOrder {
 		t.Errorf("The writes are %+v, want two, of which the second replaces a stale order", z.stuck)
@@ -416,7 +415,7 @@ func TestAnOrderThatIsStoredAlthoughItsWriteFailedIsWithdrawn(t *testing.T) {
 	}
 	z.pause(node)
 	z.run(second)
-	z.apply(core.EffectDone{Result: effect.Result{Request: effect.Envelope{Effect: z.stuck[0]}, Error: "context canceled"}})
+	z.apply(core.EffectDone{Request: effect.Envelope{Effect: z.stuck[0]}, Error: "context canceled"})
 	z.run(second)
 	late := z.API.UpdateAsController(z.stuck[0].(effect.WriteFailoverStatus).Failover)
 	z.apply(core.ObjectUpdate{Failover: late})
@@ -438,7 +437,7 @@ func TestTheNextLeadersRoundBeginsWithTheWriteOfItsOrder(t *testing.T) {
 	z.isStuck = nil
 	clear(z.sweeps)
 	for _, e := range z.stuck {
-		z.apply(core.EffectDone{Result: effect.Result{Request: effect.Envelope{Effect: e}, Error: "the queue gives it back"}})
+		z.apply(core.EffectDone{Request: effect.Envelope{Effect: e}, Error: "the queue gives it back"})
 	}
 	z.run(12 * second)
 	if z.wantAll("Moved", ""); len(z.sweeps) != len(z.lost) {

@@ -11,7 +11,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/decision/effect"
-	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/decision/fake"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -72,7 +71,7 @@ func (z *lostZone) restartController() {
 func (z *lostZone) runWithLeases(seconds int) {
 	for range seconds {
 		for _, node := range z.lost {
-			z.apply(core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, ReadStartedAt: z.now}})
+			z.apply(core.LeaseUpdate{Node: node, ReadStartedAt: z.now})
 		}
 		z.runFor(second)
 	}

@@ -139,7 +139,7 @@ func (w *testCluster) setProbeResults(node string, result wire.ProbeResult) {
 		for _, by := range w.observers {
 			if p.Spec.NodeName == node {
 				put[record.ObservationKey{Pod: p.Namespace + "/" + p.Name, Observer: by}] = record.Observation{
-					Observation: wire.Observation{Result: result, PodHasAnswered: true, AnswerTimeMicros: 900}, Node: by, ObserverBootTime: 1,
+					Result: result, PodHasAnswered: true, AnswerTimeMicros: 900, Node: by, ObserverBootTime: 1,
 				}
 			}
 		}
@@ -278,7 +278,7 @@ func (w *testCluster) pollLease() {
 	if w.kubeletRenews {
 		w.leaseRenewedAt = w.now.Truncate(10 * time.Second)
 	}
-	w.apply(core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: failingNode, RenewTime: w.leaseRenewedAt, ReadStartedAt: w.now}})
+	w.apply(core.LeaseUpdate{Node: failingNode, RenewTime: w.leaseRenewedAt, ReadStartedAt: w.now})
 }
 
 func (w *testCluster) handleEffects() {

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/core"
@@ -13,7 +12,7 @@ import (
 func mode(value string) map[string]string { return map[string]string{v1alpha1.ModeLabel: value} }
 
 func (w *testCluster) labelShop(labels map[string]string) {
-	w.apply(core.ObjectUpdate{Namespace: stripped(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: labels}})})
+	w.apply(core.ObjectUpdate{Namespace: stripped(&corev1.Namespace{Name: "shop", Labels: labels})})
 }
 
 // labelService changes only the labels of a Service.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -184,9 +183,7 @@ func nodePresence(in OutageInput, node string) *v1alpha1.Presence {
 		return best
 	}
 	return &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: in.InstallationNamespace, Name: evidence.NodesPresenceName, Labels: map[string]string{v1alpha1.InstallationLabel: in.InstallationNamespace},
-		},
+		Namespace: in.InstallationNamespace, Name: evidence.NodesPresenceName, Labels: map[string]string{v1alpha1.InstallationLabel: in.InstallationNamespace},
 		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{Failover: v1alpha1.NodeFailoverPolicy{Mode: v1alpha1.ModeOff}}},
 	}
 }

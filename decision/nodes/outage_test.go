@@ -177,7 +177,7 @@ func TestWhichPodsAreMoved(t *testing.T) {
 		wantOutOfService, wantSwept []string
 	}{
 		"a namespace opts out": {prepare: func(w *testCluster) {
-			w.apply(core.ObjectUpdate{Namespace: stripped(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOutLabels}})})
+			w.apply(core.ObjectUpdate{Namespace: stripped(&corev1.Namespace{Name: "shop", Labels: optOutLabels})})
 		}},
 		"a Service opts out": {prepare: func(w *testCluster) {
 			w.createService("web", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOutLabels })
@@ -186,7 +186,7 @@ func TestWhichPodsAreMoved(t *testing.T) {
 			w.createService("admin", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOutLabels })
 		}},
 		"a label doesn't override a Presence": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
-			w.apply(core.ObjectUpdate{Namespace: &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Labels: optOutLabels}}})
+			w.apply(core.ObjectUpdate{Namespace: &corev1.Namespace{Name: "shop", Labels: optOutLabels}})
 			w.createAppPresence("web", automaticPolicy)
 		}},
 		"a Presence needs none for the nodes": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
@@ -209,7 +209,7 @@ func TestWhichPodsAreMoved(t *testing.T) {
 			w.createPod("shop", "web", 2, failingNode, func(p *corev1.Pod) { p.Annotations = pauseAnnotations })
 		}},
 		"the node is paused": {prepare: func(w *testCluster) {
-			w.apply(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: failingNode, Annotations: pauseAnnotations}}})
+			w.apply(core.ObjectUpdate{Node: &corev1.Node{Name: failingNode, Annotations: pauseAnnotations}})
 		}},
 		"a Service publishes pods that aren't ready": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: func(w *testCluster) {
 			w.createService("peers", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })

@@ -28,7 +28,7 @@ func resultWithNodes(now time.Time, state verdict.State, nodes map[string]cluste
 		Controller: verdict.ControllerState{Now: now, WarmedUp: true}, NodeJudgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
 		Inventory: &cluster.Inventory{Nodes: nodes}, Groups: map[types.NamespacedName]*assess.MemberGroup{},
 	}
-	group := assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectNodes}}
+	group := assess.MemberGroup{MemberKind: v1alpha1.SubjectNodes}
 	for name := range nodes {
 		group.Members = append(group.Members, name)
 		r.NodeJudgement.Verdicts[name] = verdict.Verdict{State: state, FailureProven: true}
@@ -36,8 +36,8 @@ func resultWithNodes(now time.Time, state verdict.State, nodes map[string]cluste
 	for _, mode := range modes {
 		presenceGroup := group
 		presenceGroup.Presence = &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: installation, Name: string(mode)},
-			Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
+			Namespace: installation, Name: string(mode),
+			Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: mode, After: &metav1.Duration{}}}},
 		}
 		r.Groups[presenceGroup.Key()] = &presenceGroup
 	}
@@ -90,11 +90,9 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 	a := map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasDeadNodeTaint: true, TaintedAt: start, TaintedBy: installation}}}
 	pod := func(name, node string, ready, terminating bool) *corev1.Pod {
 		p := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{
-				Namespace: strings.Repeat("n", 63), Name: name, UID: types.UID(name), CreationTimestamp: metav1.NewTime(start),
-				OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "db", UID: "db", Controller: new(true)}},
-			},
-			Spec: corev1.PodSpec{NodeName: node},
+			Namespace: strings.Repeat("n", 63), Name: name, UID: types.UID(name), CreationTimestamp: metav1.NewTime(start),
+			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "db", UID: "db", Controller: new(true)}},
+			Spec:            corev1.PodSpec{NodeName: node},
 		}
 		if terminating {
 			p.DeletionTimestamp = new(metav1.NewTime(start))

@@ -47,7 +47,7 @@ type podRouting struct {
 // has no outage, the survey has no pods.
 func (rec *OutageReconciler) surveyNode(in OutageInput, node string, services serviceIndex) failedNodeSurvey {
 	r, all := in.Result, rec.podsByNode[node]
-	survey := failedNodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.Controller.Now, Outage: r.OutagesByNode[node], Brake: r.NodeFailoverBrake}}
+	survey := failedNodeSurvey{node: node, Now: r.Controller.Now, Outage: r.OutagesByNode[node], Brake: r.NodeFailoverBrake}
 	if all == nil {
 		return survey
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/core"
-	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -45,7 +44,7 @@ func TestClientsLeaveSeveralNodesOnlyIfRollcallIsNotTheOneCutOff(t *testing.T) {
 			runWithLeases := func(steps int, step time.Duration) {
 				for range steps {
 					for i := 0; c.renewedAt != nil && i < len(c.lost); i++ {
-						w.apply(core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: c.lost[i], RenewTime: c.renewedAt(w.now), ReadStartedAt: w.now}})
+						w.apply(core.LeaseUpdate{Node: c.lost[i], RenewTime: c.renewedAt(w.now), ReadStartedAt: w.now})
 					}
 					w.runFor(step)
 				}

@@ -33,7 +33,7 @@ func newSlowFleet(size int) *slowFleet {
 			Name: name, Incarnation: name, Address: name, Sessions: 10, BusyConnections: 10, Verdict: verdict.Verdict{State: verdict.Alive},
 		})
 	}
-	f.pods[0].Verdict.Slowness = policy.Slowness{IsSlow: true, WaitComparison: policy.WaitComparison{Own: 300 * time.Millisecond, CanPeersTakeAll: true}}
+	f.pods[0].Verdict.Slowness = policy.Slowness{IsSlow: true, Own: 300 * time.Millisecond, CanPeersTakeAll: true}
 	f.pods[0].Clients = answersIn(300 * time.Millisecond)
 	f.setPeersWait(100 * time.Millisecond)
 	f.pods[0].Verdict.Slowness.Peers = 100 * time.Millisecond

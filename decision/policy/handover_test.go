@@ -9,7 +9,7 @@ import (
 // has restarted (r), or is gone (-).
 func handoverPods(states string) (pods []HandoverPod) {
 	for i, s := range states {
-		p := HandoverPod{PodRun: PodRun{PodName: string(rune('a' + i))}, Works: s == '.' || s == 'r', HasFailed: s == 'F' || s == 'S', IsSource: s == 'S'}
+		p := HandoverPod{PodName: string(rune('a' + i)), Works: s == '.' || s == 'r', HasFailed: s == 'F' || s == 'S', IsSource: s == 'S'}
 		if s == 'r' {
 			p.Restarts = 1
 		}

@@ -3,8 +3,6 @@ package policy
 import (
 	"testing"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // atSecond returns a time of a test.
@@ -13,7 +11,7 @@ func atSecond(n float64) time.Time {
 }
 
 func workingPod() Pod {
-	return Pod{IsPeer: true, IsReachable: true, ClientWaits: wire.ClientWaits{IsMeasured: true, HasTraffic: true}}
+	return Pod{IsPeer: true, IsReachable: true, IsMeasured: true, HasTraffic: true}
 }
 
 func TestAPodIsJudgedBesideItsPeers(t *testing.T) {

@@ -7,12 +7,11 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/assess"
-	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
 func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
-	p := &assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, MemberKind: v1alpha1.SubjectClients}, AdvisedHeartbeatIntervals: map[string]time.Duration{
+	p := &assess.MemberGroup{Presence: &v1alpha1.Presence{}, MemberKind: v1alpha1.SubjectClients, AdvisedHeartbeatIntervals: map[string]time.Duration{
 		"wifi": 10 * time.Minute, "cell": 270 * time.Second,
 	}}
 	s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)

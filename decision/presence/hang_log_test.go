@@ -62,14 +62,14 @@ func TestTheOutcomeKeepsWhatMattersMost(t *testing.T) {
 // heartbeatServer returns the input for one heartbeat server that had 900 clients.
 func heartbeatServer(v verdict.Verdict, listed ...v1alpha1.Hang) hangInput {
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "im", UID: "servers"},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}, Status: v1alpha1.PresenceStatus{Hangs: listed},
+		Namespace: "im", UID: "servers",
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}, Status: v1alpha1.PresenceStatus{Hangs: listed},
 	}
 	return hangInput{Presence: p, LeaderTerm: 1, Result: &assess.Result{Inventory: &cluster.Inventory{}, Controller: verdict.ControllerState{Now: hangTime.Time, WarmedUp: true}}, Group: &assess.MemberGroup{
-		PresenceSelection: cluster.PresenceSelection{Presence: p, Pods: []cluster.Pod{{Name: "im/server-0", UID: "pod"}}},
-		PlanPodStates:     []plan.PodState{{Name: "im/server-0", Verdict: v, Sessions: 300}},
-		Judgement:         verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/server-0": v}},
-		Evidence:          map[string]verdict.PodEvidence{"im/server-0": {SessionsWhenLastHealthy: 900}},
+		Presence: p, Pods: []cluster.Pod{{Name: "im/server-0", UID: "pod"}},
+		PlanPodStates: []plan.PodState{{Name: "im/server-0", Verdict: v, Sessions: 300}},
+		Judgement:     verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/server-0": v}},
+		Evidence:      map[string]verdict.PodEvidence{"im/server-0": {SessionsWhenLastHealthy: 900}},
 	}}
 }
 

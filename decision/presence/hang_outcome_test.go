@@ -14,7 +14,7 @@ func TestAHangShowsThatItsMoveWasUndone(t *testing.T) {
 	const moved, undone = v1alpha1.ReasonMoved, v1alpha1.ReasonUndone
 	ended := func(pod, reason string, ago time.Duration) *v1alpha1.Failover {
 		return &v1alpha1.Failover{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "im"}, Spec: v1alpha1.FailoverSpec{Server: pod},
+			Namespace: "im", Spec: v1alpha1.FailoverSpec{Server: pod},
 			Status: v1alpha1.FailoverStatus{
 				CompletedAt: new(metav1.NewMicroTime(hangTime.Add(-ago))),
 				Conditions:  []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionFalse, Reason: reason}},

@@ -6,11 +6,9 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/assess"
-	"github.com/rollcall-dev/rollcall/decision/cluster"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -59,12 +57,12 @@ func TestStatusNamesWhyPodsCannotBeProbed(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &v1alpha1.Presence{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
-				Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: tt.probe, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
+				Namespace: "shop", Name: "web",
+				Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Probe: tt.probe, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
 			}
 			group := &assess.MemberGroup{
-				PresenceSelection: cluster.PresenceSelection{Presence: p, MemberKind: v1alpha1.SubjectServers},
-				Members:           []string{"shop/a", "shop/b"}, ControllerState: verdict.ControllerState{Now: now},
+				Presence: p, MemberKind: v1alpha1.SubjectServers,
+				Members: []string{"shop/a", "shop/b"}, ControllerState: verdict.ControllerState{Now: now},
 				Evidence:  map[string]verdict.PodEvidence{"shop/a": tt.evidence},
 				Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"shop/a": tt.verdict, "shop/b": {State: verdict.Alive}}},
 			}

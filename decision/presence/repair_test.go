@@ -59,7 +59,7 @@ func TestOverwrittenStatusIsDetected(t *testing.T) {
 		}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{UID: "u", ResourceVersion: c.version}, Status: *written.DeepCopy()}
+			p := &v1alpha1.Presence{UID: "u", ResourceVersion: c.version, Status: *written.DeepCopy()}
 			p.Status.NotAlive[0].Since = metav1.NewMicroTime(p.Status.NotAlive[0].Since.Truncate(time.Microsecond))
 			early, late := metav1.NewTime(now), metav1.NewTime(now.Add(time.Second))
 			p.ManagedFields = []metav1.ManagedFieldsEntry{

@@ -27,10 +27,10 @@ func resultIn(controller verdict.ControllerState) *assess.Result {
 // podGroup returns a member group of pods in the given states.
 func podGroup(states ...verdict.State) *assess.MemberGroup {
 	p := &assess.MemberGroup{
-		PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers", Generation: 3},
-			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
-		}},
+		MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
+			Namespace: "im", Name: "servers", Generation: 3,
+			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
+		},
 		Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
 	}
 	for i, s := range states {

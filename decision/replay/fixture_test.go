@@ -42,15 +42,15 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 		}
 	}
 	labels := map[string]string{"app": "web"}
-	slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-abc", Labels: map[string]string{
+	slice := &discoveryv1.EndpointSlice{Namespace: "shop", Name: "web-abc", Labels: map[string]string{
 		discoveryv1.LabelServiceName: "web", discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io",
-	}}}
+	}}
 	for n := range podCount {
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{UID: types.UID(fmt.Sprint("web-", n))}})
 	}
 	take(core.EndpointSliceUpdate{Slice: slice})
 	take(core.ObjectUpdate{Presence: &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "web"},
+		Namespace: "shop", Name: "web", UID: "web",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
 			Port:     intstr.FromInt32(8080), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
@@ -58,19 +58,19 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 			Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise, ClientsPerSecond: 500},
 		}},
 	}}, core.ObjectUpdate{Service: &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
-		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: labels},
+		Namespace: "shop", Name: "web",
+		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.7", Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}, Selector: labels},
 	}})
 	sessions := map[record.SessionKey]record.Session{}
 	for n := range podCount + 2 {
 		node, pod := fmt.Sprint("node-", n), fmt.Sprint("web-", n)
-		take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
+		take(core.ObjectUpdate{Node: &corev1.Node{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}})
 		for _, client := range []string{node, wire.KernelObserverName(node)} {
 			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: client + ":0"}] = record.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
 		}
 		if n < podCount {
 			take(core.ObjectUpdate{Pod: &corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: pod, UID: types.UID(pod), Labels: labels}, Spec: corev1.PodSpec{NodeName: node},
+				Namespace: "shop", Name: pod, UID: types.UID(pod), Labels: labels, Spec: corev1.PodSpec{NodeName: node},
 				Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}},
 			}})
 		}
@@ -80,14 +80,14 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 		for n := range podCount {
 			pod, by := fmt.Sprint("shop/web-", n), wire.KernelObserverName(fmt.Sprint("node-", n))
 			put[record.ObservationKey{Pod: pod, Observer: by}] = record.Observation{
-				Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connectionsPerPod)}, Node: by, ObserverBootTime: 1,
+				Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connectionsPerPod), Node: by, ObserverBootTime: 1,
 			}
 			for o := range podCount + 2 {
 				node, result := fmt.Sprint("node-", o), wire.ProbeOK
 				if n == 1 {
 					result = second
 				}
-				put[record.ObservationKey{Pod: pod, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, PodHasAnswered: true}, Node: node, Zone: node, ObserverBootTime: 1}
+				put[record.ObservationKey{Pod: pod, Observer: node}] = record.Observation{Result: result, PodHasAnswered: true, Node: node, Zone: node, ObserverBootTime: 1}
 			}
 		}
 		take(core.ObservationUpdate{Reset: first, Put: put})

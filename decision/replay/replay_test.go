@@ -188,7 +188,7 @@ func TestFaultsThatAreFoundTogetherAreSorted(t *testing.T) {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	builder := newTimelineBuilder(now)
 	for _, name := range []string{"node-2", "node-1", "node-3"} {
-		builder.faults.observeVerdict(faultSubject{name, true}, now, memberVerdict{Verdict: verdict.Verdict{State: verdict.Dead, Since: now}})
+		builder.faults.observeVerdict(faultSubject{name, true}, now, memberVerdict{State: verdict.Dead, Since: now})
 	}
 	for i, f := range builder.finish(now, "").Faults {
 		if want := fmt.Sprint("node-", i+1); f.Subject != want {

@@ -15,8 +15,8 @@ import (
 
 func stuckFailover() *v1alpha1.Failover {
 	return &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-1-x", UID: "x"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "web", Server: "web-1", Reason: v1alpha1.FailoverStuck, Count: new(int32(7))},
+		Namespace: "shop", Name: "web-1-x", UID: "x",
+		Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1", Reason: v1alpha1.FailoverStuck, Count: new(int32(7))},
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -23,9 +22,9 @@ import (
 // newSlice returns an EndpointSlice of a Service. Each letter in pods is an endpoint, which is ready if it is
 // a capital. annotated is the annotation of the installation "rc".
 func newSlice(service, name, pods, annotated string) *discoveryv1.EndpointSlice {
-	s := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{
+	s := &discoveryv1.EndpointSlice{Namespace: "shop", Name: name, Labels: map[string]string{
 		discoveryv1.LabelServiceName: service, discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io",
-	}}}
+	}}
 	if annotated != "" {
 		s.Annotations = map[string]string{v1alpha1.OutOfServiceAnnotation("rc"): annotated}
 	}
@@ -69,9 +68,9 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: sliceList{custom}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			group := &assess.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}, Diversion: cluster.Diversion{
+			group := &assess.MemberGroup{Presence: &v1alpha1.Presence{Namespace: "shop"}, Diversion: cluster.Diversion{
 				Namespace: "shop", DivertMode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
-			}}}
+			}}
 			group.PlanDecision.Rulings = map[string]plan.Ruling{"shop/" + c.recalled: {GetsClients: true}}
 			inventory := &cluster.Inventory{PresenceByPod: map[string]string{"shop/a": "shop/web"}}
 			s := Input{

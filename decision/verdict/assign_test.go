@@ -15,7 +15,7 @@ import (
 func newCandidates(n, zones int) []verdict.ObserverCandidate {
 	var l []verdict.ObserverCandidate
 	for i := range n {
-		l = append(l, verdict.ObserverCandidate{Observer: verdict.Observer{Name: fmt.Sprint("node-", i), Zone: fmt.Sprint("zone-", i%zones)}})
+		l = append(l, verdict.ObserverCandidate{Name: fmt.Sprint("node-", i), Zone: fmt.Sprint("zone-", i%zones)})
 	}
 	return l
 }

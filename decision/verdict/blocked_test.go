@@ -34,7 +34,7 @@ type blockedService struct {
 }
 
 func newBlockedService() *blockedService {
-	s := &blockedService{now: blockedEpoch, PodEvidence: verdict.PodEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", NodeState: verdict.Alive, IsServicePod: true}}
+	s := &blockedService{now: blockedEpoch, Name: "shop/web-0", Incarnation: "uid", Node: "node-0", NodeState: verdict.Alive, IsServicePod: true}
 	for _, zone := range []string{"a", "b", "c"} {
 		s.AssignedObservers = append(s.AssignedObservers, verdict.Observer{Name: "node-" + zone, Zone: zone})
 	}

@@ -12,7 +12,7 @@ import (
 
 func TestFallbackObserversReplaceMissingAgents(t *testing.T) {
 	candidate := func(name, zone, node string) verdict.ObserverCandidate {
-		return verdict.ObserverCandidate{Observer: verdict.Observer{Name: name, Zone: zone, Node: node}}
+		return verdict.ObserverCandidate{Name: name, Zone: zone, Node: node}
 	}
 	one, two := candidate("s1", "", "n1"), candidate("s2", "", "n2")
 	controller := candidate("controller", "", "n1")
@@ -48,9 +48,8 @@ func TestFallbackObserversDoNotDependOnOrderOfCandidates(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var candidates []verdict.ObserverCandidate
 		for i := range rapid.IntRange(0, 8).Draw(t, "candidates") {
-			candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{
-				Name: fmt.Sprint("s", i), Node: fmt.Sprint("n", rapid.IntRange(1, 2).Draw(t, "node")),
-			}})
+			candidates = append(candidates, verdict.ObserverCandidate{
+				Name: fmt.Sprint("s", i), Node: fmt.Sprint("n", rapid.IntRange(1, 2).Draw(t, "node"))})
 		}
 		agents := []verdict.Observer{{Name: "n2"}}[:rapid.IntRange(0, 1).Draw(t, "agents")]
 		chosen := verdict.ChooseFallbackObservers("im/a", agents, candidates, 3)

@@ -14,7 +14,7 @@ import (
 // The pods of a Service may get different ones, because each pod is compared with the last verdicts on its peers.
 func judgeGroup(j *voteJudge, judgeOne func(e *PodEvidence, last Verdict, isKnown bool) Verdict, all []PodEvidence, last Judgement) Judgement {
 	result := Judgement{Verdicts: make(map[string]Verdict, len(all))}
-	health := groupHealth{memberCounts: memberCounts{memberKind: "servers"}, failedNodes: map[string]bool{}}
+	health := groupHealth{memberKind: "servers", failedNodes: map[string]bool{}}
 	for i := range all {
 		e := &all[i]
 		lastVerdict, isKnown := last.Verdicts[e.Name]

@@ -9,7 +9,7 @@ import (
 
 // vote returns the only vote on a pod that gets no probes.
 func (k KernelObservation) vote() vote {
-	return vote{Observer: Observer{Name: sourceKernel}, firstSeenAt: k.FirstSeenAt}
+	return vote{Name: sourceKernel, firstSeenAt: k.FirstSeenAt}
 }
 
 // setNotReading sets the state of a pod while the kernel shows a hang that no probe can confirm.

@@ -100,7 +100,7 @@ func (b agentSessionCounts) heartbeatsProbablyStopped() bool {
 
 // newNodeJudge counts the sessions of the node's agent, and groups the reports on the node by their state.
 func newNodeJudge(controller ControllerState, e *NodeEvidence) nodeJudge {
-	j := nodeJudge{round: round{controller: controller}, node: e}
+	j := nodeJudge{controller: controller, node: e}
 	for _, b := range e.AgentSessions {
 		switch {
 		case b.PresumedEnded:

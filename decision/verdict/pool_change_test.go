@@ -15,7 +15,7 @@ func TestKeptAssignmentEqualsNewOne(t *testing.T) {
 		var earlier, later []verdict.ObserverCandidate
 		zones, k := 1+random.IntN(4), 1+random.IntN(4)
 		for i := range 1 + random.IntN(20) {
-			c := verdict.ObserverCandidate{Observer: verdict.Observer{Name: fmt.Sprint("node-", i), Zone: fmt.Sprint(random.IntN(zones))}}
+			c := verdict.ObserverCandidate{Name: fmt.Sprint("node-", i), Zone: fmt.Sprint(random.IntN(zones))}
 			if random.IntN(10) > 0 {
 				earlier = append(earlier, c)
 			}

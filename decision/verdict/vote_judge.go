@@ -25,7 +25,7 @@ func newVoteJudge(controller ControllerState, p PodPolicy, all []PodEvidence) vo
 	p.MaxAnswerTime = cmp.Or(p.MaxAnswerTime, DefaultMaxAnswerTime)
 	p.RecoveryPeriod = cmp.Or(p.RecoveryPeriod, DefaultRecoveryPeriod)
 	p.ObserversPerPod = cmp.Or(p.ObserversPerPod, DefaultObserverCount)
-	return voteJudge{round: round{controller: controller}, policy: p, mostUnderResourcePressure: mostPodsUnderPressure(controller.Now, all)}
+	return voteJudge{controller: controller, policy: p, mostUnderResourcePressure: mostPodsUnderPressure(controller.Now, all)}
 }
 
 // mostPodsUnderPressure reports whether most pods are short of CPU or memory. In that case

@@ -29,7 +29,7 @@ func TestNoModuleIsForgotten(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, file := range strings.Fields(string(files)) {
+	for file := range strings.FieldsSeq(string(files)) {
 		if dir := path.Dir(file); !slices.Contains(alignedModules, dir) && !slices.Contains(independent, dir) {
 			t.Errorf("add %s to alignedModules", dir)
 		}

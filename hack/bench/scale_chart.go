@@ -14,7 +14,6 @@ import (
 	"github.com/go-logr/logr"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/yaml"
@@ -86,7 +85,7 @@ func (c renderedChart) install(ctx context.Context, plane *controlplane.ControlP
 	if err != nil {
 		return err
 	}
-	if err := api.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: rollcallNamespace}}); err != nil {
+	if err := api.Create(ctx, &corev1.Namespace{Name: rollcallNamespace}); err != nil {
 		return err
 	}
 	for _, o := range c.objects {

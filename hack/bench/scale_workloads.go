@@ -82,7 +82,7 @@ var managedFields = `{"f:metadata":{"f:annotations":{"f:` + strings.Repeat("x", 
 // runningPod returns pod i, with the usual fields of a Deployment's pod. It takes about 5 kB in etcd.
 func (w *workload) runningPod(i int) *corev1.Pod {
 	now, ip, image := metav1.Now(), w.podIP(i), "registry.example.com/"+w.namespace+"/"+w.name+":1.24.3"
-	probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: "/healthz", Port: intstr.FromString(w.port.Name)}}}
+	probe := &corev1.Probe{HTTPGet: &corev1.HTTPGetAction{Path: "/healthz", Port: intstr.FromString(w.port.Name)}}
 	size := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("100m"), corev1.ResourceMemory: resource.MustParse("256Mi")}
 	container := corev1.Container{
 		Name: w.name, Image: image, Ports: []corev1.ContainerPort{w.port}, ReadinessProbe: probe, LivenessProbe: probe,
@@ -96,7 +96,7 @@ func (w *workload) runningPod(i int) *corev1.Pod {
 		ObjectMeta: newObjectMeta(w.namespace, w.podName(i), w.labels),
 		Spec: corev1.PodSpec{
 			NodeName: nodeName(w.nodeOf(i)), Containers: []corev1.Container{container}, ServiceAccountName: w.name,
-			Volumes:     []corev1.Volume{{Name: "config", VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: w.name}}}},
+			Volumes:     []corev1.Volume{{Name: "config", Secret: &corev1.SecretVolumeSource{SecretName: w.name}}},
 			Tolerations: []corev1.Toleration{{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists}, {Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists}},
 		},
 		Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}}, StartTime: &now, ContainerStatuses: []corev1.ContainerStatus{{

@@ -31,10 +31,10 @@ func writeArchive(to io.Writer, tag name.Tag, images []v1.Image) error {
 		if err != nil {
 			return err
 		}
-		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Platform: config.Platform()}})
+		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Platform: config.Platform()})
 	}
 	annotations := map[string]string{"io.containerd.image.name": fullImageName(tag), "org.opencontainers.image.ref.name": tag.TagStr()}
-	path, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: index, Descriptor: v1.Descriptor{Annotations: annotations}}))
+	path, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: index, Annotations: annotations}))
 	if err != nil {
 		return err
 	}

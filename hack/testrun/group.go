@@ -56,7 +56,7 @@ func groupPackages(patterns []string, o options) ([]group, error) {
 	solitary := group{detectsRaces: o.detectsRaces, ignoresCache: o.ignoresCache, packagesAtOnce: 1}
 	concurrent := group{detectsRaces: o.detectsRaces, ignoresCache: o.ignoresCache, packagesAtOnce: 4} // these tests often wait, for leases and timers
 	sequential := group{isSequential: true, ignoresCache: o.ignoresCache}
-	for _, name := range strings.Fields(string(out)) {
+	for name := range strings.FieldsSeq(string(out)) {
 		switch {
 		case o.detectsRaces && slices.Contains(solitaryPackages, name):
 			solitary.packages = append(solitary.packages, name)

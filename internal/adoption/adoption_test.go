@@ -44,7 +44,7 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		for _, f := range change {
 			f(&s.Presences[0])
 		}
-		probe := corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Path: "/live", Port: intstr.FromInt32(80)}}, PeriodSeconds: 10, FailureThreshold: 3}
+		probe := corev1.Probe{HTTPGet: &corev1.HTTPGetAction{Path: "/live", Port: intstr.FromInt32(80)}, PeriodSeconds: 10, FailureThreshold: 3}
 		for i := range s.Deployments {
 			s.Deployments[i].Spec.Template.Spec.Containers[0].LivenessProbe = &probe
 		}

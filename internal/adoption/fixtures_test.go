@@ -39,8 +39,8 @@ func newPod(name string, l map[string]string, owner []metav1.OwnerReference) cor
 
 func newPodTemplate(image string, l map[string]string) corev1.PodTemplateSpec {
 	return corev1.PodTemplateSpec{
-		ObjectMeta: metav1.ObjectMeta{Labels: l},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: image}}},
+		Labels: l,
+		Spec:   corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: image}}},
 	}
 }
 

@@ -41,10 +41,9 @@ func StripPresence(o any) (any, error) {
 	if !ok {
 		return o, nil
 	}
-	stripped := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{
+	stripped := &v1alpha1.Presence{
 		Namespace: p.Namespace, Name: p.Name, UID: p.UID, ResourceVersion: p.ResourceVersion, Generation: p.Generation,
-		CreationTimestamp: p.CreationTimestamp, Labels: p.Labels,
-	}}
+		CreationTimestamp: p.CreationTimestamp, Labels: p.Labels}
 	if p.Spec.Servers == nil {
 		return stripped, nil
 	}

@@ -11,8 +11,8 @@ import (
 
 func TestStrippedPresenceKeepsOnlyWhatAgentsAndSeverersRead(t *testing.T) {
 	want := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", Generation: 2, CreationTimestamp: metav1.Unix(1, 0), Labels: map[string]string{v1alpha1.DerivedLabel: "true"}},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web"}},
+		Namespace: "shop", Name: "web", Generation: 2, CreationTimestamp: metav1.Unix(1, 0), Labels: map[string]string{v1alpha1.DerivedLabel: "true"},
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web"}},
 		Status: v1alpha1.PresenceStatus{
 			NotAlive: []v1alpha1.MemberStatus{{Name: "web-0", State: "Suspect"}}, OtherPorts: []int32{81}, FromService: &v1alpha1.ServiceSettings{Service: "web"},
 		},

@@ -5,16 +5,13 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 func newTestPod() *corev1.Pod {
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "shop", Name: "web-0", UID: "uid", ResourceVersion: "7", Labels: map[string]string{"app": "web"},
-			Annotations: map[string]string{"long": "story"},
-		},
+		Namespace: "shop", Name: "web-0", UID: "uid", ResourceVersion: "7", Labels: map[string]string{"app": "web"},
+		Annotations: map[string]string{"long": "story"},
 		Spec: corev1.PodSpec{
 			NodeName: "n1", HostNetwork: true,
 			Containers: []corev1.Container{

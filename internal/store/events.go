@@ -146,7 +146,7 @@ type sessionEventMerger struct {
 
 func (g *sessionEventMerger) add(e SessionEvents) {
 	if e.MayHaveMissedChanges {
-		*g = sessionEventMerger{SessionEvents: SessionEvents{MayHaveMissedChanges: true}}
+		*g = sessionEventMerger{MayHaveMissedChanges: true}
 	}
 	g.Revision, g.HistoryID = e.Revision, e.HistoryID
 	if len(g.Changes) == 0 { // nothing to merge with, which is usual because readers are fast

@@ -165,8 +165,7 @@ func isPermanentError(err error) bool {
 }
 
 func grpcCode(err error) codes.Code {
-	var e rpctypes.EtcdError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return e.Code()
 	}
 	if errors.Is(err, context.Canceled) {

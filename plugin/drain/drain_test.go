@@ -14,7 +14,7 @@ import (
 )
 
 func newPod(labels map[string]string) *corev1.Pod {
-	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "server-2", Namespace: "im", Labels: labels, CreationTimestamp: metav1.NewTime(plugintest.Ago(time.Hour))}}
+	return &corev1.Pod{Name: "server-2", Namespace: "im", Labels: labels, CreationTimestamp: metav1.NewTime(plugintest.Ago(time.Hour))}
 }
 
 func TestDrainChoosesPresenceThatSelectsPod(t *testing.T) {

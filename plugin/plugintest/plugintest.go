@@ -18,8 +18,8 @@ import (
 // NewPresence returns a Presence of the pods with these labels.
 func NewPresence(name string, labels map[string]string) v1alpha1.Presence {
 	return v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "im"},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Selector: metav1.LabelSelector{MatchLabels: labels}}},
+		Name: name, Namespace: "im",
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Selector: metav1.LabelSelector{MatchLabels: labels}}},
 	}
 }
 
@@ -29,8 +29,8 @@ var HangBegan = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 // FailoverWithCause returns a finished Failover of the pod shop/web-0.
 func FailoverWithCause(createdAt time.Time, cause *v1alpha1.HangCause) v1alpha1.Failover {
 	return v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-0-abcde", CreationTimestamp: metav1.NewTime(createdAt)},
-		Spec:       v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: v1alpha1.FailoverOverloaded},
+		Namespace: "shop", Name: "web-0-abcde", CreationTimestamp: metav1.NewTime(createdAt),
+		Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-0", Reason: v1alpha1.FailoverOverloaded},
 		Status: v1alpha1.FailoverStatus{Cause: cause, Conditions: []metav1.Condition{
 			{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonMoved},
 			{Type: v1alpha1.ConditionSucceeded, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoved},
@@ -51,8 +51,8 @@ func HangAgo(pod string, ago, length time.Duration, outcome string) v1alpha1.Han
 func ServicePresence(name string, mode v1alpha1.FailoverMode, all ...v1alpha1.Hang) *v1alpha1.Presence {
 	service, isDerived := strings.CutSuffix(name, ".derived")
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: service, Failover: v1alpha1.FailoverPolicy{Mode: mode}}},
+		Namespace: "shop", Name: name,
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: service, Failover: v1alpha1.FailoverPolicy{Mode: mode}}},
 		Status: v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectServers, Counts: v1alpha1.PresenceCounts{Members: 3, Alive: 3}, Hangs: all, Conditions: []metav1.Condition{
 			{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonJudging, LastTransitionTime: metav1.NewTime(Now)},
 		}},
@@ -97,8 +97,8 @@ func Ago(d time.Duration) time.Time { return Now.Add(-d) }
 // NewFailover returns a Failover of the pod im/server-2.
 func NewFailover(name string, reason v1alpha1.FailoverReason, created time.Time, s v1alpha1.FailoverStatus) v1alpha1.Failover {
 	return v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "im", CreationTimestamp: metav1.NewTime(created)},
-		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: reason}, Status: s,
+		Name: name, Namespace: "im", CreationTimestamp: metav1.NewTime(created),
+		Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: reason}, Status: s,
 	}
 }
 

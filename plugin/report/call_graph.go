@@ -53,7 +53,7 @@ func newCallGraph(s *cluster.Statuses) *callGraph {
 			continue
 		}
 		for _, t := range cluster.TroubledPods(p, s.Failovers) {
-			g.pods = append(g.pods, &node{Party: Party{Namespace: p.Namespace, Presence: p.Name, Service: p.Spec.Servers.Service, Pod: t.Name}, presence: p, trouble: &t})
+			g.pods = append(g.pods, &node{Namespace: p.Namespace, Presence: p.Name, Service: p.Spec.Servers.Service, Pod: t.Name, presence: p, trouble: &t})
 		}
 	}
 	slices.SortFunc(g.pods, func(a, b *node) int {

@@ -291,7 +291,7 @@ func TestWhyOfAPodSaysWhoseFaultItIs(t *testing.T) {
 		var s shop
 		c.build(&s)
 		p := s.presenceOf(c.pod)
-		objects := &cluster.PodObjects{ObjectKey: client.ObjectKey{Namespace: "shop", Name: c.pod}, Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{*p}}
+		objects := &cluster.PodObjects{Namespace: "shop", Name: c.pod, Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{*p}}
 		for _, fo := range s.Failovers {
 			if fo.Spec.Server == c.pod {
 				objects.Failovers = append(objects.Failovers, fo)

@@ -161,9 +161,9 @@ func intersect(a, b *metav1.LabelSelector) metav1.LabelSelector {
 // newPolicy returns a policy without rules for all pods.
 func (s policyPods) newPolicy() networkingv1.NetworkPolicy {
 	return networkingv1.NetworkPolicy{
-		TypeMeta:   metav1.TypeMeta{APIVersion: networkingv1.SchemeGroupVersion.String(), Kind: "NetworkPolicy"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: s.Presence.Namespace, Name: truncateName("rollcall-agents-" + s.Presence.Name), Labels: map[string]string{agentsLabel: "true"}},
-		Spec:       networkingv1.NetworkPolicySpec{PodSelector: s.Presence.Spec.Servers.Selector, PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}},
+		APIVersion: networkingv1.SchemeGroupVersion.String(), Kind: "NetworkPolicy",
+		Namespace: s.Presence.Namespace, Name: truncateName("rollcall-agents-" + s.Presence.Name), Labels: map[string]string{agentsLabel: "true"},
+		Spec: networkingv1.NetworkPolicySpec{PodSelector: s.Presence.Spec.Servers.Selector, PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}},
 	}
 }
 

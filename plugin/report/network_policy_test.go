@@ -16,10 +16,10 @@ import (
 
 func webState() PolicyState {
 	pod := func(name, track string) corev1.Pod {
-		return corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": "web", "track": track}}}
+		return corev1.Pod{Name: name, Labels: map[string]string{"app": "web", "track": track}}
 	}
 	return PolicyState{SystemNamespace: "rollcall-system", Pods: []corev1.Pod{pod("web-0", "stable"), pod("web-1", "canary")}, Presence: &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
+		Namespace: "shop", Name: "web",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}, Port: intstr.FromInt32(8080), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
 		}},
@@ -37,7 +37,7 @@ func mustPlan(t *testing.T, s PolicyState) PolicyPlan {
 
 func TestPoliciesSelectOnlyPodsThatAreIsolatedAlready(t *testing.T) {
 	policy := func(name string, selector labels.Set, types ...networkingv1.PolicyType) []networkingv1.NetworkPolicy {
-		return []networkingv1.NetworkPolicy{{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: networkingv1.NetworkPolicySpec{PodSelector: metav1.LabelSelector{MatchLabels: selector}, PolicyTypes: types}}}
+		return []networkingv1.NetworkPolicy{{Name: name, Spec: networkingv1.NetworkPolicySpec{PodSelector: metav1.LabelSelector{MatchLabels: selector}, PolicyTypes: types}}}
 	}
 	const whole = "rollcall-agents-web app=web"
 	stable, canary := policy("a", labels.Set{"track": "stable"}), policy("b", labels.Set{"track": "canary"})

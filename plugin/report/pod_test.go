@@ -259,7 +259,7 @@ func TestWhyShowsSlowPodsAndFailedHandoversWithoutAController(t *testing.T) {
 		t.Errorf("another pod gets %+v", got)
 	}
 	var r Pod
-	r.fillFromKubeObjects(&cluster.PodObjects{ObjectKey: client.ObjectKey{Namespace: "im", Name: "web-0"}, Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{p}, Failovers: []v1alpha1.Failover{fo}})
+	r.fillFromKubeObjects(&cluster.PodObjects{Namespace: "im", Name: "web-0", Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{p}, Failovers: []v1alpha1.Failover{fo}})
 	for _, want := range []string{"The pod im/web-0 is slow.", "couldn't hand requests over: i/o timeout."} {
 		if got := r.FormatText(plugintest.Now); !strings.Contains(got, want) {
 			t.Errorf("%s lacks %q", got, want)
@@ -272,7 +272,7 @@ func TestOnlyANameIsTakenForSavedStacks(t *testing.T) {
 		"web-0-abcde.stacks": true, "": false, "two words": false, "a;b": false, "$(a)": false, "--all": false, "other/stacks": false, "a\n": false,
 		strings.Repeat("a", 254): false,
 	} {
-		failovers := []v1alpha1.Failover{{}, {ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{stacksAnnotation: value}}}}
+		failovers := []v1alpha1.Failover{{}, {Annotations: map[string]string{stacksAnnotation: value}}}
 		if got := findSavedStacks(failovers); (got != nil) != isName {
 			t.Errorf("the annotation %q gives %+v", value, got)
 		}

@@ -24,7 +24,7 @@ func TestQueriesAndNotesStayFewInALargeCluster(t *testing.T) {
 			return nil, errors.New("no answer")
 		}}
 		for i := range 10_000 {
-			q.Pods = append(q.Pods, explain.Pod{Member: explain.Member{Name: fmt.Sprint("shop/web-", i), State: "Alive"}, Node: fmt.Sprint("node-", i/2)})
+			q.Pods = append(q.Pods, explain.Pod{Name: fmt.Sprint("shop/web-", i), State: "Alive", Node: fmt.Sprint("node-", i/2)})
 		}
 		q.Pods[9999].State = "Overloaded"
 		go func() { done <- q.Read(t.Context()) }()

@@ -39,8 +39,8 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 	} {
 		t.Run(tt.reason, func(t *testing.T) {
 			p := v1alpha1.Presence{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
-				Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}, Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
+				Namespace: "shop", Name: "web",
+				Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}, Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
 				Status: v1alpha1.PresenceStatus{
 					Reason: tt.reason, Conditions: append(tt.conditions, plugintest.NewCondition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "")),
 				},
@@ -60,8 +60,8 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 	presence := func(name, derived string, from *v1alpha1.ServiceSettings) v1alpha1.Presence {
 		return v1alpha1.Presence{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{v1alpha1.DerivedLabel: derived}},
-			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web", Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
+			Namespace: "shop", Name: name, Labels: map[string]string{v1alpha1.DerivedLabel: derived},
+			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web", Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
 			Status: v1alpha1.PresenceStatus{
 				FromService: from, Reason: v1alpha1.ReasonModeAdvise, Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue}},
 			},
@@ -69,7 +69,7 @@ func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 	}
 	settings := &v1alpha1.ServiceSettings{Service: "web", Selector: map[string]string{"app": "web"}}
 	all := cluster.PodPresences(&v1alpha1.PresenceList{Items: []v1alpha1.Presence{presence("a.derived", "true", settings), presence("unread", "", nil), presence("web", "", settings)}})
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: settings.Selector}}
+	pod := &corev1.Pod{Labels: settings.Selector}
 	if p := cluster.PresenceForPod(all, pod); p == nil || p.Name != "web" || cluster.PresenceForPod(all, &corev1.Pod{}) != nil {
 		t.Errorf("got %+v, want the user's Presence, and only for the pods of the Service", p)
 	}
@@ -84,7 +84,7 @@ func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 
 func TestPageShowsTheCauseOfThePresentHang(t *testing.T) {
 	throttled := &v1alpha1.HangCause{Reason: v1alpha1.CauseThrottled, Message: "The pod is throttled."}
-	p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}, Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}}
+	p := &v1alpha1.Presence{Namespace: "shop", Name: "web", Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}}
 	p.Status.Counts.Overloaded, p.Status.NotAlive = new(int32(1)), []v1alpha1.MemberStatus{{Name: "web-0", State: "Overloaded", Since: metav1.NewMicroTime(plugintest.HangBegan)}}
 	for _, c := range []struct {
 		name     string

@@ -17,7 +17,7 @@ import (
 // podAt returns an alive pod such as "shop/web-0" of the Presence "shop/web", on a node of its own.
 func podAt(name, ip string) explain.Pod {
 	presence, _, _ := strings.Cut(name, "-")
-	return explain.Pod{Member: explain.Member{Name: name, State: "Alive"}, Presence: presence, Node: name, IP: ip}
+	return explain.Pod{Name: name, State: "Alive", Presence: presence, Node: name, IP: ip}
 }
 
 func TestCallersBecomeCallsBetweenServices(t *testing.T) {

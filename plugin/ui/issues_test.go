@@ -30,9 +30,9 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 	failedAt := time.Date(2026, 3, 1, 12, 0, 0, 5e8, time.UTC)
 	failover := func(conditions []metav1.Condition, moved, pending int32) []v1alpha1.Failover {
 		return []v1alpha1.Failover{{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-1-x", CreationTimestamp: metav1.NewTime(failedAt.Truncate(time.Second))},
-			Spec:       v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"},
-			Status:     v1alpha1.FailoverStatus{Moved: moved, Pending: pending, Conditions: conditions},
+			Namespace: "shop", Name: "web-1-x", CreationTimestamp: metav1.NewTime(failedAt.Truncate(time.Second)),
+			Spec:   v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"},
+			Status: v1alpha1.FailoverStatus{Moved: moved, Pending: pending, Conditions: conditions},
 		}}
 	}
 	// ended returns a Failover that began and ended some time after the failure.
@@ -77,9 +77,9 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			one := int32(1)
 			p := v1alpha1.Presence{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
-				Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: tt.mode}, Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
-				Status:     v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectServers, Conditions: tt.conditions},
+				Namespace: "shop", Name: "web",
+				Spec:   v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: tt.mode}, Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
+				Status: v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectServers, Conditions: tt.conditions},
 			}
 			for _, c := range tt.conditions {
 				if listed, ok := problemByReason[c.Reason]; ok {
@@ -110,8 +110,8 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 
 func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 	nodes := v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: "nodes"},
-		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{Failover: v1alpha1.NodeFailoverPolicy{Mode: v1alpha1.ModeAutomatic}}},
+		Namespace: "rollcall-system", Name: "nodes",
+		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{Failover: v1alpha1.NodeFailoverPolicy{Mode: v1alpha1.ModeAutomatic}}},
 		Status: v1alpha1.PresenceStatus{
 			Subject: v1alpha1.SubjectNodes, NotAlive: []v1alpha1.MemberStatus{{Name: "node-2", State: "AgentDown"}},
 			Conditions: []metav1.Condition{
@@ -122,9 +122,9 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 	}
 	const summary = "Rollcall removed 3 endpoints of 5 pods from Services, and closed 34 connections."
 	frozen := v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: "node-2-x"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: "node-2", Scope: v1alpha1.ScopeNode, Reason: v1alpha1.FailoverOverloaded},
-		Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
+		Namespace: "rollcall-system", Name: "node-2-x",
+		Spec:   v1alpha1.FailoverSpec{Presence: "nodes", Server: "node-2", Scope: v1alpha1.ScopeNode, Reason: v1alpha1.FailoverOverloaded},
+		Status: v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
 	}
 	firstIssue := func() presenceIssue {
 		return findIssues([]v1alpha1.Presence{nodes}, []v1alpha1.Failover{frozen}, func(*v1alpha1.Presence) bool { return false })[0]
@@ -144,8 +144,8 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 
 func TestConcernsBlameAgentIfNodeRuns(t *testing.T) {
 	p := v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: "nodes"},
-		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
+		Namespace: "rollcall-system", Name: "nodes",
+		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
 		Status: v1alpha1.PresenceStatus{
 			Subject: v1alpha1.SubjectNodes, Counts: v1alpha1.PresenceCounts{Members: 3, Alive: 2, Suspect: 1},
 			NotAlive:   []v1alpha1.MemberStatus{{Name: "node-1", State: v1alpha1.ReasonAgentDown}},

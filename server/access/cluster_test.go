@@ -54,7 +54,7 @@ func startCluster(t *testing.T, flags ...string) *testCluster {
 	}
 	cluster := &testCluster{t: t, controlPlane: cp, client: client}
 	for _, ns := range []string{"im", "rollcall-system"} {
-		_, err := client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns}}, metav1.CreateOptions{})
+		_, err := client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{Name: ns}, metav1.CreateOptions{})
 		cluster.mustSucceed(err)
 	}
 	cluster.applyClusterRoles("../../config/rbac/roles.yaml")
@@ -88,7 +88,7 @@ func (cluster *testCluster) applyClusterRoles(path string) {
 	cluster.t.Helper()
 	raw, err := os.ReadFile(path)
 	cluster.mustSucceed(err)
-	for _, document := range strings.Split(string(raw), "\n---\n") {
+	for document := range strings.SplitSeq(string(raw), "\n---\n") {
 		var role rbacv1.ClusterRole
 		cluster.mustSucceed(yaml.UnmarshalStrict([]byte(document), &role))
 		_, err := cluster.client.RbacV1().ClusterRoles().Create(cluster.t.Context(), &role, metav1.CreateOptions{})
@@ -116,10 +116,10 @@ func (cluster *testCluster) podToken(namespace, account, pod, node, audience str
 	cluster.t.Helper()
 	ctx, core := cluster.t.Context(), cluster.client.CoreV1()
 	// Ignore the errors, because the ServiceAccount and the Node may exist already.
-	_, _ = core.ServiceAccounts(namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: account}}, metav1.CreateOptions{})
-	_, _ = core.Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}}, metav1.CreateOptions{})
+	_, _ = core.ServiceAccounts(namespace).Create(ctx, &corev1.ServiceAccount{Name: account}, metav1.CreateOptions{})
+	_, _ = core.Nodes().Create(ctx, &corev1.Node{Name: node}, metav1.CreateOptions{})
 	createdPod, err := core.Pods(namespace).Create(ctx, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: pod},
+		Name: pod,
 		Spec: corev1.PodSpec{
 			NodeName: node, ServiceAccountName: account, Containers: []corev1.Container{{Name: "c", Image: "i"}},
 			Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},

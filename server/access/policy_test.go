@@ -176,11 +176,11 @@ func TestPolicyMatchesAPIServer(t *testing.T) {
 }
 
 func TestPolicyFollowsRBACChanges(t *testing.T) {
-	role := &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: "client"}, Rules: []rbacv1.PolicyRule{
+	role := &rbacv1.ClusterRole{Name: "client", Rules: []rbacv1.PolicyRule{
 		{APIGroups: []string{apiGroup}, Resources: []string{"presences/clients"}, Verbs: []string{"connect"}, ResourceNames: []string{"android"}},
 	}}
 	binding := &rbacv1.RoleBinding{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "app"}, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: "client"},
+		Namespace: "im", Name: "app", RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: "client"},
 		Subjects: []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: "app"}},
 	}
 	p := newRBACPolicy()

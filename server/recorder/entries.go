@@ -221,8 +221,9 @@ func (es *entryTable) compactEntry(e *clientEntry) {
 // values, because only online clients with an up-to-date record are compacted.
 func (es *entryTable) expandEntry(c compactClientEntry) *clientEntry {
 	return es.put(&clientEntry{
-		clientStateMachine: clientStateMachine{lastObservedRevision: c.recordRevision, expectedModRevision: c.recordRevision, lastPacketRevision: c.lastPacketRevision, isOnline: true, ownsRecord: true, isRecordSynced: true, connectedSinceWrite: c.connectedSinceWrite},
-		presence:           c.owner.presence, clientID: c.clientID, principal: c.owner.principal, connectSequence: c.connectSequence, stateSinceMillis: c.onlineSinceMillis,
+		lastObservedRevision: c.recordRevision, expectedModRevision: c.recordRevision, lastPacketRevision: c.lastPacketRevision,
+		isOnline: true, ownsRecord: true, isRecordSynced: true, connectedSinceWrite: c.connectedSinceWrite,
+		presence: c.owner.presence, clientID: c.clientID, principal: c.owner.principal, connectSequence: c.connectSequence, stateSinceMillis: c.onlineSinceMillis,
 		leaseBucket: c.leaseBucket, intervalMillis: c.intervalMillis, isAgent: c.isAgent,
 	})
 }

@@ -223,7 +223,7 @@ func TestSlowReaderGetsAllAnswersInOrder(t *testing.T) {
 		if err != nil {
 			t.Fatalf("got %d of %d bytes, error %v", got, want, err)
 		}
-		for i := 0; i < n; i++ {
+		for i := range n {
 			if buf[i] != mqtt.PingResp[(got+i)%2] {
 				t.Fatalf("byte %d is %#x", got+i, buf[i])
 			}

@@ -51,7 +51,7 @@ func (l *eventLoop) admitFD(fd int, from netip.AddrPort) {
 		unix.Close(fd)
 		return
 	}
-	c := &loopConn{loop: l, sendBuffer: sendBuffer{fd: int32(fd)}}
+	c := &loopConn{loop: l, fd: int32(fd)}
 	if e != nil {
 		c.optionalState = &optionalConnState{admission: e}
 	}

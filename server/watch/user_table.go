@@ -114,7 +114,7 @@ func addUserOf(users map[string]*trackedUser, c store.KeyedSession) *trackedUser
 	name := wire.UserOf(c.Key.Client, c.Session.Principal)
 	if name != "" && users[name] == nil {
 		name = strings.Clone(name)
-		users[name] = &trackedUser{User: record.User{Name: name}}
+		users[name] = &trackedUser{Name: name}
 	}
 	return users[name]
 }

@@ -7,7 +7,7 @@ import (
 )
 
 func TestInspectorReadsMemoryOfBothVersions(t *testing.T) {
-	want := Usage{Counters: Counters{CPUTimeUsed: time.Second}, MemoryUsed: 90, MemoryLimit: 100, MajorFaults: 7, Refaults: 30}
+	want := Usage{CPUTimeUsed: time.Second, MemoryUsed: 90, MemoryLimit: 100, MajorFaults: 7, Refaults: 30}
 	for name, files := range map[string]map[string]string{
 		"version 1": {
 			"cpu/kubepods/podu/cpu.stat": "nr_periods 0\n", "cpuacct/kubepods/podu/cpuacct.usage": "1000000000\n",

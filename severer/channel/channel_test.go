@@ -50,10 +50,10 @@ func newInstallation(t *testing.T) *installation {
 // addPod creates a running pod, and returns a token of it.
 func (in *installation) addPod(namespace, component, node, address, audience string) string {
 	ctx, core := in.Context(), in.api.CoreV1()
-	account := must(core.ServiceAccounts(namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{GenerateName: "a-"}}, metav1.CreateOptions{}))
+	account := must(core.ServiceAccounts(namespace).Create(ctx, &corev1.ServiceAccount{GenerateName: "a-"}, metav1.CreateOptions{}))
 	pod := must(core.Pods(namespace).Create(ctx, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "p-", Labels: map[string]string{pods.NameLabel: pods.RollcallName, pods.ComponentLabel: component}},
-		Spec:       corev1.PodSpec{NodeName: node, ServiceAccountName: account.Name, Containers: []corev1.Container{{Name: "c", Image: "i"}}},
+		GenerateName: "p-", Labels: map[string]string{pods.NameLabel: pods.RollcallName, pods.ComponentLabel: component},
+		Spec: corev1.PodSpec{NodeName: node, ServiceAccountName: account.Name, Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 	}, metav1.CreateOptions{}))
 	pod.Status = corev1.PodStatus{Phase: corev1.PodRunning, PodIP: address, PodIPs: []corev1.PodIP{{IP: address}}}
 	must(core.Pods(namespace).UpdateStatus(ctx, pod, metav1.UpdateOptions{}))

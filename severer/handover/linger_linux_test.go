@@ -58,8 +58,8 @@ func newTerminatingPod(t *testing.T, grace time.Duration) terminatingPod {
 	n := newNetwork(t)
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-namespace", "k8s.io")
 	cmd.Args[0], cmd.Env = "containerd-shim-runc-v2", append(os.Environ(), roleEnv+"=shim")
-	p := terminatingPod{shim: n.run(n.pod, cmd)}
-	p.script = &script{network: n, node: n.startNode("/proc", nil), order: newOrder(), receivers: namespacetest.Listen(t, n.outside, "tcp", receiverAddress)}
+	p := terminatingPod{shim: n.run(n.pod, cmd),
+		script: &script{network: n, node: n.startNode("/proc", nil), order: newOrder(), receivers: namespacetest.Listen(t, n.outside, "tcp", receiverAddress)}}
 	p.order.PodEndsAt = time.Now().Add(grace)
 	app := n.start(n.pod, "http", "old", os.DevNull)
 	p.idle, p.busy = n.connect(podAddress), n.connect(podAddress)

@@ -121,8 +121,8 @@ func (p *pod) beginSplice(o Order, s sockets.Socket, filtered *filteredConn) (er
 		p.filtering.filters.Detach(filtered.holder, s.Cookie)
 	}
 	x := &splice{
-		exchange: exchange{client: link.Client, app: link.App, unread: discarded, maxSilence: maxRelayTime},
-		pod:      p, order: o, link: link, key: keyOf(s), began: r.Boundary, received: at.Read,
+		client: link.Client, app: link.App, unread: discarded, maxSilence: maxRelayTime,
+		pod: p, order: o, link: link, key: keyOf(s), began: r.Boundary, received: at.Read,
 	}
 	p.splicing.byCookie.Store(s.Cookie, x)
 	o.OnTaken()

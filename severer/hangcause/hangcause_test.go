@@ -61,7 +61,7 @@ type fakePod struct {
 
 func (p fakePod) look(now time.Duration) Look {
 	l := Look{At: hangBegan.Add(now), Sockets: NewSockets(testPod)}
-	app := process{Process: hungprocess.Process{ID: 100, IDInContainer: 7, Name: "app"}}
+	app := process{ID: 100, IDInContainer: 7, Name: "app"}
 	add := func(s sockets.Socket, local, remote string, belongsToApp bool) {
 		s.Local, s.Remote, s.Inode = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote), uint32(len(app.SocketInodes)+1)
 		s.Cookie = uint64(s.Inode)
@@ -106,11 +106,11 @@ func (p fakePod) look(now time.Duration) Look {
 		l.Processes = []process{app}
 	}
 	container := cgroup.Usage{
-		Counters:   cgroup.Counters{CPUTimeUsed: total(p.cpu), CPUThrottled: total(p.throttled), MemoryStallTime: total(p.memoryStall)},
+		CPUTimeUsed: total(p.cpu), CPUThrottled: total(p.throttled), MemoryStallTime: total(p.memoryStall),
 		MemoryUsed: p.memoryUsed << 20, MemoryLimit: 100 << 20, MajorFaults: uint64(p.majorFaults * now.Seconds()), Refaults: uint64(p.refaults * now.Seconds()),
 	}
 	if !p.hidesCgroups {
-		l.Cgroups = []cgroup.Usage{{Counters: cgroup.Counters{CPUTimeUsed: total(p.cpu + p.sidecarCPU)}}, container}
+		l.Cgroups = []cgroup.Usage{{CPUTimeUsed: total(p.cpu + p.sidecarCPU)}, container}
 	}
 	return l
 }
@@ -226,7 +226,7 @@ func TestOneHungProcessIsJudgedAlone(t *testing.T) {
 	var got Cause
 	for now := firstLook; now < 3*time.Second; now += 500 * ms {
 		l := fakePod{readsNothing: true, cpu: 1, threads: []hungprocess.ThreadState{hungprocess.Running}}.look(now)
-		hung := process{Process: hungprocess.Process{ID: 101, IDInContainer: 8, Name: "worker", SocketInodes: []uint32{3}}, Threads: []hungprocess.Thread{{ID: 101}}}
+		hung := process{ID: 101, IDInContainer: 8, Name: "worker", SocketInodes: []uint32{3}, Threads: []hungprocess.Thread{{ID: 101}}}
 		l.Processes, l.HungProcess = append(l.Processes, hung), hung.ID
 		got = in.Observe(l)
 	}
@@ -270,7 +270,7 @@ func TestTheApplicationBehindAProxyIsTheOneThatHangs(t *testing.T) {
 			proxySockets, database := proxy.SocketInodes[:3], proxy.SocketInodes[3]
 			proxy.SocketInodes, l.BackendInodes = proxySockets, []uint32{listener}
 			l.Processes = append(l.Processes, process{
-				Process: hungprocess.Process{ID: 200, SocketInodes: []uint32{listener, database}}, Threads: []hungprocess.Thread{{ID: 200, State: state}},
+				ID: 200, SocketInodes: []uint32{listener, database}, Threads: []hungprocess.Thread{{ID: 200, State: state}},
 			})
 			cause = in.Observe(l)
 		}

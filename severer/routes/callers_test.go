@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/severer/origin"
@@ -16,7 +15,7 @@ func TestWhoseClientAConnectionIs(t *testing.T) {
 	var all []Route
 	add := func(name string, spec corev1.ServiceSpec, port corev1.ServicePort, loadBalancer string) {
 		spec.Ports = []corev1.ServicePort{port}
-		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}
+		s := &corev1.Service{Name: name, Spec: spec}
 		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: loadBalancer}}
 		all = append(all, Service{Service: s}.Routes(&corev1.Pod{})...)
 	}
@@ -67,7 +66,7 @@ func TestWhoseClientAConnectionIs(t *testing.T) {
 		"a Service's one of interchangeable pods": {anyPod, through("10.96.0.1:8000"), Opaque, "web"},
 	} {
 		var got []string
-		for _, r := range c.callers.RoutesOf(Conn{Flow: origin.Flow{Local: podAddress}, Origin: c.origin, Speech: c.speech}, all) {
+		for _, r := range c.callers.RoutesOf(Conn{Local: podAddress, Origin: c.origin, Speech: c.speech}, all) {
 			got = append(got, r.Service)
 		}
 		if strings.Join(got, " ") != c.want {

@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
@@ -90,7 +89,7 @@ func (x *Index) Listing(pod *corev1.Pod) []string {
 func (x *Index) Service(name string) Service {
 	s := Service{Service: x.services[name]}
 	if s.Service == nil {
-		s.Service = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		s.Service = &corev1.Service{Name: name}
 	}
 	for _, slice := range x.slicesByService[name] {
 		s.Slices = append(s.Slices, *slice)

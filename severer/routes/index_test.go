@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -17,7 +16,7 @@ import (
 func TestTheIndexFindsWhatAScanOfAllSlicesFinds(t *testing.T) {
 	random, index, all := rand.New(rand.NewPCG(1, 2)), NewIndex(), map[string]*discoveryv1.EndpointSlice{}
 	oneOf := func(values ...string) string { return values[random.IntN(len(values))] }
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "pod"}, Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: "10.0.0.1"}, {IP: "fd00::1"}}}}
+	pod := &corev1.Pod{UID: "pod", Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: "10.0.0.1"}, {IP: "fd00::1"}}}}
 	for step := range 2000 {
 		name := fmt.Sprint(random.IntN(8))
 		if before := all[name]; before != nil {
@@ -25,7 +24,7 @@ func TestTheIndexFindsWhatAScanOfAllSlicesFinds(t *testing.T) {
 			delete(all, name)
 		}
 		if random.IntN(4) > 0 {
-			slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{discoveryv1.LabelServiceName: oneOf("a", "b", "c")}}}
+			slice := &discoveryv1.EndpointSlice{Name: name, Labels: map[string]string{discoveryv1.LabelServiceName: oneOf("a", "b", "c")}}
 			for range random.IntN(4) {
 				slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
 					Addresses: []string{oneOf("10.0.0.1", "fd00::1", "10.0.0.2")}, TargetRef: &corev1.ObjectReference{UID: types.UID(oneOf("pod", "other", "another", ""))},
@@ -60,9 +59,9 @@ func TestSelectingIgnoresOnlyRollcallsLabel(t *testing.T) {
 		"plain": {"app": "web"}, "adopted": {"app": "web", v1alpha1.AcceptingLabel: "true"},
 		"other": {"app": "shop"}, "narrower": {"app": "web", "track": ""}, "manual": nil,
 	} {
-		index.SetService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Selector: selector}})
+		index.SetService(&corev1.Service{Name: name, Spec: corev1.ServiceSpec{Selector: selector}})
 	}
-	got := index.Selecting(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "false"}}})
+	got := index.Selecting(&corev1.Pod{Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "false"}})
 	if len(got) != 2 || got[0].Name != "adopted" || got[1].Name != "plain" {
 		t.Errorf("got %v, want the Services adopted and plain", got)
 	}

@@ -41,9 +41,9 @@ type world struct {
 // newWorld has the Service web with the pods 1, 2 and 3. Connection 0 has come through it.
 func newWorld(t *testing.T) *world {
 	w := &world{T: t, now: time.Unix(1e9, 0), services: map[string]Service{}, current: &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{UID: "1", Labels: map[string]string{"app": "web"}},
-		Spec:       corev1.PodSpec{NodeName: "here", Containers: []corev1.Container{{ReadinessProbe: &corev1.Probe{PeriodSeconds: 2}}}},
-		Status:     corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: "10.0.0.1"}}},
+		UID: "1", Labels: map[string]string{"app": "web"},
+		Spec:   corev1.PodSpec{NodeName: "here", Containers: []corev1.Container{{ReadinessProbe: &corev1.Probe{PeriodSeconds: 2}}}},
+		Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: "10.0.0.1"}}},
 	}}
 	w.setReady(corev1.ConditionTrue)
 	w.route("web", "1 2 3")
@@ -54,8 +54,8 @@ func newWorld(t *testing.T) *world {
 func (w *world) spec(service string) *corev1.ServiceSpec {
 	if w.services[service].Service == nil {
 		w.services[service] = Service{Service: &corev1.Service{
-			ObjectMeta: metav1.ObjectMeta{Name: service},
-			Spec:       corev1.ServiceSpec{ClusterIP: clusterIPs[service], Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80}}},
+			Name: service,
+			Spec: corev1.ServiceSpec{ClusterIP: clusterIPs[service], Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80}}},
 		}}
 	}
 	return &w.services[service].Spec
@@ -364,7 +364,7 @@ func TestClientsStay(t *testing.T) {
 			w.expect(60, stays)
 		},
 		"if the Service is deleted": func(w *world) {
-			w.services["web"] = Service{Service: &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "web"}}}
+			w.services["web"] = Service{Service: &corev1.Service{Name: "web"}}
 			w.pass(0)
 			w.expect(60, stays)
 		},
@@ -447,10 +447,9 @@ func TestACallerThatKeepsItsPortIsResetOnlyAFewTimes(t *testing.T) {
 
 func TestReplicasShareAnOwnerOrAnApplication(t *testing.T) {
 	pod := func(owner types.UID, app, instance string) *corev1.Pod {
-		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
+		return &corev1.Pod{
 			OwnerReferences: []metav1.OwnerReference{{UID: owner, Controller: new(true)}},
-			Labels:          map[string]string{"app": app, "app.kubernetes.io/instance": instance},
-		}}
+			Labels:          map[string]string{"app": app, "app.kubernetes.io/instance": instance}}
 	}
 	for name, c := range map[string]struct {
 		a, b *corev1.Pod

@@ -109,8 +109,8 @@ func TestClusterFindsPodsOnNodeAndObservers(t *testing.T) {
 		waitUntil("the pod's label "+step.app+" applies", func() bool { return len(k.Targets()) == step.targets })
 	}
 	fo := v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: shop, Name: "web-9"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "web", Server: "web-9"},
+		Namespace: shop, Name: "web-9",
+		Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-9"},
 	}
 	if err := api.Create(t.Context(), &fo); err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 
 // rolesInPresence returns the roles of the pods web-0, web-1 and so on, while web-0 has the given state.
 func rolesInPresence(pods int, state string) map[string]HangRole {
-	p := v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}, Status: v1alpha1.PresenceStatus{
+	p := v1alpha1.Presence{Namespace: "shop", Name: "web", Status: v1alpha1.PresenceStatus{
 		Counts:     v1alpha1.PresenceCounts{Members: int32(pods)},
 		Conditions: []metav1.Condition{{Type: v1alpha1.ConditionHealthy, Status: metav1.ConditionFalse, Reason: state}},
 		NotAlive:   []v1alpha1.MemberStatus{{Name: "web-0", State: state, Since: metav1.NewMicroTime(time.Unix(100, 0))}},
@@ -91,8 +91,8 @@ func TestAHungProcessGetsACauseWhileItsPodIsAlive(t *testing.T) {
 	w.stuckFinder.found, w.stuckFinder.hungProcess = wire.StuckConnections{Count: 1, Process: "process 8 is stopped"}, 101
 	w.causeFinder = causeFinder{role: func() HangRole { return HangRole{} }, readThreads: func(uint64, time.Duration) ([]hungprocess.ProcessThreads, error) {
 		return []hungprocess.ProcessThreads{
-			{Process: hungprocess.Process{ID: 100, SocketInodes: []uint32{listenerInode}}, Threads: []hungprocess.Thread{{ID: 100}}},
-			{Process: hungprocess.Process{ID: 101, IDInContainer: 8, Name: "node", SocketInodes: []uint32{1}}, Threads: []hungprocess.Thread{{ID: 101, State: hungprocess.Stopped}}},
+			{ID: 100, SocketInodes: []uint32{listenerInode}, Threads: []hungprocess.Thread{{ID: 100}}},
+			{ID: 101, IDInContainer: 8, Name: "node", SocketInodes: []uint32{1}, Threads: []hungprocess.Thread{{ID: 101, State: hungprocess.Stopped}}},
 		}, nil
 	}}
 	w.findHangCause(t.Context(), now)

@@ -6,14 +6,13 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
 func TestTheSevererGetsTheObserversOnceTheirCacheHasSynced(t *testing.T) {
-	agent := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent"}, Spec: corev1.PodSpec{NodeName: "there"}}
+	agent := &corev1.Pod{Name: "agent", Spec: corev1.PodSpec{NodeName: "there"}}
 	agent.Status.PodIPs = []corev1.PodIP{{IP: "10.0.0.1"}}
 	api := fake.NewClientBuilder().WithObjects(agent)
 	k := newKubeCluster(v1alpha1.Installation{}, "here")

@@ -67,7 +67,7 @@ func TestSamplerAndSevererShareOneWatchOfFailovers(t *testing.T) {
 
 	api, err := kube.New(cp.AdminConfig())
 	must(err)
-	fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "dead"}, Spec: v1alpha1.FailoverSpec{Presence: "nodes", Server: "dead", Scope: v1alpha1.ScopeNode, Reason: v1alpha1.FailoverDead}}
+	fo := &v1alpha1.Failover{Namespace: namespace, Name: "dead", Spec: v1alpha1.FailoverSpec{Presence: "nodes", Server: "dead", Scope: v1alpha1.ScopeNode, Reason: v1alpha1.FailoverDead}}
 	must(api.Create(t.Context(), fo))
 	for _, reason := range []string{v1alpha1.ReasonMoving, v1alpha1.ReasonRecovered} {
 		fo.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: reason, LastTransitionTime: metav1.Now()}}
@@ -96,7 +96,7 @@ func TestTheAPIServerSendsNoFailoversOfOtherShards(t *testing.T) {
 		t.Fatal(err)
 	}
 	create := func(name string, labels map[string]string) types.NamespacedName {
-		fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: labels}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: name}}
+		fo := &v1alpha1.Failover{Namespace: namespace, Name: name, Labels: labels, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: name}}
 		if err := api.Create(t.Context(), fo); err != nil {
 			t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 func newTestPresence(name string, created int64) v1alpha1.Presence {
-	p := v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, CreationTimestamp: metav1.Unix(created, 0)}}
+	p := v1alpha1.Presence{Namespace: "shop", Name: name, CreationTimestamp: metav1.Unix(created, 0)}
 	p.Spec.Servers = &v1alpha1.ServersSpec{
 		Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}, Port: intstr.FromString("http"),
 		Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{Path: "/"}},
@@ -26,7 +26,7 @@ func newTestPresence(name string, created int64) v1alpha1.Presence {
 
 func newTestPod(name string) corev1.Pod {
 	return corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID("uid-" + name), Labels: map[string]string{"app": "web"}},
+		Namespace: "shop", Name: name, UID: types.UID("uid-" + name), Labels: map[string]string{"app": "web"},
 		Spec: corev1.PodSpec{NodeName: "here", Containers: []corev1.Container{{
 			Name: "web", Image: "none", Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: 8080}},
 		}}},

@@ -29,7 +29,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/severer/podconns"
 	"github.com/rollcall-dev/rollcall/severer/routes"
 )
 
@@ -191,7 +190,7 @@ func (k *kubeCluster) readServicesWithoutSelector(ctx context.Context, pod *core
 		slicesByService[name] = append(slicesByService[name], slice)
 	}
 	for _, name := range slices.Sorted(maps.Keys(slicesByService)) {
-		s := routes.Service{Service: &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: name}}, Slices: slicesByService[name]}
+		s := routes.Service{Service: &corev1.Service{Namespace: pod.Namespace, Name: name}, Slices: slicesByService[name]}
 		if isListed, _ := s.Find(pod); !isListed {
 			continue
 		}
@@ -226,7 +225,7 @@ func (k *kubeCluster) findServices(ctx context.Context, pod *corev1.Pod) (found 
 
 // targetForPod checks whether connections of a pod may be closed, and returns its addresses and ports.
 func targetForPod(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node string) (severTarget, error) {
-	t := severTarget{Pod: podconns.Pod{Observers: map[netip.Addr]bool{}}, endsAt: endOf(pod)}
+	t := severTarget{Observers: map[netip.Addr]bool{}, endsAt: endOf(pod)}
 	if !exists || pod.UID != order.PodUID || pod.Spec.NodeName != node {
 		return t, cannotSever(v1alpha1.ReasonNoSuchPod, "The pod is no longer on this node.")
 	}

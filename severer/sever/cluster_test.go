@@ -25,7 +25,7 @@ import (
 
 func newTestPod() *corev1.Pod {
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "server-2", UID: "pod-1", Labels: map[string]string{"app": "broker", v1alpha1.AcceptingLabel: "false"}},
+		Name: "server-2", UID: "pod-1", Labels: map[string]string{"app": "broker", v1alpha1.AcceptingLabel: "false"},
 		Spec: corev1.PodSpec{NodeName: "here", Containers: []corev1.Container{{
 			Name: "server", Image: "none", Ports: []corev1.ContainerPort{{Name: "mqtt", ContainerPort: 1883}},
 		}}},
@@ -117,11 +117,11 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	pod := newTestPod()
 	running(pod, "10.0.0.1")
 	running(&corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "agent", Labels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "agent"}},
-		Spec:       corev1.PodSpec{NodeName: "there", Containers: []corev1.Container{{Name: "agent", Image: "none"}}},
+		Name: "agent", Labels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "agent"},
+		Spec: corev1.PodSpec{NodeName: "there", Containers: []corev1.Container{{Name: "agent", Image: "none"}}},
 	}, "10.0.0.99")
 	fo := &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Name: "fo"}, Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"},
+		Name: "fo", Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"},
 	}
 	create(fo)
 
@@ -198,7 +198,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	})
 	waitForReason(v1alpha1.ReasonNotDiverted) // there is no Service
 	slice := &discoveryv1.EndpointSlice{
-		ObjectMeta:  metav1.ObjectMeta{Name: "all-1", Labels: map[string]string{discoveryv1.LabelServiceName: "all"}},
+		Name: "all-1", Labels: map[string]string{discoveryv1.LabelServiceName: "all"},
 		AddressType: discoveryv1.AddressTypeIPv4,
 		Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{"10.0.0.1"}, TargetRef: &corev1.ObjectReference{Kind: "Pod", UID: pod.UID}}},
 	}
@@ -207,7 +207,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 		"all":      {"app": "broker", v1alpha1.AcceptingLabel: "true"},
 		"headless": {"app": "broker"},
 	} {
-		create(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Selector: selector, Ports: []corev1.ServicePort{{Port: 1883}}}})
+		create(&corev1.Service{Name: name, Spec: corev1.ServiceSpec{Selector: selector, Ports: []corev1.ServicePort{{Port: 1883}}}})
 	}
 	harness.Eventually(t, "the severer waits until the Service stops routing to the pod", func() bool {
 		order()
@@ -234,10 +234,10 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	kernel.mu.Unlock()
 	// A Service that doesn't select the label keeps routing to port 9091.
 	create(&discoveryv1.EndpointSlice{
-		ObjectMeta: metav1.ObjectMeta{Name: "admin-1", Labels: map[string]string{discoveryv1.LabelServiceName: "admin"}}, AddressType: discoveryv1.AddressTypeIPv4,
+		Name: "admin-1", Labels: map[string]string{discoveryv1.LabelServiceName: "admin"}, AddressType: discoveryv1.AddressTypeIPv4,
 		Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.0.0.1"}, TargetRef: &corev1.ObjectReference{Kind: "Pod", UID: pod.UID}}},
 	})
-	create(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "admin"}, Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "broker"}, Ports: []corev1.ServicePort{{Port: 9091}}}})
+	create(&corev1.Service{Name: "admin", Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "broker"}, Ports: []corev1.ServicePort{{Port: 9091}}}})
 	otherPorts = []int32{9090, 9091}
 	waitForReason(v1alpha1.ReasonNotDiverted)
 	if d := fo.Status.Severed; d.Connections != 4 || d.Remaining != 1 {

@@ -18,7 +18,7 @@ import (
 
 func TestFindsServicesThatMustStopRoutingToPod(t *testing.T) {
 	service := func(name string, selector map[string]string) routes.Service {
-		return routes.Service{Service: &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Selector: selector}}}
+		return routes.Service{Service: &corev1.Service{Name: name, Spec: corev1.ServiceSpec{Selector: selector}}}
 	}
 	app := map[string]string{"app": "broker"}
 	unready := service("unready", app)

@@ -200,8 +200,8 @@ func (p fakePodSockets) Close() error {
 func newSeverFixture(t *testing.T, clients int) *severFixture {
 	t.Helper()
 	s := &severFixture{t: t, podAddress: netip.MustParseAddr("10.0.0.1"), failover: &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "fo", UID: "fo-1"},
-		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"},
+		Namespace: "im", Name: "fo", UID: "fo-1",
+		Spec: v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2"},
 	}}
 	s.setProcessing(metav1.ConditionTrue)
 	for i := range clients {

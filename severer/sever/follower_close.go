@@ -13,7 +13,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/severer/origin"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
 	"github.com/rollcall-dev/rollcall/severer/routes"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
@@ -80,7 +79,7 @@ func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, n
 		}
 		switch err := resetter.reset(ctx, c.Socket); {
 		case err == nil:
-			f.tracker.NoteReset(now, routes.Conn{Flow: origin.Flow{Local: netip.AddrPortFrom(c.Local.Addr(), c.Port), Remote: c.Remote, Cookie: c.Cookie}})
+			f.tracker.NoteReset(now, routes.Conn{Local: netip.AddrPortFrom(c.Local.Addr(), c.Port), Remote: c.Remote, Cookie: c.Cookie})
 			allowed--
 			s.limiter.consume(1)
 			f.severer.metrics.followedConnsTotal.WithLabelValues(wayClosed).Inc()

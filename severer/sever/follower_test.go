@@ -53,9 +53,9 @@ func newFollowFixture(t *testing.T, protocols ...handover.Protocol) *followFixtu
 		Failover:        v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Handover: v1alpha1.HandoverHTTP, ClientsPerSecond: 100},
 		FollowEndpoints: &v1alpha1.FollowEndpointsPolicy{CloseAfter: &metav1.Duration{Duration: 3 * time.Second}},
 	}
-	f.service = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: corev1.ServiceSpec{ClusterIP: clusterIP.String(), Ports: []corev1.ServicePort{{Port: 1883}}}}
+	f.service = &corev1.Service{Name: "db", Spec: corev1.ServiceSpec{ClusterIP: clusterIP.String(), Ports: []corev1.ServicePort{{Port: 1883}}}}
 	f.slice = &discoveryv1.EndpointSlice{
-		ObjectMeta: metav1.ObjectMeta{Name: "db", Labels: map[string]string{discoveryv1.LabelServiceName: "db"}}, AddressType: discoveryv1.AddressTypeIPv4,
+		Name: "db", Labels: map[string]string{discoveryv1.LabelServiceName: "db"}, AddressType: discoveryv1.AddressTypeIPv4,
 		Ports: []discoveryv1.EndpointPort{{Port: new(int32(1883))}}, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.0.0.1"}}},
 	}
 	f.api, f.taker = fake.NewClientBuilder().Build(), &fakeDrainer{fixture: f.severFixture, protocols: protocols}

@@ -11,7 +11,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
@@ -93,13 +92,13 @@ func TestAPodInServiceLosesNoConnectionBeforeACheckShowsThatItHasLeft(t *testing
 }
 
 func TestAReceiverIsReadyInTheClientsService(t *testing.T) {
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "1", UID: "1", Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "false"}}}
+	pod := &corev1.Pod{Name: "1", UID: "1", Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "false"}}
 	var services []routes.Service
 	add := func(name, app string, port int32, pods ...string) {
-		service := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
+		service := &corev1.Service{Name: name, Spec: corev1.ServiceSpec{
 			Selector: map[string]string{"app": app, v1alpha1.AcceptingLabel: "true"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(port)}},
 		}}
-		slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{discoveryv1.LabelServiceName: name}}, Ports: []discoveryv1.EndpointPort{{Port: &port}}}
+		slice := &discoveryv1.EndpointSlice{Name: name, Labels: map[string]string{discoveryv1.LabelServiceName: name}, Ports: []discoveryv1.EndpointPort{{Port: &port}}}
 		for _, p := range pods {
 			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
 				Addresses: []string{"10.0.0." + p}, TargetRef: &corev1.ObjectReference{Name: p, UID: types.UID(p)},

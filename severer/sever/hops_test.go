@@ -35,7 +35,7 @@ type hopScene struct {
 func newHopScene() *hopScene {
 	pod := func(name, node string) corev1.Pod {
 		labels := map[string]string{"app": "web", appsv1.StatefulSetPodNameLabel: name}
-		return corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name), Labels: labels}, Spec: corev1.PodSpec{NodeName: node}}
+		return corev1.Pod{Namespace: "shop", Name: name, UID: types.UID(name), Labels: labels, Spec: corev1.PodSpec{NodeName: node}}
 	}
 	s := &hopScene{hung: pod("web-0", "there"), receiver: pod("web-1", "here"), from: "there"}
 	s.policy.Namespace, s.policy.Name, s.policy.Spec.PodSelector.MatchLabels = "shop", "clients", map[string]string{"app": "web"}

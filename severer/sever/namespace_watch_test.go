@@ -27,12 +27,12 @@ import (
 // numberedService returns a Service with three pods, and its slice.
 func numberedService(n int) (*corev1.Service, *discoveryv1.EndpointSlice) {
 	name := fmt.Sprint("service-", n)
-	service := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
+	service := &corev1.Service{Name: name, Spec: corev1.ServiceSpec{
 		Selector: map[string]string{"app": name}, Ports: []corev1.ServicePort{{Port: 80}},
 	}}
 	slice := &discoveryv1.EndpointSlice{
-		ObjectMeta: metav1.ObjectMeta{Name: name + "-abcde", Labels: map[string]string{discoveryv1.LabelServiceName: name}},
-		Ports:      []discoveryv1.EndpointPort{{Port: new(int32(80))}},
+		Name: name + "-abcde", Labels: map[string]string{discoveryv1.LabelServiceName: name},
+		Ports: []discoveryv1.EndpointPort{{Port: new(int32(80))}},
 	}
 	for i := range 3 {
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
@@ -57,7 +57,7 @@ func newLargeNamespace(services int) *namespaceWatch {
 // followNewPod makes the first read for a pod of the Service with the number 0, and ends the previous pod's follower.
 func followNewPod(w *namespaceWatch) *podFollower {
 	s := &Severer{cfg: Config{Logger: slog.New(slog.DiscardHandler), Followed: &followFixture{}}}
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: types.UID(fmt.Sprintf("%034d-0", 0))}}
+	pod := &corev1.Pod{UID: types.UID(fmt.Sprintf("%034d-0", 0))}
 	w.keepOnly(nil)
 	f := s.newFollower(FollowedPod{Pod: pod, Presence: &v1alpha1.Presence{}}, w)
 	f.stop = func() {}
@@ -143,7 +143,7 @@ func TestAnOrderListsServicesOnlyWithoutAWatch(t *testing.T) {
 	expect := func(when string, wantPages int) {
 		t.Helper()
 		pages = 0
-		got, err := k.findServices(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "service-1"}}})
+		got, err := k.findServices(t.Context(), &corev1.Pod{Labels: map[string]string{"app": "service-1"}})
 		if err != nil || len(got) != 1 || got[0].Name != "service-1" || pages != wantPages {
 			t.Errorf("%s: got %v and %v from %d pages, want service-1 from %d", when, got, err, pages, wantPages)
 		}

@@ -112,7 +112,7 @@ func (s *Severer) traceRequests(ctx context.Context, callers []handover.Caller) 
 
 // ConnOf describes a connection as one with HTTP/1.x requests. The result has no Origin yet.
 func ConnOf(c handover.Caller) routes.Conn {
-	conn := routes.Conn{Flow: origin.Flow{Local: c.Local, Remote: c.Remote, Cookie: c.Cookie}, Speech: routes.OwnRequests}
+	conn := routes.Conn{Local: c.Local, Remote: c.Remote, Cookie: c.Cookie, Speech: routes.OwnRequests}
 	switch {
 	case c.IsMonitor:
 		conn.Speech = routes.Monitoring

@@ -115,7 +115,7 @@ func TestOnlyAClientsOwnServiceKeepsIt(t *testing.T) {
 		receivers: receivers{isChosenBy: map[routeKey]bool{{"all", 5432}: true}},
 	}
 	for name, address := range map[string]string{"all": "10.96.0.1", "primary": "10.96.0.2"} {
-		service := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{ClusterIP: address, Ports: []corev1.ServicePort{{Port: 5432}}}}
+		service := &corev1.Service{Name: name, Spec: corev1.ServiceSpec{ClusterIP: address, Ports: []corev1.ServicePort{{Port: 5432}}}}
 		target.routes = append(target.routes, routes.Service{Service: service}.Routes(&corev1.Pod{})...)
 	}
 	for destination, want := range map[string]way{
@@ -123,7 +123,7 @@ func TestOnlyAClientsOwnServiceKeepsIt(t *testing.T) {
 		"10.96.0.2:5432": {obstacle: "no other pod"},
 		"10.0.0.1:5432":  {obstacle: "no other pod", isPinned: true},
 	} {
-		c := routes.Conn{Flow: origin.Flow{Local: netip.MustParseAddrPort("10.0.0.1:5432")}, Origin: origin.Origin{Destination: netip.MustParseAddrPort(destination)}}
+		c := routes.Conn{Local: netip.MustParseAddrPort("10.0.0.1:5432"), Origin: origin.Origin{Destination: netip.MustParseAddrPort(destination)}}
 		if got := target.wayOf(c); got != want {
 			t.Errorf("a client of %s: got %+v, want %+v", destination, got, want)
 		}

@@ -25,7 +25,7 @@ type DiagConn struct {
 // Open opens a sock_diag connection in the network namespace ns. A nil ns means the namespace of the caller.
 // ns may be closed afterwards.
 func Open(ns *os.File) (*DiagConn, error) {
-	c := &DiagConn{netlinkSocket: netlinkSocket{fd: -1}}
+	c := &DiagConn{fd: -1}
 	open := func() error {
 		if err := c.open(unix.NETLINK_SOCK_DIAG); err != nil {
 			return fmt.Errorf("open a sock_diag socket: %w", translateKernelError(err))

@@ -79,7 +79,7 @@ func openFakeKernel(t *testing.T, results ...unix.Errno) *DiagConn {
 			t.Fatal(err)
 		}
 	}
-	return &DiagConn{netlinkSocket: netlinkSocket{fd: pair[0]}}
+	return &DiagConn{fd: pair[0]}
 }
 
 func TestTheFallbackClosesConnectionsOnlyIfTheKernelLacksTheOption(t *testing.T) {

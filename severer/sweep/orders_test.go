@@ -26,9 +26,9 @@ func (r reports) ForgetSweep(node string) { delete(r, node) }
 
 func failover(node int, order *v1alpha1.SweepOrder) *v1alpha1.Failover {
 	return &v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{UID: types.UID(fmt.Sprintf("%036d", node))},
-		Spec:       v1alpha1.FailoverSpec{Scope: v1alpha1.ScopeNode, Server: fmt.Sprintf("ip-10-0-100-%d.eu-central-1.compute.internal", node)},
-		Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Sweep: order}},
+		UID:    types.UID(fmt.Sprintf("%036d", node)),
+		Spec:   v1alpha1.FailoverSpec{Scope: v1alpha1.ScopeNode, Server: fmt.Sprintf("ip-10-0-100-%d.eu-central-1.compute.internal", node)},
+		Status: v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Sweep: order}},
 	}
 }
 

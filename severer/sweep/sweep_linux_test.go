@@ -229,9 +229,9 @@ func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
 		order := failingPodOrder()
 		order.RenewedAt = metav1.NewMicroTime(time.Unix(renewal, 0))
 		return &v1alpha1.Failover{
-			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, UID: "uid"},
-			Spec:       v1alpha1.FailoverSpec{Scope: v1alpha1.ScopeNode, Server: node},
-			Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Sweep: order}},
+			Namespace: namespace, UID: "uid",
+			Spec:   v1alpha1.FailoverSpec{Scope: v1alpha1.ScopeNode, Server: node},
+			Status: v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Sweep: order}},
 		}
 	}
 	for _, fo := range []*v1alpha1.Failover{

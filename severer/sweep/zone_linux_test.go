@@ -39,9 +39,9 @@ func (n *testNetwork) renewAll(orders map[string]*v1alpha1.SweepOrder) {
 			renewed := *order
 			renewed.RenewedAt = metav1.NewMicroTime(time.Unix(renewal, 0))
 			n.sweeper.Follow(&v1alpha1.Failover{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", UID: uidOf(node)},
-				Spec:       v1alpha1.FailoverSpec{Scope: v1alpha1.ScopeNode, Server: node},
-				Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Sweep: &renewed}},
+				Namespace: "rollcall-system", UID: uidOf(node),
+				Spec:   v1alpha1.FailoverSpec{Scope: v1alpha1.ScopeNode, Server: node},
+				Status: v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Sweep: &renewed}},
 			})
 		}
 	}

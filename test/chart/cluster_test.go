@@ -69,7 +69,7 @@ func (c *testCluster) helmRunner(t *testing.T, namespace string) func(args ...st
 // createRestrictedNamespace creates a namespace that accepts only pods of the security level "restricted".
 func (c *testCluster) createRestrictedNamespace(t *testing.T, name string) {
 	t.Helper()
-	n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"pod-security.kubernetes.io/enforce": "restricted"}}}
+	n := &corev1.Namespace{Name: name, Labels: map[string]string{"pod-security.kubernetes.io/enforce": "restricted"}}
 	if _, err := c.clientset.CoreV1().Namespaces().Create(t.Context(), n, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		t.Fatal(err)
 	}
@@ -209,14 +209,14 @@ func TestPodsMeetRestrictedSecurityStandard(t *testing.T) {
 		if template == nil {
 			continue
 		}
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "pod", Labels: template.Labels}, Spec: template.Spec}
+		pod := &corev1.Pod{Name: "pod", Labels: template.Labels, Spec: template.Spec}
 		pod.Spec.PriorityClassName = "" // this test doesn't create the PriorityClass
 		if pod.Spec.RestartPolicy == "" {
 			pod.Spec.RestartPolicy = corev1.RestartPolicyAlways
 		}
 		// The StatefulSet controller adds the volume of a claim template, and there is none here.
 		if o.GetKind() == "StatefulSet" && o.GetName() == "rollcall-etcd" {
-			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: "data", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}})
+			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: "data", EmptyDir: &corev1.EmptyDirVolumeSource{}})
 		}
 		if _, err := c.clientset.CoreV1().Pods(releaseNamespace).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
 			t.Errorf("%s %s: %v", o.GetKind(), o.GetName(), err)

@@ -41,7 +41,7 @@ func TestControllerCanPatchOnlyAcceptingLabelOfPods(t *testing.T) {
 	disabled := false
 	enabled, noGracePeriod := true, int64(0)
 	pod, err := c.clientset.CoreV1().Pods(releaseNamespace).Create(t.Context(), &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "labelled-", Labels: map[string]string{"app": "chat"}},
+		GenerateName: "labelled-", Labels: map[string]string{"app": "chat"},
 		Spec: corev1.PodSpec{
 			AutomountServiceAccountToken:  &disabled,
 			TerminationGracePeriodSeconds: &noGracePeriod,

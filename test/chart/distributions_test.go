@@ -70,7 +70,7 @@ func TestWebhookWorksOnAKSAndPrivateGKE(t *testing.T) {
 func TestInstallationOnTalosSaysThatTheSevererNeedsALabel(t *testing.T) {
 	cp := controlplane.ForTest(t)
 	nodes := newTestCluster(t).clientset.CoreV1().Nodes()
-	talos := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "talos"}, Status: corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{OSImage: "Talos (v1.9.0)"}}}
+	talos := &corev1.Node{Name: "talos", Status: corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{OSImage: "Talos (v1.9.0)"}}}
 	if _, err := nodes.Create(t.Context(), talos, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}

@@ -185,11 +185,9 @@ func routeWebhookTo(t *testing.T, w map[string]any, handler http.Handler) {
 func (d *sliceAdmissionFixture) createSlice(t *testing.T, endpoints []discoveryv1.Endpoint) *discoveryv1.EndpointSlice {
 	t.Helper()
 	slice, err := d.kubernetesSlices.Create(t.Context(), &discoveryv1.EndpointSlice{
-		ObjectMeta: metav1.ObjectMeta{
-			GenerateName: "web-", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}, Annotations: map[string]string{"team": "shop"},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: "web", UID: "web"}},
-		},
-		AddressType: discoveryv1.AddressTypeIPv4, Endpoints: endpoints, Ports: []discoveryv1.EndpointPort{{Port: new(int32(80))}},
+		GenerateName: "web-", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}, Annotations: map[string]string{"team": "shop"},
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: "web", UID: "web"}},
+		AddressType:     discoveryv1.AddressTypeIPv4, Endpoints: endpoints, Ports: []discoveryv1.EndpointPort{{Port: new(int32(80))}},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)

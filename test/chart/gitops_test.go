@@ -87,7 +87,7 @@ func TestDocumentedValuesRemovePrivileges(t *testing.T) {
 	c.createRestrictedNamespace(t, namespace)
 	for _, o := range renderDefaults(t, "-f", writeValuesFile(t, files[1][1]), "--set", "profile=small,priorityClass.create=false") {
 		if template := podTemplate(t, o); template != nil {
-			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: o.GetName()}, Spec: template.Spec}
+			pod := &corev1.Pod{Name: o.GetName(), Spec: template.Spec}
 			if _, err := c.clientset.CoreV1().Pods(namespace).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
 				t.Errorf("%s %s: %v", o.GetKind(), o.GetName(), err)
 			}

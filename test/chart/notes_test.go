@@ -51,8 +51,8 @@ func TestUpgradeNotesRemoveMarksOfNodes(t *testing.T) {
 	nodes := c.clientset.CoreV1().Nodes()
 	for name, installation := range map[string]string{"left": ns, "other-installation": "elsewhere"} {
 		node, err := nodes.Create(t.Context(), &corev1.Node{
-			ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{v1alpha1.TaintedByAnnotation: installation}},
-			Spec:       corev1.NodeSpec{Taints: []corev1.Taint{{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute}}},
+			Name: name, Annotations: map[string]string{v1alpha1.TaintedByAnnotation: installation},
+			Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute}}},
 		}, metav1.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)

@@ -37,14 +37,14 @@ func TestControllerCanWriteOnlyItsOwnConfigMaps(t *testing.T) {
 		return err != nil && strings.Contains(err.Error(), "may write only the ConfigMaps")
 	}
 	harness.Eventually(t, "the API server applies the policy", func() bool {
-		_, err := controller.Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "other"}}, metav1.CreateOptions{DryRun: dryRun})
+		_, err := controller.Create(t.Context(), &corev1.ConfigMap{Name: "other"}, metav1.CreateOptions{DryRun: dryRun})
 		return isRefused(err)
 	})
 	for name, allowed := range map[string]string{
 		pods.ProbeListName("n1"): "create annotate update delete", pods.ProbeListName(strings.Repeat("n", 253)): "create annotate update delete",
 		"rollcall-installation": "annotate", "rollcall-uninstall": "", "other": "",
 	} {
-		o, errs := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, map[string]error{}
+		o, errs := &corev1.ConfigMap{Name: name}, map[string]error{}
 		_, errs["create"] = controller.Create(t.Context(), o, metav1.CreateOptions{DryRun: dryRun})
 		if _, err := admin.Create(t.Context(), o, metav1.CreateOptions{}); err == nil { // another test may have created it
 			t.Cleanup(func() { _ = admin.Delete(context.Background(), name, metav1.DeleteOptions{}) })

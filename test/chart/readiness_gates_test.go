@@ -111,8 +111,8 @@ func annotateWithTestName(t *testing.T, policy *unstructured.Unstructured) {
 func (c *testCluster) createPresence(t *testing.T, namespace, name string, selector metav1.LabelSelector, change func(*v1alpha1.Presence)) {
 	t.Helper()
 	p := &v1alpha1.Presence{
-		TypeMeta:   metav1.TypeMeta{APIVersion: v1alpha1.GroupVersion.String(), Kind: "Presence"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
+		APIVersion: v1alpha1.GroupVersion.String(), Kind: "Presence",
+		Namespace: namespace, Name: name,
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: selector, Port: intstr.FromInt32(80), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{Path: "/"}},
 		}},
@@ -133,8 +133,8 @@ func (c *testCluster) createPresence(t *testing.T, namespace, name string, selec
 func (c *testCluster) admitPod(t *testing.T, namespace string, change func(*corev1.Pod), podLabels map[string]string) *corev1.Pod {
 	t.Helper()
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "new-", Labels: podLabels},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: "web:1"}}},
+		GenerateName: "new-", Labels: podLabels,
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: "web:1"}}},
 	}
 	if change != nil {
 		change(pod)
@@ -237,7 +237,7 @@ func TestGatesOpenWithoutAController(t *testing.T) {
 	pods := c.clientset.CoreV1().Pods(controlplane.ForTest(t).CreateNamespace(t, "opened"))
 	// createAndPatchPod creates a pod, applies the patches to its status, and returns the result.
 	createAndPatchPod := func(gate corev1.PodConditionType, patches ...string) *corev1.Pod {
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: "web-"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: "web:1"}}}}
+		pod := &corev1.Pod{GenerateName: "web-", Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: "web:1"}}}}
 		if gate != "" {
 			pod.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: gate}}
 		}

@@ -54,7 +54,7 @@ func renderDefaults(t *testing.T, args ...string) renderedObjects {
 func parseManifests(t *testing.T, text string) renderedObjects {
 	t.Helper()
 	var all renderedObjects
-	for _, document := range strings.Split("\n"+text, "\n---\n") {
+	for document := range strings.SplitSeq("\n"+text, "\n---\n") {
 		object, err := parsedDocuments.get(document, func() (*unstructured.Unstructured, error) {
 			parsed := &unstructured.Unstructured{}
 			return parsed, yaml.UnmarshalStrict([]byte(document), &parsed.Object)

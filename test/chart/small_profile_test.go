@@ -281,7 +281,7 @@ func TestExistingVolumesNeedNoStorageClass(t *testing.T) {
 	const name = "rollcall-volumes"
 	c.createRestrictedNamespace(t, name)
 	volume, err := c.clientset.CoreV1().PersistentVolumes().Create(t.Context(), &corev1.PersistentVolume{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "by-hand-"},
+		GenerateName: "by-hand-",
 		Spec: corev1.PersistentVolumeSpec{
 			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, Capacity: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("10Gi")},
 			PersistentVolumeSource: corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nfs.example.com", Path: "/a"}},

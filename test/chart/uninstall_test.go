@@ -42,7 +42,7 @@ func TestHelmUninstallPutsPodsBackInService(t *testing.T) {
 	pods := c.clientset.CoreV1().Pods(ns)
 	for _, name := range []string{"chat-0", "chat-1", "chat-2"} {
 		pod := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": "chat", v1alpha1.AcceptingLabel: "false"}},
+			Name: name, Labels: map[string]string{"app": "chat", v1alpha1.AcceptingLabel: "false"},
 			Spec: corev1.PodSpec{SecurityContext: template.Spec.SecurityContext, Containers: []corev1.Container{
 				{Name: "chat", Image: "chat", SecurityContext: template.Spec.Containers[0].SecurityContext},
 			}},

@@ -136,8 +136,8 @@ func startAutopaho(t *testing.T, proxy *countingProxy, _, password string) *prog
 				o.lines <- err.Error()
 			}
 		},
-		OnConnectError: func(err error) { o.lines <- err.Error() },
-		ClientConfig:   paho.ClientConfig{OnPublishReceived: []func(paho.PublishReceived) (bool, error){o.onPublish}},
+		OnConnectError:    func(err error) { o.lines <- err.Error() },
+		OnPublishReceived: []func(paho.PublishReceived) (bool, error){o.onPublish},
 	})
 	if err != nil {
 		t.Fatal(err)

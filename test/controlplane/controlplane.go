@@ -157,8 +157,8 @@ func (cp *ControlPlane) RESTConfig(user string, groups ...string) (*rest.Config,
 		return nil, err
 	}
 	return &rest.Config{
-		Host:            cp.apiServerURL,
-		TLSClientConfig: rest.TLSClientConfig{CAData: cp.pki.caPEM, CertData: cert, KeyData: key},
-		QPS:             -1,
+		Host:   cp.apiServerURL,
+		CAData: cp.pki.caPEM, CertData: cert, KeyData: key,
+		QPS: -1,
 	}, nil
 }

@@ -49,14 +49,14 @@ func TestControlPlaneSupportsPodsTokensAndCRDs(t *testing.T) {
 	namespace := cp.CreateNamespace(t, "does")
 
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "server-0"},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "server", Image: "none"}}},
+		Name: "server-0",
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "server", Image: "none"}}},
 	}
 	if _, err := client.CoreV1().Pods(namespace).Create(ctx, pod, metav1.CreateOptions{}); err != nil {
 		t.Errorf("creating a pod without a service account: %v", err)
 	}
 
-	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "phone"}}
+	account := &corev1.ServiceAccount{Name: "phone"}
 	if _, err := client.CoreV1().ServiceAccounts(namespace).Create(ctx, account, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}

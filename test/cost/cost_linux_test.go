@@ -187,12 +187,12 @@ func measureBusyNode(b *testing.B, pods podGroup) {
 // createPodsAndPresence creates the pods in the Kubernetes API, and a Presence that selects them.
 func createPodsAndPresence(ctx context.Context, b *testing.B, inst *installation.Installation) {
 	label := map[string]string{"app": "cost"}
-	if err := inst.API.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: otherInstallation}}); err != nil {
+	if err := inst.API.Create(ctx, &corev1.Namespace{Name: otherInstallation}); err != nil {
 		b.Fatal(err)
 	}
 	for pod := range podCount {
 		p := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: otherInstallation, Name: fmt.Sprintf("pod-%d", pod), Labels: label},
+			Namespace: otherInstallation, Name: fmt.Sprintf("pod-%d", pod), Labels: label,
 			Spec: corev1.PodSpec{NodeName: installation.NodeName(0), Containers: []corev1.Container{{
 				Name: "web", Image: "web", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: podPort}},
 			}}},
@@ -210,7 +210,7 @@ func createPodsAndPresence(ctx context.Context, b *testing.B, inst *installation
 		}
 	}
 	err := inst.API.Create(ctx, &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: otherInstallation, Name: "web", Labels: map[string]string{v1alpha1.InstallationLabel: otherInstallation}},
+		Namespace: otherInstallation, Name: "web", Labels: map[string]string{v1alpha1.InstallationLabel: otherInstallation},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: label}, Port: intstr.FromString("web"),
 			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}, Interval: &metav1.Duration{Duration: probeInterval}},

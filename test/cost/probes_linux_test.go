@@ -44,14 +44,14 @@ func startProbedPods(ctx context.Context, b *testing.B, inst *installation.Insta
 		}
 		serving.Go(func() { _ = server.Serve(l) })
 		err = installation.CreateRunningPod(ctx, inst.API, &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: fmt.Sprint("web-", i), Labels: map[string]string{"app": app}},
+			Namespace: installation.AppNamespace, Name: fmt.Sprint("web-", i), Labels: map[string]string{"app": app},
 			Spec: corev1.PodSpec{NodeName: installation.NodeName(1 + i%(nodeCount-1)), Containers: []corev1.Container{{
 				Name: "web", Image: "web", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: int32(l.Addr().(*net.TCPAddr).Port)}},
 			}}},
 		}, ip)
 		if err == nil && i%probedPodsPerPresence == 0 {
 			err = inst.API.Create(ctx, &v1alpha1.Presence{
-				ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: app},
+				Namespace: installation.AppNamespace, Name: app,
 				Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 					Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": app}}, Port: intstr.FromString("web"),
 					Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}, Interval: &metav1.Duration{Duration: probeInterval}},

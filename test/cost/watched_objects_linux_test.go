@@ -62,7 +62,7 @@ func (m objectMaker) pod(namespace, name, node string, labels map[string]string)
 	for i := range 30 {
 		container.Env = append(container.Env, corev1.EnvVar{Name: fmt.Sprint("SETTING_", i), Value: string(uuid.NewUUID())})
 	}
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: labels}, Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{container}}}
+	pod := &corev1.Pod{Namespace: namespace, Name: name, Labels: labels, Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{container}}}
 	must(m.b, m.api.Create(m.b.Context(), pod))
 	pod.Status.Phase, pod.Status.PodIP, pod.Status.PodIPs = corev1.PodRunning, "10.100.0.1", []corev1.PodIP{{IP: "10.100.0.1"}}
 	must(m.b, m.api.Status().Update(m.b.Context(), pod))

@@ -199,7 +199,7 @@ func startWatchBench(b *testing.B) watchBench {
 	api, err := client.New(cp.AdminConfig(), client.Options{})
 	must(b, err)
 	for _, name := range []string{ownNamespace, followedNamespace, otherNamespace} {
-		must(b, api.Create(b.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}))
+		must(b, api.Create(b.Context(), &corev1.Namespace{Name: name}))
 	}
 	own, err := kube.New(cp.AdminConfig())
 	must(b, err)

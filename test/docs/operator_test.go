@@ -85,8 +85,8 @@ func TestTheOperatorOfTheGuideActsOnlyOnFailedPodsThatRollcallMoves(t *testing.T
 		fo.Name, fo.Spec.Server = name, name
 		change(&fo.Spec)
 		must(t, api.Create(t.Context(), &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: fo.Namespace, Name: name},
-			Spec:       corev1.PodSpec{ServiceAccountName: "deletion-cost", Containers: []corev1.Container{{Name: "web", Image: "web"}}},
+			Namespace: fo.Namespace, Name: name,
+			Spec: corev1.PodSpec{ServiceAccountName: "deletion-cost", Containers: []corev1.Container{{Name: "web", Image: "web"}}},
 		}))
 		must(t, api.Create(t.Context(), &fo))
 	}

@@ -11,7 +11,6 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/test/chart/helm"
@@ -160,7 +159,7 @@ func firstPods(t *testing.T, manifest string) string {
 		if err := yaml.Unmarshal([]byte(document), &workload); err != nil {
 			t.Fatal(err)
 		}
-		pod := corev1.Pod{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: workload.Spec.Template.ObjectMeta, Spec: workload.Spec.Template.Spec}
+		pod := corev1.Pod{APIVersion: "v1", Kind: "Pod", ObjectMeta: workload.Spec.Template.ObjectMeta, Spec: workload.Spec.Template.Spec}
 		pod.Name = workload.Name + "-0"
 		for _, claim := range workload.Spec.VolumeClaimTemplates {
 			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: claim.Name})

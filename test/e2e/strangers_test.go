@@ -48,7 +48,7 @@ func (env *testEnv) testStrangersReadNothing(t *testing.T) {
 	}
 	agent, _ := rollcallpods.AddressOf(&agents[0], intstr.FromString("http"))
 	stranger, err := pods.Create(ctx, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "stranger-"},
+		GenerateName: "stranger-",
 		Spec: corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{
 			Name: "wget", Image: "busybox:stable", Command: []string{"sh", "-c", strangerScript, "sh", net.JoinHostPort(controllers[0].Status.PodIP, "8080"), agent},
 		}}},

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"testing"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -48,8 +47,8 @@ func TestTimelineReadsMembersThatAreNotAlive(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Name: nodesPresence, Namespace: cp.CreateNamespace(t, "timeline")},
-		Spec:       v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
+		Name: nodesPresence, Namespace: cp.CreateNamespace(t, "timeline"),
+		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}},
 	}
 	if err := api.Create(t.Context(), p); err != nil {
 		t.Fatal(err)

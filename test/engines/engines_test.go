@@ -67,7 +67,7 @@ func TestEngines(t *testing.T) {
 		engines[i] = startEngine(t, inst.API, i)
 	}
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: "llm"},
+		Namespace: installation.AppNamespace, Name: "llm",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "llm"}}, Port: intstr.FromInt32(enginePort),
 			Probe: v1alpha1.ProbeSpec{
@@ -185,8 +185,8 @@ func startEngine(t *testing.T, api client.Client, i int) *fakeEngine {
 		}
 	})
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: name, Labels: map[string]string{"app": "llm"}},
-		Spec:       corev1.PodSpec{NodeName: installation.NodeName(i % 4), Containers: []corev1.Container{{Name: "engine", Image: "engine"}}},
+		Namespace: installation.AppNamespace, Name: name, Labels: map[string]string{"app": "llm"},
+		Spec: corev1.PodSpec{NodeName: installation.NodeName(i % 4), Containers: []corev1.Container{{Name: "engine", Image: "engine"}}},
 	}
 	if err := installation.CreateRunningPod(t.Context(), api, pod, ip); err != nil {
 		t.Fatal(err)

@@ -34,7 +34,7 @@ func startWebPod(t *testEnv, name string) *webPod {
 	t.Cleanup(p.server.Close)
 	address := p.server.Listener.Addr().(*net.TCPAddr)
 	p.Pod = &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: name, Labels: webLabels},
+		Namespace: installation.AppNamespace, Name: name, Labels: webLabels,
 		Spec: corev1.PodSpec{NodeName: installation.NodeName(0), Containers: []corev1.Container{{
 			Name: "web", Image: "web", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: int32(address.Port)}},
 		}}},
@@ -67,7 +67,7 @@ func TestOutdatedProbeListsCauseNoFailover(test *testing.T) {
 		pods = append(pods, startWebPod(t, fmt.Sprint("web-", i)))
 	}
 	presence := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: "web"},
+		Namespace: installation.AppNamespace, Name: "web",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: webLabels}, Port: intstr.FromString("web"), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
 			Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},

@@ -96,7 +96,7 @@ func (r *historyRecorder) incarnation(id int) string { return fmt.Sprintf("life.
 
 // recordPacket records a packet that a client is about to send.
 func (r *historyRecorder) recordPacket(client string, server int) *recordedHeartbeat {
-	b := &recordedHeartbeat{HeartbeatOp: HeartbeatOp{Client: client, Server: server}, sentAt: r.elapsedNanos()}
+	b := &recordedHeartbeat{Client: client, Server: server, sentAt: r.elapsedNanos()}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.heartbeats = append(r.heartbeats, b)
@@ -198,7 +198,7 @@ func (r *historyRecorder) recordWrite(event *clientv3.Event) {
 		return
 	}
 	r.lastPutNumber++
-	p := &recordedPut{PutOp: PutOp{Client: client, Number: r.lastPutNumber, Offline: session.Offline}, restoreEpoch: r.restoreEpoch, revision: revision, seenAt: r.elapsedNanos()}
+	p := &recordedPut{Client: client, Number: r.lastPutNumber, Offline: session.Offline, restoreEpoch: r.restoreEpoch, revision: revision, seenAt: r.elapsedNanos()}
 	if _, err := fmt.Sscanf(session.Incarnation, "life.%d", &p.Server); err != nil {
 		r.t.Errorf("The record of %s names an unknown incarnation %q", client, session.Incarnation)
 	}

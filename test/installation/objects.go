@@ -41,7 +41,7 @@ func createRBAC(ctx context.Context, api client.Client, path string) error {
 	if err != nil {
 		return err
 	}
-	for _, document := range bytes.Split(raw, []byte("\n---\n")) {
+	for document := range bytes.SplitSeq(raw, []byte("\n---\n")) {
 		role := &rbacv1.ClusterRole{}
 		if err := yaml.UnmarshalStrict(document, role); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
@@ -52,9 +52,9 @@ func createRBAC(ctx context.Context, api client.Client, path string) error {
 	}
 	for _, name := range rbacRoles {
 		binding := &rbacv1.ClusterRoleBinding{
-			ObjectMeta: metav1.ObjectMeta{Name: name},
-			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name},
-			Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: name}},
+			Name:     name,
+			RoleRef:  rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name},
+			Subjects: []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: name}},
 		}
 		if err := api.Create(ctx, binding); err != nil {
 			return fmt.Errorf("binding ClusterRole %s: %w", name, err)
@@ -62,9 +62,9 @@ func createRBAC(ctx context.Context, api client.Client, path string) error {
 	}
 	for role, user := range namespacedRoles {
 		binding := &rbacv1.RoleBinding{
-			ObjectMeta: metav1.ObjectMeta{Namespace: Namespace, Name: role},
-			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role},
-			Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
+			Namespace: Namespace, Name: role,
+			RoleRef:  rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role},
+			Subjects: []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
 		}
 		if err := api.Create(ctx, binding); err != nil {
 			return fmt.Errorf("binding ClusterRole %s in %s: %w", role, Namespace, err)
@@ -84,12 +84,12 @@ type podInfo struct {
 func (w *Installation) createObjects(ctx context.Context, nodes []podInfo) error {
 	api := w.API
 	for _, name := range []string{Namespace, AppNamespace} {
-		if err := api.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}); err != nil && !apierrors.IsAlreadyExists(err) {
+		if err := api.Create(ctx, &corev1.Namespace{Name: name}); err != nil && !apierrors.IsAlreadyExists(err) {
 			return fmt.Errorf("creating namespace %s: %w", name, err)
 		}
 	}
 	for i, n := range nodes {
-		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.node}}
+		node := &corev1.Node{Name: n.node}
 		if zone := w.zone(i); zone != "" {
 			node.Labels = map[string]string{corev1.LabelTopologyZone: zone}
 		}
@@ -103,7 +103,7 @@ func (w *Installation) createObjects(ctx context.Context, nodes []podInfo) error
 		}
 	}
 	presence := func(namespace, name string, spec v1alpha1.PresenceSpec) error {
-		p := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Spec: spec}
+		p := &v1alpha1.Presence{Namespace: namespace, Name: name, Spec: spec}
 		if err := api.Create(ctx, p); err != nil {
 			return fmt.Errorf("creating Presence %s/%s: %w", namespace, name, err)
 		}
@@ -124,10 +124,8 @@ func (w *Installation) createObjects(ctx context.Context, nodes []podInfo) error
 // createPod creates a pod of Rollcall.
 func createPod(ctx context.Context, api client.Client, p podInfo) (types.UID, error) {
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: Namespace, Name: p.name,
-			Labels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": p.component},
-		},
+		Namespace: Namespace, Name: p.name,
+		Labels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": p.component},
 		Spec: corev1.PodSpec{
 			NodeName: p.node,
 			Containers: []corev1.Container{{

@@ -82,10 +82,8 @@ func (c *fakeCluster) add(key string, replicas int, perSecond, p90Millis float64
 	for i := range replicas {
 		n, share := len(c.pods), perSecond/float64(replicas)
 		p := &fakePod{
-			Pod: explain.Pod{
-				Member:   explain.Member{Name: fmt.Sprintf("%s-%05x", key, crc32.ChecksumIEEE(fmt.Append(nil, key, i))>>12), State: "Alive"},
-				Presence: key + ".derived", Node: fmt.Sprint("node", n%3+1), IP: fmt.Sprintf("10.0.%d.%d", n/250, n%250+1), Clients: 2,
-			},
+			Name: fmt.Sprintf("%s-%05x", key, crc32.ChecksumIEEE(fmt.Append(nil, key, i))>>12), State: "Alive",
+			Presence: key + ".derived", Node: fmt.Sprint("node", n%3+1), IP: fmt.Sprintf("10.0.%d.%d", n/250, n%250+1), Clients: 2,
 			ipv6: netip.MustParseAddr(fmt.Sprintf("fd00::%x", n+1)), callers: addresses,
 			requests: wire.TrafficSummary{PerSecond: share, Ended: uint64(10 * share), P50Millis: p90Millis / 2, P90Millis: p90Millis},
 		}
@@ -180,21 +178,21 @@ func (c *fakeCluster) listPresences(r *http.Request) any {
 
 // listPods lists the pods of an application, or else one of Rollcall's. A severer has the name of its node.
 func (c *fakeCluster) listPods(r *http.Request) any {
-	list, namespace := corev1.PodList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "PodList"}}, r.PathValue("namespace")
+	list, namespace := corev1.PodList{APIVersion: "v1", Kind: "PodList"}, r.PathValue("namespace")
 	if r.URL.Query().Has("labelSelector") {
 		name := "controller"
 		if node, ok := strings.CutPrefix(r.URL.Query().Get("fieldSelector"), "spec.nodeName="); ok {
 			name = node
 		}
 		list.Items = []corev1.Pod{{
-			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"app.kubernetes.io/component": "controller"}},
-			Status:     corev1.PodStatus{Phase: corev1.PodRunning},
+			Namespace: namespace, Name: name, Labels: map[string]string{"app.kubernetes.io/component": "controller"},
+			Status: corev1.PodStatus{Phase: corev1.PodRunning},
 		}}
 	}
 	for _, p := range c.pods {
 		if name, ok := strings.CutPrefix(p.Name, namespace+"/"); ok {
 			list.Items = append(list.Items, corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: p.IP}, {IP: p.ipv6.String()}}},
+				Namespace: namespace, Name: name, Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: p.IP}, {IP: p.ipv6.String()}}},
 			})
 		}
 	}
@@ -204,9 +202,8 @@ func (c *fakeCluster) listPods(r *http.Request) any {
 // getPod returns a pod of an application, with the label that its Service selects.
 func getPod(r *http.Request) any {
 	name := r.PathValue("pod")
-	return corev1.Pod{ObjectMeta: metav1.ObjectMeta{
-		Namespace: r.PathValue("namespace"), Name: name, Labels: map[string]string{"app": name[:strings.LastIndex(name, "-")]},
-	}}
+	return corev1.Pod{
+		Namespace: r.PathValue("namespace"), Name: name, Labels: map[string]string{"app": name[:strings.LastIndex(name, "-")]}}
 }
 
 func (c *fakeCluster) overview(*http.Request) any {

@@ -41,8 +41,8 @@ func startUI(t *testing.T, kubeconfig string) string {
 func createDerivedPresence(t *testing.T, api client.Client, namespace, service string, hangs ...v1alpha1.Hang) {
 	t.Helper()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: service + ".derived", Labels: map[string]string{v1alpha1.DerivedLabel: "true"}},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: service, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
+		Namespace: namespace, Name: service + ".derived", Labels: map[string]string{v1alpha1.DerivedLabel: "true"},
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: service, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
 	}
 	if err := api.Create(t.Context(), p); err != nil {
 		t.Fatal(err)

@@ -17,8 +17,8 @@ import (
 
 func endedFailover(name, reason, message string, impact v1alpha1.FailoverImpact) v1alpha1.Failover {
 	return v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, CreationTimestamp: metav1.Now()},
-		Spec:       v1alpha1.FailoverSpec{Presence: "web", Server: "web-1", Reason: v1alpha1.FailoverOverloaded},
+		Namespace: "shop", Name: name, CreationTimestamp: metav1.Now(),
+		Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1", Reason: v1alpha1.FailoverOverloaded},
 		Status: v1alpha1.FailoverStatus{Moved: 40, Impact: &impact, CompletedAt: new(metav1.NowMicro()), Conditions: []metav1.Condition{
 			{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionFalse, Reason: reason, Message: message},
 		}},

@@ -152,7 +152,7 @@ func createForeignPresence(t *testing.T, api client.Client, text string) {
 	t.Helper()
 	one, now := int32(1), metav1.Now()
 	p := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: corev1.NamespaceDefault, Name: "brokers", Labels: map[string]string{v1alpha1.InstallationLabel: "elsewhere"}},
+		Namespace: corev1.NamespaceDefault, Name: "brokers", Labels: map[string]string{v1alpha1.InstallationLabel: "elsewhere"},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "broker"}}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 		}},

@@ -30,7 +30,7 @@ func largeClusterState(call int) map[string]any {
 	}
 	for i := range servers {
 		o.Pods = append(o.Pods, explain.Pod{
-			Member: explain.Member{Name: fmt.Sprintf("im/server-%d", i), State: "Alive", Since: o.At}, Presence: "im/servers",
+			Name: fmt.Sprintf("im/server-%d", i), State: "Alive", Since: o.At, Presence: "im/servers",
 			Node: fmt.Sprintf("node-%d", i), Zone: o.Zones[i%zones].Name, Clients: 5000 + (i*7919+call*104729)%1000, Capacity: 10000,
 		})
 	}

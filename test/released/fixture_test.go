@@ -112,7 +112,7 @@ func (s *apiServer) validate(t *testing.T, objects ...map[string]any) error {
 		if object.GetNamespace() == "" {
 			object.SetNamespace(metav1.NamespaceDefault) // The client ignores it for objects without a namespace.
 		}
-		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: object.GetNamespace()}}
+		namespace := &corev1.Namespace{Name: object.GetNamespace()}
 		requireNoError(t, client.IgnoreAlreadyExists(s.client.Create(t.Context(), namespace)))
 
 		// The API server validates an object before it notices that the name is taken.

@@ -113,7 +113,7 @@ func TestRelativeLinksLeadToFilesAndHeadings(t *testing.T) {
 		return err == nil && filepath.IsLocal(name)
 	}
 	found := 0
-	for _, page := range strings.Split(strings.TrimSuffix(string(out), "\x00"), "\x00") {
+	for page := range strings.SplitSeq(strings.TrimSuffix(string(out), "\x00"), "\x00") {
 		if strings.HasPrefix(page, templatesDir) {
 			continue
 		}

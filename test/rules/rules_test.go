@@ -46,7 +46,7 @@ func listGoFiles(t *testing.T) []goFile {
 		t.Fatalf("listing the repository's files: %v", err)
 	}
 	var all []goFile
-	for _, name := range strings.Fields(string(out)) {
+	for name := range strings.FieldsSeq(string(out)) {
 		if strings.HasPrefix(name, "hack/kube/") {
 			continue
 		}

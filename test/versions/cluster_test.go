@@ -77,7 +77,7 @@ func (c *cluster) dryRun(t *testing.T, input string, args ...string) error {
 func (c *cluster) createDefaultStorageClass(t *testing.T) {
 	t.Helper()
 	_, err := c.clientset.StorageV1().StorageClasses().Create(t.Context(), &storagev1.StorageClass{
-		ObjectMeta:  metav1.ObjectMeta{Name: "default", Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"}},
+		Name: "default", Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"},
 		Provisioner: "example.com/none",
 	}, metav1.CreateOptions{})
 	requireNoError(t, err)
@@ -85,7 +85,7 @@ func (c *cluster) createDefaultStorageClass(t *testing.T) {
 
 func (c *cluster) createNamespace(t *testing.T, name string) {
 	t.Helper()
-	_, err := c.clientset.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+	_, err := c.clientset.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{Name: name}, metav1.CreateOptions{})
 	requireNoError(t, err)
 }
 

@@ -85,7 +85,7 @@ func testProfiles(t *testing.T, version, apiServerPath string) {
 func checkHooks(t *testing.T, c *cluster) {
 	t.Helper()
 	hooks := c.helm(t, "get", "hooks", "rollcall")
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: regexp.MustCompile(`rollcall-check-helm-\w+`).FindString(hooks)}}
+	namespace := &corev1.Namespace{Name: regexp.MustCompile(`rollcall-check-helm-\w+`).FindString(hooks)}
 	_, err := c.clientset.CoreV1().Namespaces().Create(t.Context(), namespace, metav1.CreateOptions{})
 	requireNoError(t, err)
 	requireNoError(t, c.tryApply(t, hooks))

@@ -85,13 +85,13 @@ func createPodAndPresence(t *testing.T, inst *installation.Installation, ip stri
 	t.Helper()
 	labels := map[string]string{"app": "web"}
 	if err := installation.CreateRunningPod(t.Context(), inst.API, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: "web", Labels: labels},
-		Spec:       corev1.PodSpec{NodeName: installation.NodeName(0), Containers: []corev1.Container{{Name: "web", Image: "web"}}},
+		Namespace: installation.AppNamespace, Name: "web", Labels: labels,
+		Spec: corev1.PodSpec{NodeName: installation.NodeName(0), Containers: []corev1.Container{{Name: "web", Image: "web"}}},
 	}, ip); err != nil {
 		t.Fatal(err)
 	}
 	if err := inst.API.Create(t.Context(), &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: installation.AppNamespace, Name: "web"},
+		Namespace: installation.AppNamespace, Name: "web",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: labels}, Port: intstr.FromInt32(serverPort), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{Path: "/"}},
 		}},

@@ -70,8 +70,8 @@ func newWorkingCluster() *fakeCluster {
 			Containers: []corev1.Container{{Name: pods.ControllerComponent, Args: []string{"--divert-in-slices", "--webhook-listen=:10250"}}},
 		}},
 		others: []client.Object{
-			&v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: "nodes"}, Status: healthy},
-			&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: "login"}},
+			&v1alpha1.Presence{Namespace: system, Name: "nodes", Status: healthy},
+			&corev1.Secret{Namespace: system, Name: "login"},
 		},
 		podStatus: readyStatus, before: healthy, after: hung, annotates: true, marks: true,
 		clientResult: testapp.Result{HasHung: true, ClosedAfter: 5 * time.Second, ServedAfter: 5100 * time.Millisecond},
@@ -115,8 +115,8 @@ func (f *fakeCluster) hang(ctx context.Context, api client.Client, pod *corev1.P
 	message, err := json.Marshal(f.clientResult)
 	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: clientPod, State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Message: string(message)}}}}
 	slice := &discoveryv1.EndpointSlice{
-		ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: appName},
-		Endpoints:  []discoveryv1.Endpoint{{TargetRef: &corev1.ObjectReference{Name: hungPod}, Conditions: discoveryv1.EndpointConditions{Ready: new(!f.marks)}}},
+		Namespace: pod.Namespace, Name: appName,
+		Endpoints: []discoveryv1.Endpoint{{TargetRef: &corev1.ObjectReference{Name: hungPod}, Conditions: discoveryv1.EndpointConditions{Ready: new(!f.marks)}}},
 	}
 	if f.annotates {
 		slice.Annotations = map[string]string{v1alpha1.OutOfServiceAnnotation(system): "uid"}
@@ -125,7 +125,7 @@ func (f *fakeCluster) hang(ctx context.Context, api client.Client, pod *corev1.P
 	err = errors.Join(err, api.Get(ctx, client.ObjectKeyFromObject(slice), &p))
 	p.Status = f.after
 	if f.failover != nil {
-		fo := &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: hungPod}, Status: *f.failover}
+		fo := &v1alpha1.Failover{Namespace: pod.Namespace, Name: hungPod, Status: *f.failover}
 		err = errors.Join(err, api.Create(ctx, fo))
 	}
 	return errors.Join(err, api.Update(ctx, &p), api.Create(ctx, slice))
@@ -213,7 +213,7 @@ func TestEachFaultIsNamedWithItsFix(t *testing.T) {
 
 func TestAWorkingInstallationPasses(t *testing.T) {
 	f := newWorkingCluster()
-	f.others = append(f.others, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespacePrefix + "killed", Labels: map[string]string{namespaceLabel: system}}})
+	f.others = append(f.others, &corev1.Namespace{Name: namespacePrefix + "killed", Labels: map[string]string{namespaceLabel: system}})
 	out, err := f.run(t, Config{})
 	if err != nil || !strings.Contains(out, "ok served again web-1 answered the client 5.1 s after the hang ok nodes") || !slices.Equal(f.copiedSecrets, []string{"login"}) {
 		t.Errorf("got %v and the Secrets %v: %s", err, f.copiedSecrets, out)
@@ -244,7 +244,7 @@ func TestAnInterruptedCheckCleansUp(t *testing.T) {
 
 func TestANamespaceWithoutTheLabelIsNotUsed(t *testing.T) {
 	f := newWorkingCluster()
-	f.others = append(f.others, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}})
+	f.others = append(f.others, &corev1.Namespace{Name: "shop"})
 	if out, err := f.run(t, Config{Namespace: "shop"}); err == nil || !strings.Contains(err.Error(), "lacks the label") || out != "" {
 		t.Errorf("got %v: %s", err, out)
 	}

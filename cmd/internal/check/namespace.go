@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -36,9 +35,9 @@ func (c *checker) createNamespace(ctx context.Context) error {
 		}
 	}
 	// An interrupted request might still create the namespace, so this one runs to its end.
-	err := c.API.Create(context.WithoutCancel(ctx), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: c.Namespace, Labels: map[string]string{
+	err := c.API.Create(context.WithoutCancel(ctx), &corev1.Namespace{Name: c.Namespace, Labels: map[string]string{
 		namespaceLabel: c.SystemNamespace, "pod-security.kubernetes.io/enforce": "restricted", v1alpha1.ModeLabel: string(v1alpha1.ModeOff),
-	}}})
+	}})
 	if err != nil {
 		return fmt.Errorf("creating namespace %s: %w", c.Namespace, err)
 	}
@@ -78,7 +77,7 @@ func (c *checker) copyPullSecrets(ctx context.Context) error {
 // cleanUp deletes the namespace. If the check has created it, it also waits until it is gone. In a namespace that
 // it was given, the check may lose its permissions with the first deleted object.
 func (c *checker) cleanUp(ctx context.Context) error {
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: c.Namespace}}
+	namespace := &corev1.Namespace{Name: c.Namespace}
 	if err := c.API.Delete(ctx, namespace); client.IgnoreNotFound(err) != nil {
 		return fmt.Errorf("can't delete the namespace of the check (%w). Run: kubectl delete namespace %s", err, c.Namespace)
 	}

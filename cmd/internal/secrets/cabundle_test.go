@@ -22,7 +22,7 @@ func TestCABundleFollowsTheAuthority(t *testing.T) {
 		t.Fatal(err)
 	}
 	api := client.AdmissionregistrationV1().MutatingWebhookConfigurations()
-	configuration := &admissionv1.MutatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{GenerateName: "bundle-"}}
+	configuration := &admissionv1.MutatingWebhookConfiguration{GenerateName: "bundle-"}
 	for _, name := range []string{"first.example.com", "second.example.com"} { // these webhooks have no rules, so the API server never calls them
 		configuration.Webhooks = append(configuration.Webhooks, admissionv1.MutatingWebhook{
 			Name: name, AdmissionReviewVersions: []string{"v1"}, SideEffects: new(admissionv1.SideEffectClassNone),

@@ -153,7 +153,7 @@ func (m *Issuer) createOrUpdateSecret(ctx context.Context, suffix string, kind c
 			return err
 		}
 		if absent {
-			secret = &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: m.Labels}, Type: kind}
+			secret = &corev1.Secret{Name: name, Labels: m.Labels, Type: kind}
 		}
 		before := secret.DeepCopy()
 		if err := mutate(secret); err != nil || equality.Semantic.DeepEqual(before, secret) {

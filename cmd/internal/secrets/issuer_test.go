@@ -153,7 +153,7 @@ func TestSecretsAreRemoved(t *testing.T) {
 	}
 	m.ensureAndList(t)
 	for _, suffix := range certManagerSecretSuffixes {
-		if _, err := m.Secrets.Create(t.Context(), &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: m.NamePrefix + suffix, Labels: m.Labels}}, metav1.CreateOptions{}); err != nil {
+		if _, err := m.Secrets.Create(t.Context(), &corev1.Secret{Name: m.NamePrefix + suffix, Labels: m.Labels}, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -183,7 +183,7 @@ func TestSecretsAreOwnedByInstallation(t *testing.T) {
 	namespace := m.getSecret(t, caSecretSuffix).Namespace
 	o := OwnerSetter{m, objects, namespace, "installation"}
 	for range 2 { // the second time, the installation has been deleted and installed again
-		installation, err := core.CoreV1().ConfigMaps(namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "installation"}}, metav1.CreateOptions{})
+		installation, err := core.CoreV1().ConfigMaps(namespace).Create(t.Context(), &corev1.ConfigMap{Name: "installation"}, metav1.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

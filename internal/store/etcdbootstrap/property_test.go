@@ -354,7 +354,7 @@ func (a fakeAPI) AddMember(ctx context.Context, via, peerURL string) ([]Member, 
 		}
 	}
 	a.sim.lastID++
-	c.members = append(c.members, &fakeMember{Member: Member{ID: uint64(a.sim.lastID), PeerURL: peerURL}})
+	c.members = append(c.members, &fakeMember{ID: uint64(a.sim.lastID), PeerURL: peerURL})
 	return c.memberList(), a.responseError()
 }
 

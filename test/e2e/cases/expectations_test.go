@@ -23,7 +23,7 @@ func TestTheLimitOfARescueStartsAtTheVictimsFailover(t *testing.T) {
 		o := &outcome{faultAt: time.Unix(1000, 0), isVictim: func(pod string) bool { return pod == "victim" }}
 		fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Server: tt.failedPod}}
 		o.failovers = []*observedFailover{{Failover: fo, seenAt: o.faultAt.Add(failoverAfter)}}
-		o.watched.groups = []groupScore{{clients: keptAlive(1), score: score{servedAfter: tt.servedAfter}}}
+		o.watched.groups = []groupScore{{clients: keptAlive(1), servedAfter: tt.servedAfter}}
 		o.twin.servedAfter = tt.twinServedAfter
 		if err := rescuedAfterFailover(limit).check(o); (err == nil) != tt.holds {
 			t.Errorf("%s: got the error %v", tt.name, err)

@@ -53,13 +53,14 @@ var blamePattern = regexp.MustCompile(`(?i).*(restart|delete pod|deadlock).*`)
 var whyBlamesNoCaller = expectation{"why blames no caller", func(o *outcome) error {
 	errs := []error{unless(!blamePattern.MatchString(o.why.headline()), "the first line is %q", o.why.headline())}
 	for _, pod := range slices.Sorted(maps.Keys(o.why.ofCallers)) {
-		text := o.why.ofCallers[pod]
+		var text strings.Builder
+		text.WriteString(o.why.ofCallers[pod])
 		for line := range strings.Lines(o.why.ofNamespace) {
 			if strings.Contains(line, pod) {
-				text += "\n" + line
+				text.WriteString("\n" + line)
 			}
 		}
-		blame := blamePattern.FindString(text)
+		blame := blamePattern.FindString(text.String())
 		errs = append(errs, unless(blame == "", "about %s, it says %q", pod, blame))
 	}
 	return errors.Join(errs...)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -162,7 +161,7 @@ func upgradeNodes(ctx context.Context, a *attempt) error {
 }
 
 func addWindowsNode(ctx context.Context, a *attempt) error {
-	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "windows", Labels: map[string]string{corev1.LabelOSStable: "windows"}}, Spec: corev1.NodeSpec{Unschedulable: true}}
+	node := &corev1.Node{Name: "windows", Labels: map[string]string{corev1.LabelOSStable: "windows"}, Spec: corev1.NodeSpec{Unschedulable: true}}
 	a.atEnd(func(ctx context.Context) error { return a.api.Delete(ctx, node) })
 	return errors.Join(a.api.Create(ctx, node), timing.Sleep(ctx, 15*time.Second))
 }

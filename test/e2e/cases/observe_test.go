@@ -23,7 +23,7 @@ func TestOnlyAFailoverWithoutClientsGetsTimeToEnd(t *testing.T) {
 			running := &v1alpha1.Failover{Status: v1alpha1.FailoverStatus{Moved: 28, Pending: c.pending}}
 			ended := running.DeepCopy()
 			ended.Status.CompletedAt = &metav1.MicroTime{}
-			o := &observer{observations: observations{failovers: []*observedFailover{{Failover: running}}}}
+			o := &observer{failovers: []*observedFailover{{Failover: running}}}
 			defer time.AfterFunc(c.endsAfter, func() { o.note(ended) }).Stop()
 			began := time.Now()
 			o.waitUntilSettled(t.Context())

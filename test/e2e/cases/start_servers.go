@@ -14,7 +14,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -160,7 +159,7 @@ func startServers(ctx context.Context, s *side) error {
 	labels[sideLabel] = s.role
 	err := os.MkdirAll(filepath.Join(s.dir, "faults"), 0o755)
 	for _, name := range s.namespaces() {
-		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}
+		namespace := &corev1.Namespace{Name: name, Labels: labels}
 		err = errors.Join(err, client.IgnoreAlreadyExists(s.api.Create(ctx, namespace)))
 	}
 	if err != nil {

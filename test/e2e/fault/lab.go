@@ -45,7 +45,7 @@ func FindLab(ctx context.Context, root, kubeconfig string) (*Lab, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoLab, err)
 	}
-	for _, word := range strings.Fields(out) {
+	for word := range strings.FieldsSeq(out) {
 		if config, ok := strings.CutPrefix(word, "KUBECONFIG="); ok {
 			if !isSameFile(config, kubeconfig) {
 				return nil, fmt.Errorf("%w: the lab runs the cluster of %s, but KUBECONFIG is %s", ErrNoLab, config, kubeconfig)

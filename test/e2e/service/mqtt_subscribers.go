@@ -91,7 +91,7 @@ func (c *SubscriberConfig) connectMQTT5(ctx context.Context, id, token string, t
 			logError(id, err)
 		},
 		OnConnectError: func(err error) { logError(id, err) },
-		ClientConfig:   paho.ClientConfig{ClientID: id, OnClientError: func(err error) { logError(id, err) }},
+		ClientID:       id, OnClientError: func(err error) { logError(id, err) },
 	})
 	return err
 }

@@ -89,7 +89,7 @@ func TestClientReportsAnIdleConnectionThatEndsUnlessItWasAnnounced(t *testing.T)
 			_, err = io.WriteString(conn, "HTTP/1.1 200 OK\r\nConnection: "+tt.header+"\r\nContent-Length: 3\r\n\r\nweb")
 			return err
 		})
-		c := client{ClientsConfig: ClientsConfig{Address: l.Addr().String(), Path: "/work", Interval: tt.interval}, log: log.New(io.Discard, "", 0)}
+		c := client{Address: l.Addr().String(), Path: "/work", Interval: tt.interval, log: log.New(io.Discard, "", 0)}
 		if err := c.postOnOneConnection(t.Context()); !errors.Is(err, tt.want) {
 			t.Errorf("After Connection: %s, got the error %v, want %v", tt.header, err, tt.want)
 		}

@@ -14,9 +14,9 @@ import (
 func passingReport() *report {
 	r := newReport()
 	r.activities["etcd"] = "a defragmentation"
-	r.addProgram(programResult{program: program{name: "etcd"}, rounds: 1, watched: loads{betweenRollouts: tally{passed: 8}}, twin: loads{betweenRollouts: tally{passed: 8}}})
+	r.addProgram(programResult{name: "etcd", rounds: 1, watched: loads{betweenRollouts: tally{passed: 8}}, twin: loads{betweenRollouts: tally{passed: 8}}})
 	r.note([]v1alpha1.Failover{{Spec: v1alpha1.FailoverSpec{Server: "etcd-1", Reason: v1alpha1.FailoverOverloaded}}}, []v1alpha1.Presence{{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "soak-etcd", Name: "etcd.derived"},
+		Namespace: "soak-etcd", Name: "etcd.derived",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Failover:        v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Handover: v1alpha1.HandoverHTTP, OnErrors: true, OnSlowAnswers: true},
 			FollowEndpoints: &v1alpha1.FollowEndpointsPolicy{},

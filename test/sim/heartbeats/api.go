@@ -13,7 +13,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/core"
-	"github.com/rollcall-dev/rollcall/decision/evidence"
 	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/decision/fake"
 	"github.com/rollcall-dev/rollcall/internal/pods"
@@ -88,11 +87,9 @@ func (a *simAPIServer) newPod(name, component string, node int, ready bool) *cor
 		status = corev1.ConditionTrue
 	}
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: metav1.NewTime(epoch.Add(a.cluster.now)),
-			Labels: map[string]string{pods.ComponentLabel: component},
-		},
-		Spec: corev1.PodSpec{NodeName: nodeName(node)},
+		Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: metav1.NewTime(epoch.Add(a.cluster.now)),
+		Labels: map[string]string{pods.ComponentLabel: component},
+		Spec:   corev1.PodSpec{NodeName: nodeName(node)},
 		Status: corev1.PodStatus{
 			Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: status}},
 		},
@@ -213,5 +210,5 @@ func (a *simAPIServer) readKubeletLease(node string, began time.Time) core.Input
 	if cl := a.cluster; !cl.net.isNodePoweredOff[n] && !cl.isPartitioned(n, cl.net.etcdLocation()) {
 		a.leaseRenewedAt[node] = cl.now.Truncate(leaseRenewInterval)
 	}
-	return core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.leaseRenewedAt[node]), ReadStartedAt: began}}
+	return core.LeaseUpdate{Node: node, RenewTime: epoch.Add(a.leaseRenewedAt[node]), ReadStartedAt: began}
 }

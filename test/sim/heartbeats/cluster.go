@@ -130,7 +130,7 @@ func (cl *simCluster) installRollcall() {
 	var candidates []verdict.ObserverCandidate
 	byNode := make(map[string]*simAgent, cfg.Nodes)
 	for _, a := range cl.agents {
-		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: a.name, Zone: zoneName(cl.net.zoneOf(a.networkLocation))}})
+		candidates = append(candidates, verdict.ObserverCandidate{Name: a.name, Zone: zoneName(cl.net.zoneOf(a.networkLocation))})
 		byNode[a.name] = a
 	}
 	pool := verdict.NewObserverPool(candidates)

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"pgregory.net/rapid"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -153,7 +152,7 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		cl.checker.beginFault(kindServer, 0, true)
 		by, pop := cl.observersByServer[0], c.lastResult.Group(installation.Namespace, serversPresenceName)
 		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, FailureProven: true, EvidenceSources: []string{by[0].Name, by[1].Name}}
-		return pop, &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: installation.Namespace}, Spec: v1alpha1.FailoverSpec{
+		return pop, &v1alpha1.Failover{Namespace: installation.Namespace, Spec: v1alpha1.FailoverSpec{
 			Server: "server-0", Reason: v1alpha1.FailoverOverloaded, Clients: 20,
 			Targets: []v1alpha1.FailoverTarget{{Server: "server-1", Weight: 10}, {Server: "server-2", Weight: 10}},
 		}}

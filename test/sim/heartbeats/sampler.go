@@ -46,9 +46,8 @@ func (k *cgroupSampler) handle(int, int64) {
 // would report it.
 func (e *simEtcd) putPressureReport(s *simServer, pressure cgroup.Pressure) {
 	by := wire.KernelObserverName(nodeName(s.networkLocation))
-	o := record.Observation{Node: nodeName(s.networkLocation), ObserverBootTime: 1, Observation: wire.Observation{
-		Result: wire.ProbeOK, Incarnation: string(e.cluster.api.serverPods[s.id].UID), Pressure: wire.ResourcePressure{Kind: string(pressure.Kind)},
-	}}
+	o := record.Observation{Node: nodeName(s.networkLocation), ObserverBootTime: 1,
+		Result: wire.ProbeOK, Incarnation: string(e.cluster.api.serverPods[s.id].UID), Pressure: wire.ResourcePressure{Kind: string(pressure.Kind)}}
 	if pressure.Kind != "" {
 		o.Pressure.Detail = pressure.String()
 	}

@@ -45,7 +45,7 @@ func (c *controller) becomeLeader() {
 		for other := range c.in.sim.world.Nodes {
 			if other != node {
 				gossip[record.SuspicionKey{Node: nodeName(other), Reporter: nodeName(node)}] = record.Suspicion{
-					Suspicion:        wire.Suspicion{State: wire.NodeAlive},
+					State:            wire.NodeAlive,
 					ReporterBootTime: 1,
 				}
 			}

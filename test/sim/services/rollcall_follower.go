@@ -110,7 +110,7 @@ func (f *follower) scan() (leaving, sessions []sockets.Socket) {
 }
 
 func routedConnOf(s sockets.Socket) routes.Conn {
-	return routes.Conn{Flow: origin.Flow{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie}, Origin: origin.Origin{Destination: serviceAddress}}
+	return routes.Conn{Local: s.Local, Remote: s.Remote, Cookie: s.Cookie, Origin: origin.Origin{Destination: serviceAddress}}
 }
 
 // sessionClosing is the state of closeSessions.

@@ -201,7 +201,7 @@ func TestAProbeOfTheKubeletLetsTheRequestsBehindItPass(t *testing.T) {
 	f := newHandoverFixture()
 	f.victim().setFault(Fault{Kind: Stop}, true)
 	f.addClients(2)
-	(&kubeletProbe{Probe: Probe{IsHTTP: true, Period: Forever, Timeout: 5 * time.Second}, pod: f.victim()}).probe()
+	(&kubeletProbe{IsHTTP: true, Period: Forever, Timeout: 5 * time.Second, pod: f.victim()}).probe()
 	f.addClients(3)
 	for _, want := range []int{5, 0} {
 		if begun, err := f.node.Round(t.Context(), f.order); begun != want || err != nil {
