@@ -86,17 +86,28 @@ func checkAttributes(attributes map[string]string) error {
 	if err := wire.CheckAttributes(attributes); err != nil {
 		return err
 	}
-	if n := len(encodeAttributes(attributes)); n > maxAttributesJSONBytes {
+	// JSON replaces each byte of invalid UTF-8 with three, so also check what the server will decode.
+	payload := encodeAttributes(attributes)
+	var decoded attributesPayload
+	if err := json.Unmarshal(payload, &decoded); err != nil {
+		return err
+	}
+	if err := wire.CheckAttributes(decoded.Attributes); err != nil {
+		return fmt.Errorf("with invalid UTF-8 replaced: %w", err)
+	}
+	if n := len(payload); n > maxAttributesJSONBytes {
 		return fmt.Errorf("%d bytes as JSON, and the maximum is %d: control characters, <, > and & take six bytes each", n, maxAttributesJSONBytes)
 	}
 	return nil
 }
 
+type attributesPayload struct {
+	Attributes map[string]string `json:"attributes"`
+}
+
 // encodeAttributes returns the payload of a heartbeat with attributes.
 func encodeAttributes(attributes map[string]string) []byte {
-	payload, _ := json.Marshal(struct { // encoding a map of strings can't fail
-		Attributes map[string]string `json:"attributes"`
-	}{attributes})
+	payload, _ := json.Marshal(attributesPayload{attributes}) // encoding a map of strings can't fail
 	return payload
 }
 
