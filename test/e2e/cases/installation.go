@@ -76,7 +76,9 @@ func (c *cluster) install(ctx context.Context, want installation, tc *testCase) 
 		command += " --set profile=full"
 	}
 	if want == lastRelease {
-		command = "cd bin/e2e-release && " + command + " --set image.tag=released"
+		// The lab has only the image of today's etcd.
+		const etcdTag = `$(sed -n '/^etcd:/,/^[a-z]/s/^ *tag: //p' ../../charts/rollcall/values.yaml)`
+		command = "cd bin/e2e-release && " + command + " --set image.tag=released --set etcd.image.tag=" + etcdTag
 	} else {
 		for _, values := range []string{ownValues, c.helmValues} {
 			if values != "" {
