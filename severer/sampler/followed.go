@@ -25,6 +25,7 @@ import (
 type followedPods struct {
 	current atomic.Pointer[map[types.UID]sever.FollowedPod]
 	changed chan struct{}
+	source  *timing.Source // nil, except in the simulator
 	// targets has the last Target that each pod's Presence gave it. Only refreshFollowed uses it.
 	targets map[types.UID]Target
 	// released is the set of UIDs for which the severer has called Release.
@@ -42,7 +43,7 @@ func (f *followedPods) hasResetWithin(pod types.UID, d time.Duration) bool {
 		return false
 	}
 	at, isKnown := f.resetAt.Load(pod)
-	return isKnown && time.Since(at.(time.Time)) < d
+	return isKnown && f.source.Since(at.(time.Time)) < d
 }
 
 // Followed returns the pods with servers.followEndpoints.
@@ -90,7 +91,7 @@ func (k *KubeCluster) refreshFollowed(targets []Target, presences []v1alpha1.Pre
 		}
 		if p := following[t.Presence]; p != nil && t.Refused == "" {
 			conns := podconns.Pod{Addresses: t.Addresses, Port: t.Port, OtherPorts: t.OtherPorts, NodeAddress: t.nodeAddress}
-			onReset := func() { k.followed.resetAt.Store(t.UID, time.Now()) }
+			onReset := func() { k.followed.resetAt.Store(t.UID, k.followed.source.Now()) }
 			followed[t.UID], followedTargets[t.UID] = sever.FollowedPod{Pod: pod, Presence: p, Conns: conns, OnReset: onReset, Release: release}, t
 		}
 	}

@@ -10,20 +10,22 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/sever"
 	"github.com/rollcall-dev/rollcall/severer/simhost"
 )
 
-// Simulate returns a sampler for the simulator. localObjects has the
+// Simulate returns a sampler for the simulator, and the pods that its severer must follow. localObjects has the
 // Presences, the Failovers and the node's pods. observerPods has the pods that probe other pods.
-func Simulate(host simhost.Host, localObjects, observerPods client.Reader) simhost.Sampler {
+func Simulate(host simhost.Host, localObjects, observerPods client.Reader) (simhost.Sampler, sever.FollowedPods) {
 	k := newKubeCluster(host.Installation, host.Node)
+	k.followed.source = host.Source
 	k.nodeLocalCache, k.observerPodCache = readerCache{reader: localObjects}, readerCache{reader: observerPods}
 	s := newSampler(Config{Node: host.Node, Cluster: k, Logger: host.Logger})
 	s.source, s.collector, s.nodeProcesses = host.Source, host.Collector, host.Kernel
 	s.openNamespace = func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
 		return host.Kernel.Enter(addresses)
 	}
-	return &simulatedSampler{Sampler: s, cluster: k, handover: host.Handover, running: map[string]runningWatcher{}}
+	return &simulatedSampler{Sampler: s, cluster: k, handover: host.Handover, running: map[string]runningWatcher{}}, k
 }
 
 // simulatedSampler takes the place of the goroutines of a Sampler and its KubeCluster.

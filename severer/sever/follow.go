@@ -79,15 +79,22 @@ func (s *Severer) followEndpoints(ctx context.Context) error {
 
 // follow starts or updates the follower of a pod.
 func (s *Severer) follow(ctx context.Context, w *namespaceWatch, p FollowedPod) {
+	if f := s.updateFollower(w, p); f != nil {
+		ctx, f.stop = context.WithCancel(ctx)
+		s.wg.Go(func() { f.run(ctx) })
+	}
+}
+
+// updateFollower passes a pod to its follower. If that is new, the caller must start it. Otherwise the result is nil.
+func (s *Severer) updateFollower(w *namespaceWatch, p FollowedPod) (created *podFollower) {
 	if sub := w.subscriptions[p.Pod.UID]; sub != nil {
 		sub.follower.setPod(p)
 		w.subscribe(sub.follower, p.Pod)
-		return
+		return nil
 	}
-	f := s.newFollower(p, w)
-	ctx, f.stop = context.WithCancel(ctx)
-	w.subscribe(f, p.Pod)
-	s.wg.Go(func() { f.run(ctx) })
+	created = s.newFollower(p, w)
+	w.subscribe(created, p.Pod)
+	return created
 }
 
 // isTakenOutByFailover reports whether a Failover decides about all clients of a pod. That of a hung pod does so even

@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -102,6 +104,8 @@ type Severer interface {
 	// Follow receives the current state of a Failover. Forget receives a deleted Failover.
 	Follow(*v1alpha1.Failover)
 	Forget(*v1alpha1.Failover)
+	// FollowService receives the current state of the only Service.
+	FollowService(*corev1.Service, *discoveryv1.EndpointSlice)
 }
 
 // History has the methods of sever.History, which explains them.

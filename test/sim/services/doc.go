@@ -13,7 +13,7 @@
 //   - The sampler (severer/sampler) with policy, hungprocess, hangcause and podconns: what it reads from
 //     the API, when it scans, and what it reports.
 //   - The severer (severer/sever): its checks of the pod and the Service, and which connections it closes when.
-//   - The Tracker of package routes: which connections follow a pod that Kubernetes has taken out of the Service.
+//     That includes its followers, which move the clients of a pod that Kubernetes has taken out of the Service.
 //   - The agents' prober (agent/prober) with Evidence and Judge: when it probes, and its result.
 //   - The collector that decides which changes are reported, and the defaults of the Presence's CRD.
 //
@@ -30,7 +30,6 @@
 //   - Package handover: handovers, repeats, held and returned connections, socket filters, relays and GOAWAY. The limits are
 //     the real ones, and the real severer decides when to use them. The model misses no packet, and takes a connection in no
 //     time. It has no limit for returned connections, and doesn't call Order.Dial.
-//   - The severer's loop around the Tracker, with its closing of sessions.
 //
 // These are left out: cgroups and CPU limits, applications that compete for a processor, packet loss, failed nodes,
 // sidecars, TLS, concurrent calls on one Channel, sessions other than WebSockets, startup probes, evictions, and clients

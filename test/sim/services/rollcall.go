@@ -26,8 +26,6 @@ type installation struct {
 	// agents and severers are indexed by node.
 	agents   []*agent
 	severers []*severer
-	// followers is indexed by pod. It is empty without servers.followEndpoints.
-	followers []*follower
 	// err is the first request of Rollcall that the simulator couldn't carry out.
 	err error
 }
@@ -69,9 +67,6 @@ func (in *installation) fail(err error) {
 
 func (in *installation) podChanged(p *pod) {
 	in.api.writePod(p)
-	if in.api.presence.Spec.Servers.FollowEndpoints != nil && p.index == len(in.followers) {
-		in.followers = append(in.followers, newFollower(in, p))
-	}
 	if p.isDeleted {
 		for _, a := range in.agents {
 			a.stopProbing(p)

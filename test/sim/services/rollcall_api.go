@@ -109,7 +109,9 @@ func (a *apiServer) writeEndpointSlice() (ready []*pod) {
 	}
 	a.slice = webhook.MarkOutOfService(slice, home.Namespace)
 	a.in.controller.watch(core.EndpointSliceUpdate{Slice: a.slice})
-	a.in.wakeFollowers()
+	for _, s := range a.in.severers {
+		s.watchService(a.service, a.slice)
+	}
 	for i, e := range a.slice.Endpoints {
 		if *e.Conditions.Ready {
 			ready = append(ready, members[i])

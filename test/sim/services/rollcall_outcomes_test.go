@@ -40,9 +40,6 @@ func TestTheModelHasTheConstantsOfTheProduct(t *testing.T) {
 		{"sessions.h", fmt.Sprintf("#define LATE_TIME (%d * MILLISECOND)\n", policy.LateSessionWait.Milliseconds())},
 		{"sessions.h", fmt.Sprintf("#define MIN_PROMPT_ANSWERS %d\n", minPromptAnswers)},
 		{"sessions.h", fmt.Sprintf("#define SIZE_TOLERANCE %d\n", sizeTolerance)},
-		{"../../sever/follower_close.go", fmt.Sprintf("sessionMoveSeconds, minSessionsPerSecond = %d, %d\n", sessionMoveSeconds, minSessionsPerSecond)},
-		{"../../sever/few_connections.go", fmt.Sprintf("maxIdleConnWait = %.0f * time.Second\n", maxIdleConnWait.Seconds())},
-		{"../../sever/rate_limit.go", fmt.Sprintf("maxTokenRefillPeriod = %d * time.Millisecond\n", maxTokenRefillPeriod.Milliseconds())},
 	} {
 		if source, err := os.ReadFile("../../../severer/outcomes/bpf/" + c.file); !strings.Contains(string(source), c.definition) {
 			t.Errorf("%s lacks %q (error: %v)", c.file, c.definition, err)

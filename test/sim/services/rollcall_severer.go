@@ -4,6 +4,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
@@ -36,8 +37,9 @@ func newSeverer(in *installation, node int) (s *severer, err error) {
 		Collector: s.collector, WriteStatus: in.api.writeSevererStatus, Logger: in.logger("severer", node),
 	}
 	isLocal := func(p *corev1.Pod) bool { return p.Spec.NodeName == host.Node }
-	s.sampler = sampler.Simulate(host, apiReader{api: in.api, hasPod: isLocal}, apiReader{api: in.api, hasPod: pods.IsAgent})
-	s.severer, err = sever.Simulate(in.ctx, host, apiReader{api: in.api}, s.sampler)
+	var followed sever.FollowedPods
+	s.sampler, followed = sampler.Simulate(host, apiReader{api: in.api, hasPod: isLocal}, apiReader{api: in.api, hasPod: pods.IsAgent})
+	s.severer, err = sever.Simulate(in.ctx, host, apiReader{api: in.api}, s.sampler, followed)
 	return s, err
 }
 
@@ -65,6 +67,14 @@ func (s *severer) watch(fo *v1alpha1.Failover, isDeleted bool) {
 	s.in.sim.after(cacheDelay, func() {
 		s.willReadAPI = false
 		s.in.fail(s.sampler.ReadAPI(s.in.ctx))
+		s.step()
+	})
+}
+
+// watchService delivers a change of the EndpointSlice.
+func (s *severer) watchService(service *corev1.Service, slice *discoveryv1.EndpointSlice) {
+	s.in.sim.after(watchDelay, func() {
+		s.severer.FollowService(service, slice)
 		s.step()
 	})
 }
