@@ -204,7 +204,7 @@ func (j *Judge) isEvidenceQuiet(r *Result, e *verdict.PodEvidence) bool {
 	if needsFallback || e.Lease != verdict.LeaseUnknown || e.Kernel.Stuck != (wire.StuckConnections{}) {
 		return false
 	}
-	if waits := &e.Kernel.Waits; e.Callee != (verdict.Callee{}) || e.Kernel.MeasuresWaits() && waits.Unanswered >= policy.MinUnanswered || waits.HasFallenSilent {
+	if waits := &e.Kernel.Waits; e.Callee != (verdict.Callee{}) || e.Kernel.MeasuresWaits() && waits.Unanswered >= policy.MinUnanswered || waits.HaveSessionsChanged() {
 		return false
 	}
 	if k := wire.ProbeResult(e.Kernel.Result); k != "" && k != wire.ProbeOK && k != wire.ProbeSocketsUnreadable {

@@ -3,6 +3,8 @@ package policy
 import (
 	"slices"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 // A session is a long-lived connection whose client expects to reconnect: see severer/session. Closing it costs that
@@ -65,6 +67,8 @@ type SessionScan struct {
 	Sessions, Waiting int
 	// Answers has the totals.
 	Answers SessionAnswers
+	// LaggedSince is the Since of another SessionLag that has followed the port for longer, or zero.
+	LaggedSince time.Time
 }
 
 // SessionLag follows for how long most messages of a port's sessions have been served late. The zero value is ready to use.
@@ -86,11 +90,11 @@ func (l *SessionLag) Add(s SessionScan) {
 	if !s.IsBlocked && !l.areMostLate() {
 		return
 	}
-	if l.beganAt.IsZero() {
-		l.beganAt = s.At
-	}
-	l.seenAt = s.At
+	l.beganAt, l.seenAt = timing.Earliest(l.beganAt, s.LaggedSince, s.At), s.At
 }
+
+// Since returns when the current lag began, or zero without one.
+func (l *SessionLag) Since() time.Time { return l.beganAt }
 
 // areMostLate reports whether the last scan shows a late message, and most recent ones were late.
 func (l *SessionLag) areMostLate() bool {

@@ -49,6 +49,17 @@ func TestOnlyALagOfMostSessionsLasts(t *testing.T) {
 	}
 }
 
+func TestALagBeginsWhenAnotherWatchSawItFirst(t *testing.T) {
+	var lag SessionLag
+	now := time.Unix(1e9, 0)
+	if lag.Add(SessionScan{At: now, LaggedSince: now.Add(-5 * time.Second)}); lag.HasLasted(0) {
+		t.Error("a lag counts although the scan doesn't show it")
+	}
+	if lag.Add(SessionScan{At: now, Waiting: 8, LaggedSince: now.Add(-5 * time.Second)}); !lag.HasLasted(5 * time.Second) {
+		t.Errorf("the lag has begun %v ago, want 5s", now.Sub(lag.Since()))
+	}
+}
+
 func TestSessionsMoveAtMostTwiceInTenMinutes(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for name, c := range map[string]struct {

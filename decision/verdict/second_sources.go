@@ -13,7 +13,7 @@ const (
 	sourcePressure          = "cgroup"
 	sourceMetrics           = "metrics"
 	sourceQueueDelay        = "vitals"
-	sourceSilentSender      = "sessions"
+	sourceSessions          = "sessions"
 	sourceClientTimeouts    = "clients"
 	sourceBrokenConnections = "clients' connections"
 	sourceLease             = "lease"
@@ -77,8 +77,8 @@ func (j *voteJudge) suspiciousSources(e *PodEvidence) (sources []string) {
 	if e.Kernel.showsHang(now) && (!readsNewConnections || !j.areAnswersCurrent(e)) {
 		sources = append(sources, sourceKernel)
 	}
-	if e.Kernel.isUsable(now) && e.Kernel.Waits.HasFallenSilent {
-		sources = append(sources, sourceSilentSender)
+	if e.Kernel.isUsable(now) && e.Kernel.Waits.HaveSessionsChanged() {
+		sources = append(sources, sourceSessions)
 	}
 	if j.failureCount() > 0 && e.Kernel.showsResourcePressure(now) {
 		sources = append(sources, sourcePressure)
@@ -99,7 +99,10 @@ func (j *voteJudge) describeSource(source string, e *PodEvidence) string {
 		return "its kernel says that " + e.Kernel.Detail
 	case sourcePressure:
 		return "its pod was " + e.Kernel.PressureDetail
-	case sourceSilentSender:
+	case sourceSessions:
+		if e.Kernel.Waits.HasBegunToLag {
+			return "it has begun to answer its sessions late"
+		}
 		return "it has stopped sending to its sessions"
 	case sourceMetrics:
 		return "its own metrics say so"

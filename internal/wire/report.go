@@ -127,9 +127,14 @@ type ClientWaits struct {
 	HasTraffic bool `json:"traffic,omitempty"`
 	// HasFallenSilent is true for a few seconds after a pod has stopped sending to its sessions, if it used to send all the time.
 	HasFallenSilent bool `json:"fallenSilent,omitempty"`
+	// HasBegunToLag is true for a few seconds after a pod has begun to answer most messages of its sessions late.
+	HasBegunToLag bool `json:"begunToLag,omitempty"`
 	// LongRequests is zero unless the pod has had such requests within the last minutes.
 	LongRequests LongRequests `json:"longRequests,omitzero"`
 }
+
+// HaveSessionsChanged reports whether a pod suddenly serves its sessions worse.
+func (w *ClientWaits) HaveSessionsChanged() bool { return w.HasFallenSilent || w.HasBegunToLag }
 
 // LongRequests describes the requests that stay open for seconds while their pod answers others.
 type LongRequests struct {

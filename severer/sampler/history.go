@@ -20,14 +20,17 @@ type history struct {
 type podHistory struct {
 	// tap is nil unless the pod's requests are counted.
 	tap outcomes.Tap
+	// port is the main port, which the fields below describe.
+	port uint16
 	// servedAt and silentSince are the results of WorkedAt and SilentSince.
 	servedAt, silentSince time.Time
+	sessionsLagSince      time.Time
 	backendWait           backendWait
 }
 
 // backendWait is zero unless clients wait for an application behind the pod's proxy.
 type backendWait struct {
-	port uint16
+	isAwaited bool
 	// workedAt is the time of the last good answer among the first judgedAnswers of outcomes.Counts.Answered.
 	workedAt      time.Time
 	judgedAnswers uint64
@@ -62,7 +65,7 @@ func (h *history) SilentSince(pod types.UID) time.Time { return h.get(pod).silen
 // BackendWait implements sever.History.
 func (h *history) BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool) {
 	known := h.get(pod)
-	if known.backendWait.port != port {
+	if !known.backendWait.isAwaited || known.port != port {
 		return time.Time{}, false, false
 	}
 	var counts outcomes.Counts
@@ -70,14 +73,18 @@ func (h *history) BackendWait(pod types.UID, port uint16) (workedAt time.Time, i
 	return known.backendWait.workedAt, err == nil && counts.Answered == known.backendWait.judgedAnswers, true
 }
 
-// SessionWaits implements sever.History.
-func (h *history) SessionWaits(pod types.UID, port uint16) (answers policy.SessionAnswers, late int) {
-	tap := h.get(pod).tap
-	if tap == nil {
-		return answers, 0
+// ScanSessions implements sever.History.
+func (h *history) ScanSessions(pod types.UID, port uint16) (scan policy.SessionScan) {
+	known := h.get(pod)
+	if known.tap == nil {
+		return scan
 	}
-	waits, _ := tap.Waits(port) // the pod's watcher reports the error
-	return waits.SessionAnswers, waits.LateSessions
+	if port == known.port {
+		scan.LaggedSince = known.sessionsLagSince
+	}
+	waits, _ := known.tap.Waits(port) // the pod's watcher reports the error
+	scan.Waiting, scan.Answers = waits.LateSessions, waits.SessionAnswers
+	return scan
 }
 
 // AnsweredAt implements sever.History.

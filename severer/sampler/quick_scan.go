@@ -110,7 +110,7 @@ func (w *podWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFull
 	s.hadInput = hasInput
 	w.noteQueue(now, hasQueue)
 	mayMissClients := isDoubtful() && (!w.requests.coversCurrentClients(now) || w.stuckFinder.hasSeveralProcesses())
-	w.steadySender.follow(now, s.lastSendAt, w.hasSessions)
+	w.sessions.followSends(now, s.lastSendAt, w.hasSessions)
 	w.mayBeStopped = w.hasStoppedSending(now)
 	return inputWaits || w.mayBeStopped || mayMissClients && w.isSampleOutdated(sinceFullScan), err
 }

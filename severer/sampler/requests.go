@@ -80,6 +80,7 @@ func (w *podWatcher) readRequests(now time.Time) {
 	if count, _ := r.waits.AtLeast(minNeglectTime); count > 0 {
 		w.stuckFinder.hasLongRequest = true
 	}
+	w.sessions.followAnswers(policy.SessionScan{At: now, Sessions: w.clients.onMainPort, Waiting: r.waits.LateSessions, Answers: r.waits.SessionAnswers})
 	w.traffic.record(w.target.PodKey, now, &r.total, len(r.waits.Open))
 }
 

@@ -95,7 +95,8 @@ func (w *podWatcher) updateWaitReport(now time.Time) {
 	r.setWaiting(now, max(count, w.waits.Unread), max(longest, w.waits.Longest), w.waits.IsUrgent || isProven || r.IsBehindProxy)
 
 	r.IsMeasured, r.HasTraffic = true, now.Sub(silence.WorkedAt()) < trafficMemory
-	r.QueuePercent, r.HasFallenSilent = w.queueShare.reported, w.steadySender.hasFallenSilent(now)
+	r.QueuePercent = w.queueShare.reported
+	r.HasFallenSilent, r.HasBegunToLag = w.sessions.sends.hasJustEnded(now), w.sessions.answersSoon.hasJustEnded(now)
 	r.IsRemembered = w.waits.IsRemembered || silence.State() == outcomes.Remembered && !w.waits.IsNotReading
 	if r.IsBehindProxy {
 		r.IsRemembered = w.backendStall.IsRemembered
@@ -128,12 +129,12 @@ func (r *waitReport) setWaiting(now time.Time, count int, longest time.Duration,
 
 // shareHistory stores what package sever needs to know about the pod's past, in case the pod fails.
 func (w *podWatcher) shareHistory(now time.Time) {
-	known := podHistory{tap: w.requests.tap, servedAt: w.meter.ServedAt()}
+	known := podHistory{tap: w.requests.tap, port: w.target.Port, servedAt: w.meter.ServedAt(), sessionsLagSince: w.sessions.lag.Since()}
 	if silence := &w.requests.silence; silence.State() >= outcomes.ManyUnanswered {
 		known.silentSince = now.Add(-silence.Length(now))
 	}
 	if backends := &w.requests.backends; backends.IsAwaited() {
-		known.backendWait = backendWait{w.target.Port, backends.WorkedAt(), w.requests.total.Answered}
+		known.backendWait = backendWait{true, backends.WorkedAt(), w.requests.total.Answered}
 	}
 	w.history.set(w.target.UID, known)
 }

@@ -135,7 +135,7 @@ type podWatcher struct {
 	busyConns               podconns.BusyCounter
 	waitReport              waitReport
 	queueShare              queueShare
-	steadySender            steadySender
+	sessions                sessionWatch
 	callers                 callerList
 	requests                requestState
 	podTap                  podTap

@@ -169,7 +169,7 @@ func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConn
 	c := severCondition{status: metav1.ConditionFalse}
 	switch obstacles := slices.Sorted(maps.Keys(j.keptConns.withObstacle)); {
 	case j.sessions.leaving > 0:
-		c = severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Closing the sessions on " + describePorts(j.target.Pod) + ", so that their clients reconnect."}
+		c = j.closingSessionsCondition()
 	case len(obstacles) > 0:
 		c.reason, c.message = v1alpha1.ReasonNotDiverted, obstacles[0]
 	case j.keptConns.byFate[policy.Served] > 0:

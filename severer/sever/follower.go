@@ -61,7 +61,7 @@ func (s *Severer) newFollower(p FollowedPod, services *namespaceWatch) *podFollo
 	return &podFollower{
 		severer: s, log: s.cfg.Logger.With("server", pods.NamespacedName(p.Pod)), services: services, wake: make(chan struct{}, 1),
 		latest: p, FollowedPod: p, drain: newDrainer(s),
-		tracker: routes.Tracker{ProxyDelay: s.cfg.ProxyDelay},
+		closing: newClosingState(s), tracker: routes.Tracker{ProxyDelay: s.cfg.ProxyDelay},
 	}
 }
 
@@ -177,8 +177,8 @@ func (f *podFollower) clientsPerSecond() int32 {
 type leavingClients struct {
 	toDrain []podconns.Conn
 	toClose []podconns.Conn
-	// sessions has the cookies of those of toClose that leave as sessions.
-	sessions map[uint64]bool
+	// sessions has those that leave an unready pod. They aren't in toClose.
+	sessions []podconns.Conn
 	staying  map[stayReason]int
 }
 
@@ -258,16 +258,19 @@ func (f *podFollower) scan(ctx context.Context, mayAct bool, now time.Time) (fou
 	if err != nil {
 		return found, err
 	}
-	found.staying, found.sessions = map[stayReason]int{}, map[uint64]bool{}
-	conns := f.severer.trace(ctx, f.Pod.UID, clients, originPatience)
-	for i, fate := range f.tracker.Scan(now, f.settings(), conns, len(clients) == maxSampledConns) {
+	found.staying = map[stayReason]int{}
+	conns, settings := f.severer.trace(ctx, f.Pod.UID, clients, originPatience), f.settings()
+	for i, fate := range f.tracker.Scan(now, settings, conns, len(clients) == maxSampledConns) {
 		switch c := clients[i]; {
 		case !mayAct || fate == (routes.Fate{}):
-		case fate.EndsSession && isListening[c.Port] && f.severer.isSession(f.Pod.UID, c, fate.IsDeclaredSession):
-			found.toClose, found.sessions[c.Cookie] = append(found.toClose, c), true
+		case fate.EndsSession && !fate.MayClose && isListening[c.Port] && f.severer.isSession(f.Pod.UID, c, fate.IsDeclaredSession):
+			found.sessions = append(found.sessions, c)
 		default:
 			found.add(c, fate, f.isDrainable(c), isListening[c.Port])
 		}
+	}
+	if settings.SessionDeadline != nil {
+		f.keepServedSessions(&found, clients, *settings.SessionDeadline, now)
 	}
 	return found, nil
 }
@@ -308,5 +311,5 @@ func (f *podFollower) rest() {
 	}
 	f.countDrained(f.drain.forgetDeparted(nil))
 	f.reportStaying(nil)
-	f.podSockets, f.connLister, f.closing, f.staying = nil, podconns.Lister{}, closingState{}, stayingState{}
+	f.podSockets, f.connLister, f.closing, f.staying = nil, podconns.Lister{}, newClosingState(f.severer), stayingState{}
 }

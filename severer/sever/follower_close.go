@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
 	"github.com/rollcall-dev/rollcall/severer/routes"
@@ -38,35 +39,85 @@ type closingState struct {
 	hasWork        bool
 	// waitsSince is since when only connections with a running request are left.
 	waitsSince time.Time
+
+	sessionCloser  sessionCloser
+	sessionTraffic policy.SessionTraffic
 	// mostSessions is the highest number of sessions that had to leave.
 	mostSessions int
 }
 
-// closeOverdue resets connections as fast as the rate allows. Those with a running request come last, and then get
-// maxIdleConnWait to finish it.
+func newClosingState(s *Severer) closingState {
+	return closingState{sessionCloser: sessionCloser{severer: s}}
+}
+
+// keepServedSessions lets the sessions of an unready pod stay while it works for them. clients has all that a scan found.
+func (f *podFollower) keepServedSessions(found *leavingClients, clients []podconns.Conn, deadline time.Duration, now time.Time) {
+	traffic, sent := &f.closing.sessionTraffic, make(map[uint64]uint64, len(clients))
+	for _, c := range clients {
+		sent[c.Cookie] = podconns.Counters(c.Socket).Written
+	}
+	traffic.Add(now, sent, deadline)
+	var cookies []uint64
+	for _, c := range found.sessions {
+		cookies = append(cookies, c.Cookie)
+	}
+	if len(cookies) > 0 && !traffic.HasFallenSilent(cookies) {
+		found.staying[stayReason{obstacle: servedSession}], found.sessions = len(cookies), nil
+	}
+}
+
+// closeOverdue runs one round of resets. It spares the links of the pod's replicas.
 func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, now time.Time) error {
-	s := &f.closing
-	isClient := func(c podconns.Conn) bool { return !s.replicas[c.Remote.Addr()] }
+	s, isLink := &f.closing, func(c podconns.Conn) bool { return f.closing.replicas[c.Remote.Addr()] }
 	if !s.hasWork {
 		s.waitsSince = now
 	}
-	isPatient := now.Sub(s.waitsSince) < maxIdleConnWait
-	s.hasWork = slices.ContainsFunc(found.toClose, isClient)
+	all := len(found.toClose) + len(found.sessions)
+	others, sessions := slices.DeleteFunc(found.toClose, isLink), slices.DeleteFunc(found.sessions, isLink)
+	s.hasWork = len(others)+len(sessions) > 0
 	if s.hasWork && now.Sub(s.replicasReadAt) >= maxReplicasAge {
 		return f.readReplicas(ctx, now) // that takes time, so the next scan must show which requests run
 	}
-	rate := int(f.clientsPerSecond())
-	s.mostSessions = max(s.mostSessions, len(found.sessions))
-	if len(found.sessions) == len(found.toClose) {
-		rate = min(rate, max(minSessionsPerSecond, s.mostSessions/sessionMoveSeconds))
+	if links := all - len(others) - len(sessions); links > 0 {
+		found.staying[stayReason{obstacle: replicaLink}] = links
 	}
-	allowed := s.limiter.refill(now, float64(rate), 0)
-	resetter := f.severer.newResetter(f.Pod.UID, f.Conns, f.podSockets)
-	for _, c := range found.toClose {
-		if !isClient(c) {
-			found.staying[stayReason{obstacle: replicaLink}]++
-			continue
+	if err := f.closeSessions(ctx, sessions, now); err != nil {
+		return err
+	}
+	return f.closeOthers(ctx, others, now)
+}
+
+func (f *podFollower) closeSessions(ctx context.Context, sessions []podconns.Conn, now time.Time) error {
+	if len(sessions) == 0 {
+		return nil
+	}
+	s := &f.closing
+	s.mostSessions = max(s.mostSessions, len(sessions))
+	round := sessionRound{
+		podSockets: f.podSockets, limit: len(sessions),
+		perSecond: min(int(f.clientsPerSecond()), max(minSessionsPerSecond, s.mostSessions/sessionMoveSeconds)),
+	}
+	for _, c := range sessions {
+		round.due = append(round.due, c.Socket)
+	}
+	closed, err := s.sessionCloser.closeSome(ctx, round, now)
+	for _, c := range sessions {
+		if closed[c.Cookie] {
+			f.OnReset()
+			f.noteReset(c, now)
 		}
+	}
+	return err
+}
+
+// closeOthers resets connections as fast as the rate allows. Those with a running request come last, and then get
+// maxIdleConnWait to finish it.
+func (f *podFollower) closeOthers(ctx context.Context, conns []podconns.Conn, now time.Time) error {
+	s := &f.closing
+	isPatient := now.Sub(s.waitsSince) < maxIdleConnWait
+	allowed := s.limiter.refill(now, float64(f.clientsPerSecond()), 0)
+	resetter := f.severer.newResetter(f.Pod.UID, f.Conns, f.podSockets)
+	for _, c := range conns {
 		if allowed <= 0 || isPatient && !isAnswered(c.Socket) {
 			continue
 		}
@@ -74,20 +125,22 @@ func (f *podFollower) closeOverdue(ctx context.Context, found *leavingClients, n
 			s.waitsSince = now
 		}
 		f.OnReset()
-		if !found.sessions[c.Cookie] { // the unread messages of a session stay in its socket
-			resetter.examineOnce(ctx, c.Socket) // closeAfter resets running requests too, but unread ones must not run
-		}
+		resetter.examineOnce(ctx, c.Socket) // closeAfter resets running requests too, but unread ones must not run
 		switch err := resetter.reset(ctx, c.Socket); {
 		case err == nil:
-			f.tracker.NoteReset(now, routes.Conn{Local: netip.AddrPortFrom(c.Local.Addr(), c.Port), Remote: c.Remote, Cookie: c.Cookie})
+			f.noteReset(c, now)
 			allowed--
 			s.limiter.consume(1)
-			f.severer.metrics.followedConnsTotal.WithLabelValues(wayClosed).Inc()
 		case !errors.Is(err, sockets.ErrSocketGone):
 			return err
 		}
 	}
 	return nil
+}
+
+func (f *podFollower) noteReset(c podconns.Conn, now time.Time) {
+	f.tracker.NoteReset(now, routes.Conn{Local: netip.AddrPortFrom(c.Local.Addr(), c.Port), Remote: c.Remote, Cookie: c.Cookie})
+	f.severer.metrics.followedConnsTotal.WithLabelValues(wayClosed).Inc()
 }
 
 func (f *podFollower) readReplicas(ctx context.Context, now time.Time) error {

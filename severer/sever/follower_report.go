@@ -15,9 +15,10 @@ import (
 
 // These obstacles belong to a connection, and not to its Services.
 const (
-	undrainable routes.Obstacle = "undrainable"
-	drainFailed routes.Obstacle = "drainFailed"
-	replicaLink routes.Obstacle = "replica"
+	undrainable   routes.Obstacle = "undrainable"
+	drainFailed   routes.Obstacle = "drainFailed"
+	replicaLink   routes.Obstacle = "replica"
+	servedSession routes.Obstacle = "servedSession"
 )
 
 // stayReason says why connections stay on a pod that has left a Service. detail is a Service's name, or an error.
@@ -76,6 +77,8 @@ func (r stayReason) explain() string {
 		return "Too few pods of " + service + " are steadily ready, and more clients could overload them. servers.failover.minHealthy sets the limit."
 	case replicaLink:
 		return "They come from pods of the same application, so they may be links such as replication."
+	case servedSession:
+		return "They are sessions, and the pod still sends to most of them. To close them anyway, run kubectl presence drain."
 	case drainFailed:
 		return fmt.Sprintf("The severer can't drain them: %.*s.", maxProblemLength, r.detail)
 	}

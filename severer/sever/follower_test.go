@@ -97,6 +97,14 @@ func (f *followFixture) routeTo(address string) {
 
 func (f *followFixture) leave() { f.routeTo("10.0.0.2") }
 
+// turnUnready lets the pod fail its readiness probe, beside a ready peer.
+func (f *followFixture) turnUnready() {
+	f.Pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionFalse}}
+	f.slice.Endpoints[0].Conditions.Ready = new(false)
+	f.slice.Endpoints = append(f.slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{"10.0.0.2"}})
+	f.deliver(f.slice)
+}
+
 func (f *followFixture) pass(seconds int) {
 	for range seconds * 10 {
 		f.follower.logChangedError(f.t.Context(), f.follower.step(f.t.Context(), f.now))

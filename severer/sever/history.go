@@ -21,9 +21,9 @@ type History interface {
 	// takes the place of AnsweredAt, and leaves out the proxy's errors. isCurrent is false if there are newer answers,
 	// which may be good ones.
 	BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool)
-	// SessionWaits returns the totals of the answers to the sessions of a port. late counts the sessions that have waited
-	// for policy.LateSessionWait, and still do.
-	SessionWaits(pod types.UID, port uint16) (answers policy.SessionAnswers, late int)
+	// ScanSessions returns what the counts of requests show about the sessions of a port. It sets only Waiting, Answers and
+	// LaggedSince.
+	ScanSessions(pod types.UID, port uint16) policy.SessionScan
 }
 
 // noHistory knows nothing.
@@ -32,9 +32,7 @@ type noHistory struct{}
 func (noHistory) WorkedAt(types.UID) time.Time                      { return time.Time{} }
 func (noHistory) SilentSince(types.UID) time.Time                   { return time.Time{} }
 func (noHistory) AnsweredAt(types.UID, uint16, time.Time) time.Time { return time.Time{} }
-func (noHistory) SessionWaits(types.UID, uint16) (policy.SessionAnswers, int) {
-	return policy.SessionAnswers{}, 0
-}
+func (noHistory) ScanSessions(types.UID, uint16) policy.SessionScan { return policy.SessionScan{} }
 func (noHistory) BackendWait(types.UID, uint16) (time.Time, bool, bool) {
 	return time.Time{}, false, false
 }

@@ -128,7 +128,7 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 		statusReporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
 		drain:          newDrainer(s),
 		stall:          stallState{metersByPort: map[uint16]*meter.Meter{}},
-		sessions:       sessionState{lagByPort: map[uint16]*policy.SessionLag{}},
+		sessions:       sessionState{closer: sessionCloser{severer: s}, lagByPort: map[uint16]*policy.SessionLag{}},
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
 		j.statusReporter.desiredStatus.Severed = *d.DeepCopy()

@@ -2,45 +2,27 @@ package sever
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	"k8s.io/apimachinery/pkg/types"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/severer/meter"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
-	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// quietMomentPatience is how long the severer waits for a session to have no message under way.
-const quietMomentPatience = time.Second
-
-// sessionState is the part of a job that closes sessions.
+// sessionState is the part of a job that decides which sessions must leave.
 type sessionState struct {
-	limiter   tokenBucket
+	closer    sessionCloser
 	lagByPort map[uint16]*policy.SessionLag
-	// dueSince is when sessions first had to leave.
-	dueSince time.Time
-	// closable has the cookies of the connections that the pod had then. It is nil before that, and while a scan can't hold
-	// them all. A later connection may be that of a client that has come back, and would come back again.
+	// closable has the cookies of the connections that the pod had when sessions first had to leave. It is nil before that,
+	// and while a scan can't hold them all. A later connection may be that of a client that has come back, and would come
+	// back again.
 	closable map[uint64]bool
 	// open counts the sessions that could leave, at the last scan. leaving counts those of them that had to.
 	open, leaving int
-}
-
-// isSession reports whether a client's connection is a session. isDeclared is true if the appProtocol of its port says
-// so. A sidecar's connection is none, because it may carry other requests too.
-func (s *Severer) isSession(pod types.UID, c podconns.Conn, isDeclared bool) bool {
-	return !c.EndsAtSidecar && (isDeclared || s.taker.Session(pod, c.Socket) != session.None)
-}
-
-// closeSession resets a session. Its unread messages stay in the socket, as they do if its client gives up.
-func (s *Severer) closeSession(ctx context.Context, ns podSockets, c sockets.Socket) error {
-	s.taker.StopCounting(c)
-	return ns.Destroy(ctx, c)
 }
 
 // moveSessions closes the sessions of a pod that is out of service, as far as they are due. ways has one for each client.
@@ -56,59 +38,48 @@ func (j *severJob) moveSessions(ctx context.Context, order *v1alpha1.SeverOrder,
 			sessions = append(sessions, c)
 		}
 	}
-	s.open = len(sessions)
 	isDue := map[uint16]bool{}
 	for port, m := range j.stall.metersByPort {
 		j.followLag(order, port, m.IsBlocked(), sessions, now)
 		isDue[port] = j.areSessionsDue(order, port) && now.Sub(j.unroutedSince) >= j.severer.cfg.ProxyDelay
 	}
-	var quiet, busy []podconns.Conn
+	var due []sockets.Socket
 	for _, c := range sessions {
-		switch {
-		case !isDue[c.Port], s.closable != nil && !s.closable[c.Cookie]:
-		case order.Sessions.HasStalled || !podconns.Counters(c.Socket).State().Waits():
-			quiet = append(quiet, c)
-		default:
-			busy = append(busy, c)
+		if isDue[c.Port] && (s.closable == nil || s.closable[c.Cookie]) {
+			due = append(due, c.Socket)
 		}
 	}
-	s.leaving = len(quiet) + len(busy)
-	if s.leaving == 0 {
-		return nil, nil
-	}
-	if s.dueSince.IsZero() {
-		s.dueSince = now
-	}
-	if s.closable == nil && len(clients) < maxSampledConns {
+	s.open, s.leaving = len(sessions), len(due)
+	if len(due) > 0 && s.closable == nil && len(clients) < maxSampledConns {
 		s.closable = map[uint64]bool{}
 		for _, c := range clients {
 			s.closable[c.Cookie] = true
 		}
 	}
-	if now.Sub(s.dueSince) >= quietMomentPatience {
-		quiet = append(quiet, busy...)
-	}
-	rate := float64(order.Sessions.PerSecond)
-	allowed := s.limiter.refill(now, rate, int(rate*initialBurstShare))
-	return j.closeSessions(ctx, quiet[:min(allowed, len(quiet))], now)
+	return j.closeSessions(ctx, order, due, len(due), now)
 }
 
-func (j *severJob) closeSessions(ctx context.Context, sessions []podconns.Conn, now time.Time) (closed map[uint64]bool, _ error) {
-	closed = map[uint64]bool{}
-	defer func() {
-		j.sessions.limiter.consume(len(closed))
-		j.countSessions(len(closed), now)
-	}()
-	for _, c := range sessions {
-		switch err := j.severer.closeSession(ctx, j.podSockets, c.Socket); {
-		case err == nil:
-			closed[c.Cookie] = true
-			delete(j.drain.leaving, c.Cookie)
-		case !errors.Is(err, sockets.ErrSocketGone):
-			return closed, err
-		}
+// closeSessions closes up to limit of the sessions that are due, and returns their cookies.
+func (j *severJob) closeSessions(ctx context.Context, order *v1alpha1.SeverOrder, due []sockets.Socket, limit int, now time.Time) (map[uint64]bool, error) {
+	closed, err := j.sessions.closer.closeSome(ctx, sessionRound{
+		podSockets: j.podSockets, due: due, limit: limit, perSecond: int(order.Sessions.PerSecond), hasStalled: order.Sessions.HasStalled,
+	}, now)
+	if len(closed) == 0 {
+		return nil, err
 	}
-	return closed, nil
+	for cookie := range closed {
+		delete(j.drain.leaving, cookie)
+	}
+	j.severer.metrics.closedConnsTotal.Add(float64(len(closed)))
+	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
+		d.Sessions += int32(len(closed))
+		addClosed(d, len(closed), now)
+	})
+	return closed, err
+}
+
+func (j *severJob) closingSessionsCondition() severCondition {
+	return severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Closing the sessions on " + describePorts(j.target.Pod) + ", so that their clients reconnect."}
 }
 
 // followLag adds a scan to the lag of a port.
@@ -126,8 +97,9 @@ func (j *severJob) followLag(order *v1alpha1.SeverOrder, port uint16, isBlocked 
 	if s.lagByPort[port] == nil {
 		s.lagByPort[port] = &policy.SessionLag{}
 	}
-	answers, unanswered := j.severer.cfg.History.SessionWaits(order.PodUID, port)
-	s.lagByPort[port].Add(policy.SessionScan{At: now, IsBlocked: isBlocked, Sessions: count, Waiting: max(unread, unanswered), Answers: answers})
+	scan := j.severer.cfg.History.ScanSessions(order.PodUID, port)
+	scan.At, scan.IsBlocked, scan.Sessions, scan.Waiting = now, isBlocked, count, max(unread, scan.Waiting)
+	s.lagByPort[port].Add(scan)
 }
 
 // unreadFor returns how long a connection has had unread input. Without a Meter, only its newest bytes have a date.
@@ -152,15 +124,4 @@ func (j *severJob) areSessionsDue(order *v1alpha1.SeverOrder, port uint16) bool 
 		return true
 	}
 	return j.target.endsAt.IsZero() && j.sessions.lagByPort[port].HasLasted(after.Duration)
-}
-
-func (j *severJob) countSessions(closed int, now time.Time) {
-	if closed == 0 {
-		return
-	}
-	j.severer.metrics.closedConnsTotal.Add(float64(closed))
-	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
-		d.Sessions += int32(closed)
-		addClosed(d, closed, now)
-	})
 }

@@ -81,7 +81,24 @@ func TestSessionsLeaveALaggingPodAtTheirDeadline(t *testing.T) {
 		s := newSessionFixture(t)
 		s.renewSessionOrder(afterFourSeconds, 3)
 		s.expectClosedSessions(0)
-		s.renewSessionOrder(afterFourSeconds, 4)
+		s.renewSessionOrder(afterFourSeconds, 6)
+		s.expectClosedSessions(10)
+	})
+}
+
+func TestASessionLeavesAWorkingPodAtAQuietMoment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, drain := newSessionFixture(t), v1alpha1.SessionOrder{PerSecond: 100}
+		s.renewSessionOrder(drain, 2)
+		s.expectClosedSessions(0)
+		s.updateConns(func(i int, c *sockets.Socket) {
+			if i < 8 {
+				c.ReadQueue, c.TCPInfo.TimeSinceLastSend = 0, 0
+			}
+		})
+		s.renewSessionOrder(drain, 1)
+		s.expectClosedSessions(4)
+		s.renewSessionOrder(drain, 3) // the others never have one
 		s.expectClosedSessions(10)
 	})
 }
@@ -114,7 +131,7 @@ func TestAClientThatComesBackKeepsItsNewSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, drain := newSessionFixture(t), v1alpha1.SessionOrder{PerSecond: 100}
 		back := s.clients[1]
-		s.renewSessionOrder(drain, 4)
+		s.renewSessionOrder(drain, 6)
 		back.Cookie += 100
 		s.mu.Lock()
 		s.clients = append(s.clients, back)
@@ -143,5 +160,29 @@ func TestAHotPodShedsOnlyItsSurplusOfSessions(t *testing.T) {
 			s.renewSessionOrder(order, 10)
 			s.expectClosedSessions(want)
 		})
+	}
+}
+
+func TestOnlySessionsThatGetNothingLeaveAnUnreadyPod(t *testing.T) {
+	const heartbeat, event = 8, 100
+	for bytesPerSecond, want := range map[uint64]int{0: 6, heartbeat: 6, event: 0} {
+		f := newFollowFixture(t, handover.Other)
+		f.severer.taker = sessionTaker{f.taker}
+		f.Presence.Spec.Servers.Failover.MoveSessions, f.Presence.Spec.Servers.FollowEndpoints.CloseAfter = true, nil
+		f.turnUnready()
+		for range 30 {
+			f.pass(1)
+			f.updateConns(func(_ int, c *sockets.Socket) {
+				if c.TCPInfo != nil {
+					c.TCPInfo.BytesAcked += bytesPerSecond
+				}
+			})
+		}
+		if f.closedCount() != want {
+			t.Errorf("%d sessions are closed that get %d bytes a second, want %d", f.closedCount(), bytesPerSecond, want)
+		}
+		if want == 0 {
+			f.expectOneEvent("the pod still sends to most of them")
+		}
 	}
 }

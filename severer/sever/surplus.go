@@ -46,8 +46,9 @@ type surplusConnState struct {
 	picker      fewConnPicker
 	// onlyDrains is true for the surplus of a slow pod. Only sessions get a reset then, and idle connections stay.
 	onlyDrains bool
-	// sessions has the cookies of the sessions among closableConns. areSessionsDue stays true once they have lagged.
-	sessions       map[uint64]bool
+	// sessions has the sessions that may still be closed then. They aren't in closableConns. areSessionsDue stays true once
+	// they have lagged.
+	sessions       []sockets.Socket
 	areSessionsDue bool
 }
 
@@ -86,20 +87,18 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	if canDrain {
 		drained, resettable = j.drainSurplus(ctx, order, max(0, allowed), now)
 	}
-	if s.onlyDrains {
-		for _, c := range *resettable {
-			j.severer.taker.StopCounting(c)
-		}
-	}
 	closed, gone, err := j.closeConnections(ctx, order, resettable, allowed-drained, now)
-	if s.onlyDrains && closed > 0 {
-		j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.Sessions += int32(closed) })
-	}
 	j.closeRateLimiter.consume(closed + drained)
 	s.openConns, s.closedConns = s.openConns-closed-drained-gone, s.closedConns+closed+drained
+	sessions := 0
+	if err == nil {
+		sessions, err = j.closeSurplusSessions(ctx, order, min(s.openConns-keep, count-s.closedConns), now)
+	}
 	j.recordClosedBatch(closed, s.openConns, now)
 	switch {
 	case closed > 0 || err != nil:
+	case sessions > 0:
+		j.statusReporter.setCondition(j.closingSessionsCondition())
 	case drained > 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Draining client connections to " + describePorts(j.target.Pod) + "."})
 	case s.onlyDrains && j.awaitsAnswers(order, now):
@@ -140,7 +139,7 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 				drainable = append(drainable, c)
 			}
 		case handover.Other, handover.Undecided, handover.Streaming:
-			if s.onlyDrains && !j.mayCloseSurplusSession(order, c) || s.hasFewConns && !s.picker.mayClose(c, now) {
+			if s.onlyDrains || s.hasFewConns && !s.picker.mayClose(c, now) {
 				waiting = append(waiting, c)
 			} else {
 				resettable = append(resettable, c)
@@ -161,9 +160,16 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 	return drained, &resettable
 }
 
-// mayCloseSurplusSession reports whether a connection is a session that may leave a slow pod.
-func (j *severJob) mayCloseSurplusSession(order *v1alpha1.SeverOrder, c sockets.Socket) bool {
-	return order.Sessions.PerSecond > 0 && j.surplus.areSessionsDue && j.surplus.sessions[c.Cookie]
+// closeSurplusSessions closes up to limit sessions of a slow pod, and returns their number.
+func (j *severJob) closeSurplusSessions(ctx context.Context, order *v1alpha1.SeverOrder, limit int, now time.Time) (int, error) {
+	s := &j.surplus
+	if order.Sessions.PerSecond == 0 || !s.areSessionsDue {
+		return 0, nil
+	}
+	closed, err := j.closeSessions(ctx, order, s.sessions, limit, now)
+	s.sessions = slices.DeleteFunc(s.sessions, func(c sockets.Socket) bool { return closed[c.Cookie] })
+	s.openConns, s.closedConns = s.openConns-len(closed), s.closedConns+len(closed)
+	return len(closed), err
 }
 
 // recountSurplusConns counts the pod's connections. On the first call, it also chooses the connections
@@ -176,9 +182,13 @@ func (j *severJob) recountSurplusConns(ctx context.Context, order *v1alpha1.Seve
 		found.capacity = 0
 	}
 	var sessions []podconns.Conn
+	isClosableSession := map[uint64]bool{}
+	for _, c := range s.sessions {
+		isClosableSession[c.Cookie] = true
+	}
 	now := j.severer.source.Now()
 	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: s.onlyDrains}, now, func(c podconns.Conn) {
-		if s.sessions[c.Cookie] {
+		if isClosableSession[c.Cookie] {
 			sessions = append(sessions, c)
 		}
 		if j.drain.leaving[c.Cookie] && j.severer.taker.Protocol(uid, c.Socket) == handover.Streaming {
@@ -205,17 +215,15 @@ func (j *severJob) recountSurplusConns(ctx context.Context, order *v1alpha1.Seve
 	if s.isClosableListFinal {
 		return nil
 	}
-	s.sessions = map[uint64]bool{}
 	chosen := reservoirSample[sockets.Socket]{capacity: limit, random: j.severer.source}
 	for i, w := range j.waysOf(ctx, order, found.items, surplusOriginPatience) {
-		c := found.items[i]
-		if w.isPinned {
+		switch c := found.items[i]; {
+		case w.isPinned:
 			s.pinnedConns++
-			continue
-		}
-		chosen.offer(c.Socket)
-		if s.onlyDrains && j.severer.isSession(uid, c, w.hasOnlySessions) {
-			s.sessions[c.Cookie] = true
+		case s.onlyDrains && j.severer.isSession(uid, c, w.hasOnlySessions):
+			s.sessions = append(s.sessions, c.Socket)
+		default:
+			chosen.offer(c.Socket)
 		}
 	}
 	s.closableConns, s.isClosableListFinal = chosen.items, true

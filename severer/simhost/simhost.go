@@ -114,5 +114,5 @@ type History interface {
 	SilentSince(pod types.UID) time.Time
 	AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time
 	BackendWait(pod types.UID, port uint16) (workedAt time.Time, isCurrent, isAwaited bool)
-	SessionWaits(pod types.UID, port uint16) (answers policy.SessionAnswers, late int)
+	ScanSessions(pod types.UID, port uint16) policy.SessionScan
 }
