@@ -22,12 +22,13 @@ func runSessions(o options) error {
 	}
 	for i, c := range sessions {
 		if o.list || o.verbose && c.Verdict() == services.Worse {
-			fmt.Printf("%s; %d sessions closed, at most %d of one client, %d messages undelivered\n  with HTTP, %s\n",
-				c, c.ClosedSessions, c.MostReconnects, c.Undelivered, http[i])
+			fmt.Printf("%s; %d sessions closed, at most %d of one client, %d answers lost with them, %d messages undelivered\n  with HTTP, %s\n",
+				c, c.ClosedSessions, c.MostReconnects, c.LostInReconnects, c.Undelivered, http[i])
 		}
 	}
 	fmt.Printf("%d random worlds, from seed %d on. Each ran with sessions and with equal HTTP clients, and both again as twins without Rollcall. "+
-		"A world is worse if a single request, message or stream fails that finishes in the twin, or if its clients wait clearly longer.\n\n%s\n%s\n"+
+		"A world is worse if its clients wait clearly longer, or if a single request, message or stream fails that finishes in the twin. "+
+		"The answers that a session loses in a reconnect count unless its clients wait clearly less, and all messages reach the application.\n\n%s\n%s\n"+
 		"The worst worlds with sessions. `go run ./hack/sim -family sessions -seed N -v` prints the timeline of one, and `-http` that of its counterpart.\n\n%s\n",
 		o.worlds, o.seed, sessionVerdictTable(sessions, http), sessionFactTable(sessions, http), worstTable(sessions))
 	return nil
@@ -76,6 +77,7 @@ func sessionFactTable(sessions, http []comparison) string {
 		rows = append(rows, []string{fact, share(sessions, is), share(http, is)})
 	}
 	add("something fails that finishes in the twin", func(c comparison) bool { return c.Harmed > 0 })
+	add("the same, apart from the answers that a reconnect loses", func(c comparison) bool { return c.Harmed > c.LostInReconnects })
 	add("there are more errors than in the twin", func(c comparison) bool { return c.With.Errors() > c.Twin.Errors() })
 	add("there are fewer errors than in the twin", func(c comparison) bool { return c.With.Errors() < c.Twin.Errors() })
 	add("clients wait clearly longer", func(c comparison) bool { return c.VerdictOnWaits() == services.Worse })

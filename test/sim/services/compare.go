@@ -12,7 +12,8 @@ type Result struct {
 	With, Twin Score
 	Failovers  int
 	// Harmed counts the requests and streams that fail or never end with Rollcall, but finish in the twin.
-	Harmed int
+	// LostInReconnects is how many of them were under way on a session that Rollcall has closed.
+	Harmed, LostInReconnects int
 	// EarlyResets counts the connections that were reset before a stall had lasted for the deadline. Sessions have
 	// other rules, and count in ClosedSessions.
 	EarlyResets int
@@ -39,7 +40,8 @@ func Compare(ctx context.Context, w World, timeline io.Writer) (r Result, err er
 	twin.note("THE TWIN")
 	twin.run()
 	r.With, r.Twin, r.Failovers = with.finish(), twin.finish(), with.rollcall.api.failoversCreated
-	r.Harmed, r.LostBegun = countHarmed(with, twin), with.countLostBegun()
+	r.Harmed, r.LostInReconnects = countHarmed(with, twin)
+	r.LostBegun = with.countLostBegun()
 	r.EarlyResets = with.countResets(func(c *conn) bool { return !c.isSession() && c.stallAtReset < w.Deadline() })
 	r.ClosedServed = with.countResets(func(c *conn) bool { return !c.wasStalled })
 	r.ClosedSessions, r.MostReconnects = with.countClosedSessions()
@@ -60,9 +62,13 @@ const (
 // Verdict judges a world. A single harmed request makes the verdict Worse, whatever the other requests gain. Without
 // harm, the verdict is Better if fewer clients still wait, or if errors and waiting clients together are fewer.
 // Otherwise the total time waited decides, if it clearly differs.
+//
+// A reconnect is the only way to move a session, and it loses the answers that are under way. It must pay for itself: the
+// verdict is Worse unless clients wait clearly less. It is always Worse if a message reaches the application only in the
+// twin.
 func (r Result) Verdict() Verdict {
 	switch {
-	case r.Harmed > 0:
+	case r.Harmed > r.LostInReconnects, r.Undelivered > 0, r.LostInReconnects > 0 && r.VerdictOnWaits() != Better:
 		return Worse
 	case r.With.StillWaiting < r.Twin.StillWaiting, r.With.Errors()+r.With.StillWaiting < r.Twin.Errors()+r.Twin.StillWaiting:
 		return Better

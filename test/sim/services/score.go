@@ -137,16 +137,20 @@ func (c *client) servedAgainAt() (at time.Duration, wasHeldUp bool) {
 }
 
 // countHarmed returns how many requests and streams fail or never end in the run with Rollcall, but finish in its twin,
-// the same run without Rollcall.
-func countHarmed(with, twin *simulation) (harmed int) {
+// the same run without Rollcall. inReconnects is how many of them were under way on a session that Rollcall has closed.
+func countHarmed(with, twin *simulation) (harmed, inReconnects int) {
 	for i, c := range with.clients {
 		for _, r := range c.sent {
-			if r.outcome != answered && twin.clients[i].wasAnswered(r.number) {
-				harmed++
+			if r.outcome == answered || !twin.clients[i].wasAnswered(r.number) {
+				continue
+			}
+			harmed++
+			if r.outcome == wasReset && r.conn.isSession() && r.conn.isClosedByRollcall {
+				inReconnects++
 			}
 		}
 	}
-	return harmed
+	return harmed, inReconnects
 }
 
 // countUndelivered returns how many messages of Askers the application reads only in the twin.

@@ -57,10 +57,10 @@ func TestAStallOfThreeSecondsClosesNoSession(t *testing.T) {
 
 func TestAStallOfEightSecondsCostsOneReconnect(t *testing.T) {
 	t.Parallel()
-	// The twin's clients only wait. So the score must show that each reconnect loses answers or a stream.
+	// The twin's clients only wait. So the score must show that each reconnect loses answers or a stream, and nothing else.
 	hasMovedAllOnce := func(_ ClientKind, r Result) bool {
 		return r.ClosedSessions == 10 && r.MostReconnects == 1 && r.Undelivered+r.With.StillWaiting == 0 &&
-			r.Twin.Errors() == 0 && r.Harmed >= 10 && r.Verdict() == Worse
+			r.Twin.Errors() == 0 && r.Harmed >= 10 && r.Harmed == r.LostInReconnects
 	}
 	forEachStall(t, quickSessionPresence, 8*time.Second, hasMovedAllOnce)
 	// With the label, a hang shows later if its clients only listen. So this stall may be over before they close.
@@ -106,10 +106,32 @@ func TestListenersLeaveAStoppedPodThatGetsNoProbes(t *testing.T) {
 
 func TestSessionsLeaveAPodThatStaysUnready(t *testing.T) {
 	t.Parallel()
-	r := compare(t, chat(1, Fault{Kind: Draining, At: 20 * time.Second, Length: Forever}, 90*time.Second, listeners))
+	unready, idle := Fault{Kind: Draining, At: 20 * time.Second, Length: Forever}, listeners
+	idle.Every = 15 * time.Second
+	if r := compare(t, chat(1, unready, 90*time.Second, listeners)); r.ClosedSessions > 0 {
+		t.Errorf("sessions leave although they get their events: %s", r)
+	}
+	r := compare(t, chat(1, unready, 90*time.Second, idle))
 	// Each reconnect takes at least half a second, which the score must count.
 	if r.ClosedSessions != 10 || r.Failovers > 0 || r.Harmed != 10 || r.With.Waited < r.Twin.Waited+10*minSessionReconnectDelay {
 		t.Error(r)
+	}
+}
+
+func TestAReconnectMustPayForItself(t *testing.T) {
+	long, short := Score{Waited: time.Hour}, Score{Waited: time.Minute}
+	for name, c := range map[string]struct {
+		Result
+		want Verdict
+	}{
+		"it loses answers, and clients wait less":    {Result{With: short, Twin: long, Harmed: 9, LostInReconnects: 9}, Better},
+		"it loses one, and clients wait as long":     {Result{With: long, Twin: long, Harmed: 1, LostInReconnects: 1}, Worse},
+		"a message reaches only the twin":            {Result{With: short, Twin: long, Harmed: 9, LostInReconnects: 9, Undelivered: 1}, Worse},
+		"another request fails that the twin serves": {Result{With: short, Twin: long, Harmed: 10, LostInReconnects: 9}, Worse},
+	} {
+		if got := c.Verdict(); got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
 	}
 }
 
