@@ -47,7 +47,7 @@ type cgroupReader struct {
 	dir           string
 	files         []counterFile
 	pressureMeter PressureMeter
-	cpuUsage      cpuUsageMeter
+	cpuUsage      UsageMeter
 }
 
 // counterFile is an open cgroup file and the parser for its content.
@@ -123,7 +123,7 @@ func (p *PodReader) ReadPressure(now time.Time, window time.Duration) (Pressure,
 			// throttling of every container, also of those that this reader doesn't read.
 			podThrottledPeriods, c.CPUStallTime = c.ThrottledPeriods, 0
 		}
-		g.cpuUsage.addReading(now, c)
+		g.cpuUsage.Add(now, c)
 		s := g.pressureMeter.Observe(now, c, window, p.lastPressureKind)
 		needsRecheck = needsRecheck || s.NeedsRecheck
 		if s.Kind != "" && (worst.Kind == "" || s.StalledTimeFraction > worst.StalledTimeFraction) {
@@ -141,7 +141,7 @@ func (p *PodReader) ReadPressure(now time.Time, window time.Duration) (Pressure,
 func (p *PodReader) CPULoadPercent() int {
 	load := 0
 	for _, g := range p.cgroups {
-		load = max(load, g.cpuUsage.percentOfLimit)
+		load = max(load, g.cpuUsage.PercentOfLimit())
 	}
 	return load
 }

@@ -8,14 +8,18 @@ const (
 	cpuUsageWindow, minCPUUsageWindow, cpuUsageSampleInterval = 30 * time.Second, 10 * time.Second, 5 * time.Second
 )
 
-// cpuUsageMeter measures how much of its CPU limit one cgroup uses. The zero value is ready to use.
-type cpuUsageMeter struct {
+// UsageMeter measures how much of its CPU limit one cgroup uses. The zero value is ready to use.
+type UsageMeter struct {
 	readings       [cpuUsageWindow/cpuUsageSampleInterval + 1]counterReading // oldest first
 	numReadings    int
-	percentOfLimit int // zero if there is no limit, or the usage isn't known yet
+	percentOfLimit int
 }
 
-func (u *cpuUsageMeter) addReading(now time.Time, c Counters) {
+// PercentOfLimit is zero if there is no limit, or the usage isn't known yet.
+func (u *UsageMeter) PercentOfLimit() int { return u.percentOfLimit }
+
+// Add adds a reading.
+func (u *UsageMeter) Add(now time.Time, c Counters) {
 	if u.numReadings > 0 {
 		switch last := u.readings[u.numReadings-1]; {
 		case c.CPUTimeUsed < last.CPUTimeUsed || now.Sub(last.at) > cpuUsageWindow:

@@ -56,10 +56,10 @@ func TestUsageStartsAgainAfterResetOrGap(t *testing.T) {
 		"the counter starts again": {time.Second, 0},
 		"the last reading is old":  {time.Minute, time.Minute},
 	} {
-		var u cpuUsageMeter
+		var u UsageMeter
 		start := time.Unix(1, 0)
 		add := func(after, used time.Duration) {
-			u.addReading(start.Add(after), Counters{CPUTimeUsed: used, CPUQuota: time.Second, CPUPeriod: time.Second})
+			u.Add(start.Add(after), Counters{CPUTimeUsed: used, CPUQuota: time.Second, CPUPeriod: time.Second})
 		}
 		add(0, 0)
 		add(minCPUUsageWindow, minCPUUsageWindow/2)

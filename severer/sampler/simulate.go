@@ -25,14 +25,14 @@ func Simulate(host simhost.Host, localObjects, observerPods client.Reader) (simh
 	s.openNamespace = func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
 		return host.Kernel.Enter(addresses)
 	}
-	return &simulatedSampler{Sampler: s, cluster: k, handover: host.Handover, running: map[string]runningWatcher{}}, k
+	return &simulatedSampler{Sampler: s, cluster: k, host: host, running: map[string]runningWatcher{}}, k
 }
 
 // simulatedSampler takes the place of the goroutines of a Sampler and its KubeCluster.
 type simulatedSampler struct {
 	*Sampler
 	cluster  *KubeCluster
-	handover handoverReader
+	host     simhost.Host
 	running  map[string]runningWatcher
 	watchers []*simulatedWatcher // in the order of their start
 }
@@ -62,7 +62,8 @@ func (s *simulatedSampler) Step(ctx context.Context) (next time.Time) {
 }
 
 func (s *simulatedSampler) startWatcher(w *podWatcher) (stop func()) {
-	w.handover = s.handover
+	w.handover = s.host.Handover
+	w.openCgroups = func(t Target) (cgroupReader, error) { return s.host.Kernel.OpenCgroups(t.UID) }
 	s.watchers = append(s.watchers, &simulatedWatcher{w, w.start()})
 	return func() {
 		s.watchers = slices.DeleteFunc(s.watchers, func(o *simulatedWatcher) bool { return o.podWatcher == w })

@@ -18,6 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/cgroup"
 	"github.com/rollcall-dev/rollcall/severer/handover"
 	"github.com/rollcall-dev/rollcall/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
@@ -46,8 +47,16 @@ type Host struct {
 type Kernel interface {
 	// Enter returns the network namespace with these addresses, or sockets.ErrNoNamespace.
 	Enter(addresses []netip.Addr) (Namespace, error)
+	OpenCgroups(pod types.UID) (Cgroups, error)
 	InNamespace(inode uint64) hungprocess.Processes
 	ReadThreads(namespaceInode uint64, maxListAge time.Duration) ([]hungprocess.ProcessThreads, error)
+}
+
+// Cgroups are those of a pod. The methods are those of cgroup.PodReader.
+type Cgroups interface {
+	ReadPressure(now time.Time, window time.Duration) (cgroup.Pressure, error)
+	CPULoadPercent() int
+	Close()
 }
 
 // Namespace is the network namespace of a pod. Its methods are those of sockets.DiagConn and handover.Discarder.

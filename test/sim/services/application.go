@@ -54,6 +54,14 @@ func (p *pod) processes() []*process {
 	return append(slices.Clip(p.workers), p.primary)
 }
 
+// cpuTimeOf returns how long the threads of a process have used processors.
+func (p *pod) cpuTimeOf(w *process) time.Duration {
+	if p.sim.world.Application.Capacity == ConnectionPool {
+		return w.countCPUTime() / poolCPUDivisor
+	}
+	return w.countCPUTime()
+}
+
 // offerConns tells the workers that a connection has arrived. The first free worker accepts it. The connection's
 // route decides which worker is asked first. The order therefore doesn't depend on earlier connections, and Rollcall's
 // probes don't change it.

@@ -19,7 +19,7 @@
 //
 // These are models:
 //
-//   - The pods: accept queue, TCP counters, processes, and three kinds of application.
+//   - The pods: accept queue, TCP counters, processes, CPU time, and three kinds of application.
 //   - The clients, the faults, and kube-proxy.
 //   - The kubelet: its readiness and liveness probes, and restarts with their grace period and back-off. An application
 //     shuts down gracefully if it can. A restart ends a fault, unless the pod is slow or the fault is its node's.
@@ -31,7 +31,7 @@
 //     the real ones, and the real severer decides when to use them. The model misses no packet, and takes a connection in no
 //     time. It has no limit for returned connections, and doesn't call Order.Dial.
 //
-// These are left out: cgroups and CPU limits, applications that compete for a processor, packet loss, failed nodes,
+// These are left out: throttling by a CPU limit, applications that compete for a processor, packet loss, failed nodes,
 // sidecars, TLS, concurrent calls on one Channel, sessions other than WebSockets, startup probes, evictions, and clients
 // that repeat a failed request.
 //

@@ -93,7 +93,7 @@ func (p *process) isRunning() bool { return !p.isStopped && (p.isBlocked || p.co
 // countCPUTime brings cpuTime up to date, and returns it.
 func (p *process) countCPUTime() time.Duration {
 	if p.isRunning() {
-		p.cpuTime += p.sim.now - p.cpuCountedAt
+		p.cpuTime += time.Duration(max(1, p.computing)) * (p.sim.now - p.cpuCountedAt)
 	}
 	p.cpuCountedAt = p.sim.now
 	return p.cpuTime

@@ -48,6 +48,7 @@ func randomWorld(seed uint64, given Fault) World {
 		ProxyDelay: d.duration(50*time.Millisecond, time.Second),
 		AgentDelay: oneOf(d, 0, d.duration(time.Millisecond, 20*time.Millisecond)),
 	}
+	w.Application.Capacity = capacityOf(seed, w.Application.Kind)
 	w.Readiness, w.Liveness = d.probes()
 	w.Clients, w.Fault = d.clients(w), d.fault(w.Application, given)
 	if f := &w.Fault; given.Kind == "" && w.Pods > w.Nodes && (f.Kind == Slow || f.Kind == Deadlock || f.Kind == Refusals) {
@@ -121,6 +122,7 @@ func HotWorld(seed uint64) World {
 	w, d := FaultlessWorld(seed), dice{newRandom(seed, forWorld, 3)}
 	for w.Application.Kind == SyncWorkers { // these keep no connection
 		w.Application = d.application()
+		w.Application.Capacity = capacityOf(seed, w.Application.Kind)
 	}
 	for w.Pods == 1 {
 		w.Pods = d.pods()
@@ -185,6 +187,15 @@ func (d dice) application() Application {
 		s.Workers = oneOf(d, 1, 2, 4)
 	}
 	return s
+}
+
+// capacityOf gives one of three applications a CPU limit.
+func capacityOf(seed uint64, kind ApplicationKind) Capacity {
+	d := dice{newRandom(seed, forWorld, 7)}
+	if kind == Goroutines {
+		return oneOf(d, CPULimit, SmallNode, ConnectionPool)
+	}
+	return oneOf(d, CPULimit, "", "")
 }
 
 // clients returns the clients of a world. Half of the worlds have less than 30 % load, and the others up to 110 %.

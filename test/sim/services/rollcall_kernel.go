@@ -49,7 +49,7 @@ func (k kernel) ReadThreads(inode uint64, _ time.Duration) (all []hungprocess.Pr
 	p := k.sim.pods[inode]
 	listed, err := processTable{p}.List()
 	for i, w := range p.processes() {
-		thread := hungprocess.Thread{ID: listed[i].ID, CPUTime: w.countCPUTime()}
+		thread := hungprocess.Thread{ID: listed[i].ID, CPUTime: p.cpuTimeOf(w)}
 		if w.isStopped {
 			thread.State = hungprocess.Stopped
 		} else if w.isRunning() {

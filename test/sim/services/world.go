@@ -68,7 +68,25 @@ type Application struct {
 	Backlog int
 	// HidesStatus is true if the severer can't tell an error from a good answer.
 	HidesStatus bool
+	// Capacity changes nothing for the clients, only what a severer can see.
+	Capacity Capacity
 }
+
+// Capacity says what limits the requests that an application can work on.
+type Capacity string
+
+// The limits. With the zero value, only the application's own processes limit it, on a node with largeNodeProcessors.
+const (
+	// CPULimit allows one processor for each worker.
+	CPULimit Capacity = "a CPU limit"
+	// SmallNode is for Goroutines without a CPU limit. The node has one processor for each worker.
+	SmallNode Capacity = "a small node"
+	// ConnectionPool is for Goroutines that each need a connection to a database. Such a request uses a processor for only
+	// 1/poolCPUDivisor of the time in which it has its connection.
+	ConnectionPool Capacity = "a pool"
+)
+
+const largeNodeProcessors, poolCPUDivisor = 16, 10
 
 // Probe is a readiness or a liveness probe of the kubelet. The zero value is no probe.
 type Probe struct {
@@ -293,6 +311,9 @@ func (w World) String() string {
 	}
 	text := fmt.Sprintf("%s; %s, %s ×%d, %.0f %% load; clients: %s", w.Fault,
 		pods, w.Application.Kind, w.Application.Workers, 100*w.Load(), strings.Join(clients, ", "))
+	if w.Application.Capacity != "" {
+		text += "; " + string(w.Application.Capacity)
+	}
 	if !w.IsProbed() {
 		text += "; probe.kernel"
 	}
