@@ -44,10 +44,9 @@ type FailoverPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
 	// +optional
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
-	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
-	// clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that hangs, or
-	// fails nearly all requests. Then a pod also stays if requests often queue on the others. Not for heartbeat
-	// servers, which report their capacity.
+	// How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
+	// Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
+	// that serves no client leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
 	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
 	// +optional
 	MaxLoad int32 `json:"maxLoad,omitempty"`

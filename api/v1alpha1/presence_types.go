@@ -283,6 +283,10 @@ type PresenceStatus struct {
 	// True while the severers may act on servers.followEndpoints: the mode is Automatic, and Rollcall isn't paused.
 	// +optional
 	FollowsEndpoints bool `json:"followsEndpoints,omitempty"`
+	// Whether the other pods can take the clients of the unready pods. With Doubtful, the severers move a few at a time.
+	// With None, they move none. Absent: the other pods have room, or no unready pod has clients.
+	// +optional
+	RoomForUnready Room `json:"roomForUnready,omitempty"`
 	// Up to 128 Services of the servers that bind each client to one pod, by themselves or through an ingress.
 	// +listType=atomic
 	// +kubebuilder:validation:MaxItems=128
@@ -299,6 +303,19 @@ type PresenceStatus struct {
 	// +optional
 	Protection *Protection `json:"protection,omitempty"`
 }
+
+// Room says how far pods can take more clients.
+//
+// +kubebuilder:validation:Enum=Doubtful;None
+type Room string
+
+// The values of Room. The empty one means that the pods have room.
+const (
+	// RoomDoubtful means that more clients may overload the pods.
+	RoomDoubtful Room = "Doubtful"
+	// RoomNone means that they would.
+	RoomNone Room = "None"
+)
 
 // SessionAffinity says why the clients of a Service are bound to their pods.
 type SessionAffinity struct {

@@ -143,8 +143,8 @@ const (
 	ReasonTooFewHealthy = "TooFewHealthy"
 	// ReasonPaused (Frozen=True): a user ran rollcall pause, or the Presence has the annotation rollcall.dev/paused.
 	ReasonPaused = "Paused"
-	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no pod has capacity left, requests
-	// often queue on the other pods, or the load would be above servers.failover.maxLoad. So clients stay.
+	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no pod has capacity left, or the
+	// load of the other pods would be above servers.failover.maxLoad. So clients stay.
 	ReasonNoHeadroom = "NoHeadroom"
 	// ReasonSharedPeer (Frozen=True): a hung pod waits for a dependency, such as a database, that the other pods use too.
 	ReasonSharedPeer = "SharedPeer"

@@ -1636,10 +1636,9 @@ spec:
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                       maxLoad:
                         description: |-
-                          How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
-                          clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that hangs, or
-                          fails nearly all requests. Then a pod also stays if requests often queue on the others. Not for heartbeat
-                          servers, which report their capacity.
+                          How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
+                          Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
+                          that serves no client leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
                         format: int32
                         type: integer
                         x-kubernetes-validations:
@@ -3395,6 +3394,14 @@ spec:
                 maxItems: 100
                 type: array
                 x-kubernetes-list-type: atomic
+              roomForUnready:
+                description: |-
+                  Whether the other pods can take the clients of the unready pods. With Doubtful, the severers move a few at a time.
+                  With None, they move none. Absent: the other pods have room, or no unready pod has clients.
+                enum:
+                - Doubtful
+                - None
+                type: string
               routedServices:
                 description: |-
                   The pods' Services that an Ingress or a route of the Gateway API leads to, without any sign of affinity. An

@@ -172,6 +172,7 @@ func isPlanIdle(d plan.Decision, haveNodesFailed bool) bool {
 	if haveNodesFailed {
 		d.BlockedMessage, d.BlockedFix = "", ""
 	}
+	d.Fits = nil // it changes only with a report
 	// A ruling that leads to an action also sets one of the other fields.
 	d.History, d.NextDecisionAt, d.DependsOnRestart, d.Rulings = plan.DecisionHistory{}, time.Time{}, false, nil
 	return reflect.ValueOf(&d).Elem().IsZero()
@@ -183,7 +184,8 @@ func isPlain(v *verdict.Verdict) bool {
 	v.State, v.Since, v.Reason, v.Message, v.Incarnation, v.HasAnsweredProbe = "", time.Time{}, "", "", "", false
 	v.FlapPenalty, v.PenaltyUpdatedAt = 0, time.Time{}
 	v.ShortStallEndedAt = time.Time{} // it matters only once a pod is late or busy, and that takes a new report
-	v.Slowness.Past.Usual = wire.AnswerTimes{}
+	v.IsAway, v.HasBeenRouted, v.ReturnedAt = false, false, time.Time{}
+	v.Slowness.Past.Usual, v.CalmAnswers, v.Load = wire.AnswerTimes{}, wire.AnswerTimes{}, policy.Load{}
 	return reflect.ValueOf(v).Elem().IsZero()
 }
 

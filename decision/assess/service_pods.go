@@ -110,8 +110,7 @@ func (a *podAssessor) describeAllForPlan(all []verdict.PodEvidence) (pods []plan
 		pod.BlockingRequest = a.describeBlockingRequest(p, e, isOutOfService)
 		pod.BusyConnections = e.Kernel.BusyConnections
 		if k := &e.Kernel; k.ObserverOnline {
-			pod.Load, pod.HasQueue = k.CPULoadPercent, k.ShowsBacklog() || policy.IsFull(k.Requests)
-			pod.HasAnswers, pod.QueuePercent = k.Requests.Times.Count > 0, k.Waits.QueuePercent
+			pod.HasAnswers = k.Requests.Times.Count > 0
 			pod.Clients, pod.AreWaitsMeasured = policy.ExperienceOf(k.Requests, k.WaitingConnections), k.MeasuresWaits()
 		}
 		// End a pending failback at once, because a Service can't send clients back to one particular pod.

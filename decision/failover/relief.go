@@ -34,7 +34,7 @@ func (s Step) isSurplusDrained(in StepInput) bool {
 // endSurplusMove ends the move of a slow pod's surplus.
 func (s Step) endSurplusMove(fo *v1alpha1.Failover, in StepInput, drained, left int) Step {
 	switch holdReason := s.Progress.Pace.HoldReason; {
-	case closedSessions(fo) > 0:
+	case closedSessions(in.SevererReport) > 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has %d connections left.%s", left, s.describeLosslessMoves(in)))
 	case drained > 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %d connections, and the server has %d left.", drained, left))

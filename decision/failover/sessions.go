@@ -17,10 +17,12 @@ type SessionInput struct {
 	Deadline time.Duration
 	// UnreadSince is since when the pod has left the input of waiting clients unread, or zero.
 	UnreadSince time.Time
-	// IsFarSlower is that of policy.WaitComparison.
+	// IsFarSlower is true if the pod is overloaded, or if policy.WaitComparison says so.
 	IsFarSlower bool
 	// OnlyFailsRequests is true if the pod has failed for its requests, which says nothing about its waits.
 	OnlyFailsRequests bool
+	// Fit says whether the peers can take the pod's clients.
+	Fit policy.Fit
 	// Siblings are the Failovers of the Presence.
 	Siblings []*v1alpha1.Failover
 	// HaveLeftUnreadyPod is true if a severer has reset the clients of a peer by itself, within policy.SessionMoveMemory.
@@ -31,14 +33,19 @@ type SessionInput struct {
 func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha1.SessionOrder {
 	sessions, order := in.Sever.Sessions, v1alpha1.SessionOrder{PerSecond: perSecond}
 	// A slow pod gets quicker as its sessions leave, which must not end the move halfway.
-	hasBegun := closedSessions(fo) > 0
+	hasBegun := closedSessions(in.SevererReport) > 0
 	pod := in.podForSessions()
+	if sessions.Fit != policy.Fits && fo.Spec.Reason != v1alpha1.FailoverDrain {
+		order.PerSecond = min(perSecond, int32(policy.CautiousRate(int(fo.Spec.Clients))))
+	}
 	switch {
 	case !sessions.MayMove || perSecond == 0:
 		return v1alpha1.SessionOrder{}
 	case fo.Spec.Reason == v1alpha1.FailoverDrain:
 		order.HasStalled = pod.MayLoseConns(in.Now)
 		return order
+	case !hasBegun && sessions.Fit == policy.DoesNotFit:
+		return v1alpha1.SessionOrder{}
 	case !hasBegun && !policy.MayMoveSessions(in.Now, fo.CreationTimestamp.Time, sessions.recentMoves(in.Now)):
 		return v1alpha1.SessionOrder{}
 	case (IsRelief(fo) || sessions.OnlyFailsRequests) && !sessions.IsFarSlower && !hasBegun:
@@ -67,16 +74,16 @@ func (in StepInput) podForSessions() policy.FailedPod {
 	return pod
 }
 
-func closedSessions(fo *v1alpha1.Failover) int32 {
-	if fo.Status.Severed == nil {
+func closedSessions(report *v1alpha1.Severed) int32 {
+	if report == nil {
 		return 0
 	}
-	return fo.Status.Severed.Sessions
+	return report.Sessions
 }
 
 // sessionsClosedAt returns when a Failover last closed a connection, or zero if it has closed no session.
 func sessionsClosedAt(fo *v1alpha1.Failover) time.Time {
-	if closedSessions(fo) == 0 || fo.Status.Severed.LastAt == nil {
+	if closedSessions(fo.Status.Severed) == 0 || fo.Status.Severed.LastAt == nil {
 		return time.Time{}
 	}
 	return fo.Status.Severed.LastAt.Time

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
 func TestWhichFailoversCloseSessions(t *testing.T) {
@@ -33,22 +34,25 @@ func TestWhichFailoversCloseSessions(t *testing.T) {
 		closed     int32
 		want       v1alpha1.SessionOrder
 	}{
-		"a stall of 3 s":                    {reason: hang, stalledFor: 3 * time.Second, want: after(4*time.Second, false)},
-		"a stall of 5 s":                    {reason: hang, stalledFor: 5 * time.Second, want: after(4*time.Second, true)},
-		"a hang without the setting":        {reason: hang, stalledFor: time.Minute, isOff: true},
-		"a pod that only fails requests":    {reason: hang, in: SessionInput{OnlyFailsRequests: true}},
-		"a pod that is a bit slow":          {reason: slow},
-		"a pod that is far slower":          {reason: slow, in: SessionInput{IsFarSlower: true}, want: after(time.Second, false)},
-		"one that gets quicker as they go":  {reason: v1alpha1.FailoverSurplus, closed: 3, want: after(time.Second, false)},
-		"the third move":                    {reason: hang, stalledFor: time.Minute, in: SessionInput{Siblings: earlier(slow)}},
-		"the third, with an unready pod's":  {reason: hang, in: SessionInput{Siblings: earlier(slow)[:1], HaveLeftUnreadyPod: true}},
-		"a hang after two drains":           {reason: hang, in: SessionInput{Siblings: earlier(drain)}, want: after(4*time.Second, false)},
-		"a user's drain of a hung pod":      {reason: drain, stalledFor: 5 * time.Second, want: v1alpha1.SessionOrder{PerSecond: 10, HasStalled: true}},
-		"a user's drain, even as the third": {reason: drain, in: SessionInput{Siblings: earlier(hang)}, want: v1alpha1.SessionOrder{PerSecond: 10}},
+		"a stall of 3 s":                       {reason: hang, stalledFor: 3 * time.Second, want: after(4*time.Second, false)},
+		"a stall of 5 s":                       {reason: hang, stalledFor: 5 * time.Second, want: after(4*time.Second, true)},
+		"a hang without the setting":           {reason: hang, stalledFor: time.Minute, isOff: true},
+		"a pod that only fails requests":       {reason: hang, in: SessionInput{OnlyFailsRequests: true}},
+		"a pod that is a bit slow":             {reason: slow},
+		"a pod that is far slower":             {reason: slow, in: SessionInput{IsFarSlower: true}, want: after(time.Second, false)},
+		"one that gets quicker as they go":     {reason: v1alpha1.FailoverSurplus, closed: 3, want: after(time.Second, false)},
+		"peers without room":                   {reason: hang, stalledFor: time.Minute, in: SessionInput{Fit: policy.DoesNotFit}},
+		"peers that may lack room":             {reason: hang, in: SessionInput{Fit: policy.MayFit}, want: v1alpha1.SessionOrder{PerSecond: 3, After: &metav1.Duration{Duration: 4 * time.Second}}},
+		"a user's drain to peers without room": {reason: drain, in: SessionInput{Fit: policy.DoesNotFit}, want: v1alpha1.SessionOrder{PerSecond: 10}},
+		"the third move":                       {reason: hang, stalledFor: time.Minute, in: SessionInput{Siblings: earlier(slow)}},
+		"the third, with an unready pod's":     {reason: hang, in: SessionInput{Siblings: earlier(slow)[:1], HaveLeftUnreadyPod: true}},
+		"a hang after two drains":              {reason: hang, in: SessionInput{Siblings: earlier(drain)}, want: after(4*time.Second, false)},
+		"a user's drain of a hung pod":         {reason: drain, stalledFor: 5 * time.Second, want: v1alpha1.SessionOrder{PerSecond: 10, HasStalled: true}},
+		"a user's drain, even as the third":    {reason: drain, in: SessionInput{Siblings: earlier(hang)}, want: v1alpha1.SessionOrder{PerSecond: 10}},
 	} {
 		fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: c.reason}}
-		fo.CreationTimestamp, fo.Status.Severed = metav1.NewTime(now), &v1alpha1.Severed{Sessions: c.closed}
-		in := StepInput{Now: now, Sever: SeverInput{Sessions: c.in}}
+		fo.CreationTimestamp, fo.Spec.Clients = metav1.NewTime(now), 30
+		in := StepInput{Now: now, Sever: SeverInput{Sessions: c.in}, SevererReport: &v1alpha1.Severed{Sessions: c.closed}}
 		in.Sever.Sessions.MayMove, in.Sever.Sessions.Deadline = !c.isOff, 4*time.Second
 		if c.stalledFor > 0 {
 			in.Sever.StalledSince = now.Add(-c.stalledFor)

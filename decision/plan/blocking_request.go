@@ -45,7 +45,7 @@ func (p *podPlanner) stayForRepeats(s *PodState) (Ruling, bool) {
 }
 
 func (p *podPlanner) doesHandoverKeepUp(s *PodState) bool {
-	if s.BlockingRequest.LacksReceiver || p.roomFor(s).HasQueue() {
+	if s.BlockingRequest.LacksReceiver || p.roomFor(s).Now().IsSaturated {
 		return false
 	}
 	if s.Move.Reason == "" || p.now.Sub(s.Move.BeganAt) < handoverCatchUpTime {
@@ -57,5 +57,5 @@ func (p *podPlanner) doesHandoverKeepUp(s *PodState) bool {
 // mayBeBlocked includes a pod that has just become Suspect, because its severer needs a moment to find the request.
 func (p *podPlanner) mayBeBlocked(s *PodState) bool {
 	isNewSuspect := s.Verdict.State == verdict.Suspect && p.now.Sub(s.Verdict.Since) < handoverCatchUpTime
-	return s.BlockingRequest.HoldsSuspect || isNewSuspect && isManaged(s) && !s.HasQueue
+	return s.BlockingRequest.HoldsSuspect || isNewSuspect && isManaged(s) && !s.Verdict.Load.IsSaturated
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -38,6 +39,9 @@ type Decision struct {
 	Rulings map[string]Ruling
 	// MoveChecks has the pods with a Move that still answer, by name.
 	MoveChecks map[string]MoveCheck
+	// Fits says by name whether the peers can take the clients of each pod that has a Move, or is unready. It lacks the pods
+	// with policy.Fits.
+	Fits map[string]policy.Fit
 	// PodToRestart is the pod to restart now. Empty: none.
 	PodToRestart string
 	// InServiceRestart is the next restart of a pod that stays in service. It happens now if PodToRestart names

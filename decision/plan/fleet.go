@@ -13,6 +13,7 @@ type fleetState struct {
 	slowAnswerThreshold     time.Duration   // a pod with this answer time is too slow to receive clients
 	pods                    []*PodState     // sorted by name; read-only
 	leavingService          map[string]bool // the pods that a Failover takes out of service
+	isPlannedToLeave        map[string]bool // the pods for which this decision begins one
 	withOnlyBegunRequests   []string        // the pods of the Failovers with HasOnlyBegunRequests
 	outOfServiceCount       int             // includes pods that will soon be out of service
 	countedFailedNodes      map[string]bool // the failed nodes that outOfServiceCount includes
@@ -26,7 +27,7 @@ type fleetState struct {
 func newFleetState(p Policy, pods []PodState, active []ActiveFailover) *fleetState {
 	f := &fleetState{
 		slowAnswerThreshold: p.MaxAnswerTime / 2, pods: make([]*PodState, len(pods)), activeFailovers: len(active),
-		leavingService: map[string]bool{}, countedFailedNodes: map[string]bool{}, incomingClients: map[string]int{},
+		leavingService: map[string]bool{}, isPlannedToLeave: map[string]bool{}, countedFailedNodes: map[string]bool{}, incomingClients: map[string]int{},
 		closesExcessConnections: p.closesExcessConnections(),
 	}
 	for i := range pods {

@@ -9,21 +9,11 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-// DefaultMaxLoadPercent is the default of Policy.MaxLoadPercent, in percent.
-const DefaultMaxLoadPercent = 90
+const peersAreNoBetter = "the other pods can't keep up with their own clients, or serve them worse"
 
-const (
-	peersAreNoBetter   = "the other pods can't keep up with their own clients, or serve them worse"
-	peersWouldOverflow = "requests often queue on the other pods already, so more clients would overload them"
-)
-
-// loadForecast predicts how busy the working pods will be if a failed pod goes out of service. A failed
-// pod's load can't be measured, so the forecast assumes that it equals the mean load of the working pods.
-type loadForecast struct {
-	pods, percentSum int
-	// leaving counts the other failed pods whose work percentSum may not include yet. Their clients have just moved,
-	// or are about to.
-	leaving int
+// maxLoad returns how busy the peers may become.
+func (p Policy) maxLoad() float64 {
+	return float64(cmp.Or(p.MaxLoadPercent, policy.FullLoadPercent)) / 100
 }
 
 // routingArea is a node or a zone within which a Service keeps its clients. The zero value is the whole cluster.
@@ -49,61 +39,76 @@ func (f *fleetState) receivingArea(from *PodState) routingArea {
 	return routingArea{}
 }
 
-// forecastLoad returns the load forecast for the pods of an area. planned are the moves of this decision.
-func (f *fleetState) forecastLoad(m FailoverMode, area routingArea, planned []ClientMove) loadForecast {
-	var l loadForecast
+// roomFor describes the pods that would get the clients of a pod. The pods of one round leave each other out. The load of
+// a failed pod can't be measured, so the result assumes that each pod brings as much work as a peer has.
+func (f *fleetState) roomFor(from *PodState) policy.Room {
+	room, area := policy.Room{Leaving: 1}, f.receivingArea(from)
 	for _, s := range f.pods {
-		switch v := &s.Verdict; {
-		case !area.contains(s):
-		case takesLoad(s):
-			l.pods++
-			l.percentSum += s.Load
-		case !v.State.IsFailed():
-		// PodState.Load is a mean over 30 s, so it doesn't show yet the work that a recent failure has added.
-		case (s.OutOfService || v.State == verdict.Dead) && !v.IsOldFailure,
-			!f.hasNothingLeftToMove(s) || m == ModeAdvise && s.HasAdvisoryFailover,
-			slices.ContainsFunc(planned, func(move ClientMove) bool { return move.Pod == s.Name }):
-			l.leaving++
+		stays := s.Move.Reason == "" || s.Move.Reason == ReasonSurplus && from.Move.Reason != ReasonSurplus
+		switch {
+		case s == from, !area.contains(s):
+		case takesLoad(s) && !s.IsUnready && stays:
+			room.Add(s.Verdict.Load)
+		case f.isLoadOnItsWay(s):
+			room.Leaving++
 		}
 	}
-	return l
+	return room
 }
 
-// wouldOverloadPeers reports whether the peers' queues show that they lack room. They would then fail their own clients
-// too, and their liveness probes. A pod that serves no client leaves anyway after the time that a request may run, because
-// it is then unlikely to recover. A Policy.MaxLoadPercent that a user has set replaces this rule.
-func (p *podPlanner) wouldOverloadPeers(s *PodState) bool {
-	if p.policy.MaxLoadPercent != 0 || !p.isInService(s) || !p.roomFor(s).WouldOverflow() {
-		return false
-	}
-	if !s.Verdict.HasStoppedAnswering() && !s.Verdict.FailsNearlyAll() {
-		return true
-	}
-	leavesAt := s.Verdict.FailedAt.Add(policy.DefaultRunningLimit)
-	if !p.now.Before(leavesAt) {
-		return false
-	}
-	p.recheckAt(leavesAt)
-	return true
+// isLoadOnItsWay reports whether the clients of a failed pod have just moved, or are about to. The load of its peers is a
+// mean over up to 30 s, so it doesn't show these clients yet.
+func (f *fleetState) isLoadOnItsWay(s *PodState) bool {
+	v := &s.Verdict
+	return v.State.IsFailed() && ((s.OutOfService || v.State == verdict.Dead) && !v.IsOldFailure || !f.hasNothingLeftToMove(s) ||
+		s.HasAdvisoryFailover || f.isPlannedToLeave[s.Name])
 }
 
-// whyPeersAreTooBusy explains why the peers can't take the clients of a pod, or returns "". For a pod without capacity,
-// their use of CPU time counts only if a user has set Policy.MaxLoadPercent.
+// fitFor says whether the peers of a pod can take its clients.
+func (p *podPlanner) fitFor(s *PodState) policy.Fit { return p.roomFor(s).Fit(p.policy.maxLoad()) }
+
+// findFits sets Decision.Fits.
+func (p *podPlanner) findFits() {
+	for _, s := range p.pods {
+		if s.Sessions == 0 || s.Move.Reason == "" && (!s.IsUnready || !isRunning(s)) {
+			continue
+		}
+		if fit := p.fitFor(s); fit != policy.Fits {
+			if p.Fits == nil {
+				p.Fits = map[string]policy.Fit{}
+			}
+			p.Fits[s.Name] = fit
+		}
+	}
+}
+
+// whyPeersWouldOverflow explains why the peers lack room for the clients of a pod, or returns "". They would fail their own
+// clients too, and their liveness probes.
+//
+// A pod that serves no client leaves anyway after the time that a request may run, because it is then unlikely to
+// recover. A Policy.MaxLoadPercent that a user has set has no such end.
+func (p *podPlanner) whyPeersWouldOverflow(s *PodState) string {
+	if p.policy.MaxLoadPercent == 0 && !p.isInService(s) || p.fitFor(s) != policy.DoesNotFit {
+		return ""
+	}
+	servesNone := s.Verdict.HasStoppedAnswering() || s.Verdict.FailsNearlyAll()
+	if p.policy.MaxLoadPercent == 0 && servesNone && p.isDueElseRecheck(p.now, s.Verdict.FailedAt.Add(policy.DefaultRunningLimit)) {
+		return ""
+	}
+	return describeOverflow(p.roomFor(s), p.policy)
+}
+
+func describeOverflow(room policy.Room, p Policy) string {
+	return fmt.Sprintf("the load of the other servers is %.0f %% and would rise to %.0f %%, above the limit of %.0f %%",
+		100*room.Now().AtLeast, 100*room.After().AtLeast, 100*p.maxLoad())
+}
+
+// whyPeersAreTooBusy explains why the peers can't take the clients of a pod, or returns "".
 func (p *podPlanner) whyPeersAreTooBusy(s *PodState) string {
 	if (!s.Verdict.State.IsFailed() || stillAnswers(&s.Verdict)) && p.wouldBeUndone(s) {
 		return peersAreNoBetter
 	}
-	if p.wouldOverloadPeers(s) {
-		return peersWouldOverflow
-	}
-	if s.Verdict.AddsNoCapacity() && p.policy.MaxLoadPercent == 0 {
-		return ""
-	}
-	load := p.forecastLoad(p.policy.Mode, p.receivingArea(s), p.Moves)
-	if takesLoad(s) {
-		load.pods, load.percentSum = load.pods-1, load.percentSum-s.Load
-	}
-	return load.overloadMessage(cmp.Or(p.policy.MaxLoadPercent, DefaultMaxLoadPercent))
+	return p.whyPeersWouldOverflow(s)
 }
 
 // overloadAfterAnyFailure assumes for each working pod that it fails, and checks whether the others could take its
@@ -116,28 +121,9 @@ func (f *fleetState) overloadAfterAnyFailure(p Policy) string {
 			continue
 		}
 		checked[place] = true
-		if load := f.forecastLoad(p.Mode, f.receivingArea(s), nil); load.pods > 1 {
-			// Remove one pod with the mean load, which stands for the pod that fails.
-			load.pods, load.percentSum = load.pods-1, load.percentSum-load.percentSum/load.pods
-			if why := load.overloadMessage(p.MaxLoadPercent); why != "" {
-				return why
-			}
+		if room := f.roomFor(s); room.Fit(p.maxLoad()) == policy.DoesNotFit {
+			return describeOverflow(room, p)
 		}
 	}
 	return ""
-}
-
-// overloadMessage explains why the working pods can't take the work of one more pod. It returns "" if they
-// can.
-func (l loadForecast) overloadMessage(maxLoad int) string {
-	if l.pods == 0 {
-		return ""
-	}
-	// The mean load grows by the factor (pods + leaving + 1) / pods. The 1 is the pod that would leave now.
-	after := l.percentSum * (l.pods + l.leaving + 1) / (l.pods * l.pods)
-	if after <= maxLoad {
-		return ""
-	}
-	return fmt.Sprintf("the load of the other servers is %d %% and would rise to %d %%, above the limit of %d %%",
-		l.percentSum/l.pods, after, maxLoad)
 }

@@ -13,10 +13,6 @@ import (
 // No list of rules foresees every harm. So Rollcall checks each move of a pod that still answers, by what the clients of
 // the Service get. A pod that hangs stays out, because even slow peers are better for its clients.
 
-// cautiousDrainSeconds is how long the drain of a pod takes if its peers may lack room. Drained clients don't
-// return with their pod, so the check can only protect the peers if these get a few at a time.
-const cautiousDrainSeconds = 10
-
 // Move describes the Failover with which Rollcall keeps a pod out of service, or moves its surplus.
 type Move struct {
 	// Reason is empty for a pod without such a Failover.
@@ -77,8 +73,8 @@ func (p *podPlanner) checkMove(s *PodState) MoveCheck {
 		*backoff = policy.LongestBackoff(p.now)
 	case check.WhyUndone != "":
 		*backoff = backoff.Next(p.now)
-	case room.IsDoubtful() && !s.Verdict.FailsNearlyAll(): // the clients of such a pod have nothing to lose
-		check.DrainsPerSecond = max(1, max(s.Move.Clients, s.Sessions)/cautiousDrainSeconds)
+	case p.fitFor(s) != policy.Fits && !s.Verdict.FailsNearlyAll(): // the clients of such a pod have nothing to lose
+		check.DrainsPerSecond = policy.CautiousRate(max(s.Move.Clients, s.Sessions))
 	}
 	return check
 }
@@ -130,18 +126,6 @@ func (f *fleetState) clientsOfPeers(s *PodState) policy.Experience {
 		isBrokenToo := failsRequests(s) && !peer.Verdict.Outlier.StandsOutSince.IsZero()
 		return peer != s && peer.Move.Reason == "" && f.isInService(peer) && !isBrokenToo
 	})
-}
-
-// roomFor describes the pods that would get the clients of a pod. The pods of one round leave each other out.
-func (f *fleetState) roomFor(from *PodState) (room policy.Room) {
-	area := f.receivingArea(from)
-	for _, s := range f.pods {
-		stays := s.Move.Reason == "" || s.Move.Reason == ReasonSurplus && from.Move.Reason != ReasonSurplus
-		if s != from && area.contains(s) && takesLoad(s) && !s.IsUnready && stays {
-			room.Add(s.Clients, s.HasQueue, s.QueuePercent)
-		}
-	}
-	return room
 }
 
 func (f *fleetState) sumClients(matches func(*PodState) bool) (sum policy.Experience) {

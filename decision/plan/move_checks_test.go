@@ -61,7 +61,7 @@ func TestNoiseUndoesNoMoveInALargeService(t *testing.T) {
 	for kind, newFleet := range movingFleets {
 		f := newFleet(t, 100)
 		f.setPeersWait(120 * time.Millisecond)
-		f.pods[1].HasQueue, f.pods[2].Clients.Waiting, f.pods[3].Clients.Requests.Failed = true, 5, 10
+		f.pods[1].Verdict.Load.IsSaturated, f.pods[2].Clients.Waiting, f.pods[3].Clients.Requests.Failed = true, 5, 10
 		if why := f.whyUndone(); why != "" {
 			t.Errorf("%s: the move is undone, because %s", kind, why)
 		}
@@ -152,7 +152,7 @@ func TestOnlyThePeersInItsZoneHaveRoomForAPod(t *testing.T) {
 	for i := range f.pods {
 		f.pods[i].RoutingZone = string(rune('a' + i/2))
 	}
-	if f.pods[1].HasQueue = true; f.whyUndone() == "" {
+	if f.pods[1].Verdict.Load.IsSaturated = true; f.whyUndone() == "" {
 		t.Error("the move goes on, although the only peer in the zone has a queue")
 	}
 }

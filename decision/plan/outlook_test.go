@@ -67,7 +67,7 @@ func TestForecastNamesWhatWouldLeaveAHangUnhandled(t *testing.T) {
 func TestSlowMomentHidesNoOtherObstacle(t *testing.T) {
 	p, pods := plan.Policy{Mode: plan.ModeAutomatic, MaxLoadPercent: 90}, podsWithConnections([]int{1, 1})
 	for i := range pods {
-		pods[i].AnswerTime, pods[i].Load = 260*time.Millisecond, 60
+		pods[i].AnswerTime, pods[i].Verdict.Load.AtLeast = 260*time.Millisecond, 0.6
 	}
 	d := plan.DecideForPods(epoch, p, verdict.Brake{}, pods, nil)
 	p.History = d.History

@@ -7,8 +7,8 @@
 //
 //   - DecideForPods plans for the pods of a Service. One ordered list of rules decides whether a pod gets clients:
 //     podRules. A pod can also lose some connections and keep its place. That happens if it has too many (surplus.go),
-//     is slow because of a surplus (relief.go), has the clients of a pod that has recovered (give_back.go), or has a hung
-//     process (hung_processes.go).
+//     is slow because of a surplus (relief.go), is overloaded or has the clients of a pod that has returned
+//     (even_shares.go), or has a hung process (hung_processes.go).
 //   - DecideForHeartbeatServers plans for Rollcall's own servers. It also gives a server that is new or back in service
 //     its share of the clients, and evens the load (rebalance.go).
 //
@@ -52,8 +52,8 @@ type Policy struct {
 	HungProcesses HungProcessPolicy
 	// Relief says what to do for the clients of slow pods.
 	Relief ReliefPolicy
-	// MaxLoadPercent is the highest PodState.Load, in percent, that the other pods may reach if an Overloaded
-	// pod goes out of service. Zero: DefaultMaxLoadPercent, and no limit for a pod that is unresponsive.
+	// MaxLoadPercent is the highest load, in percent, that the other pods may reach with the clients of a pod. Zero:
+	// policy.FullLoadPercent, and a pod that serves no client leaves after a minute anyway.
 	MaxLoadPercent int
 	// RestartOverloadedAfter is how long a pod must have been Overloaded until its process is restarted.
 	// Zero: never.

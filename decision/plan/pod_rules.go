@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
@@ -82,6 +83,7 @@ func (p *podPlanner) rule(s *PodState) Ruling {
 	}
 	targets, _, _ := p.remainingReceivers.distribute(s.Sessions) // pods have no known capacity, so all clients fit
 	p.noteExperiment(s)
+	p.isPlannedToLeave[s.Name] = true
 	p.Moves = append(p.Moves, p.takeOut(p.policy, s, p.remainingReceivers, targets))
 	return Ruling{Rule: RuleFailed}
 }
@@ -130,8 +132,7 @@ func (p *podPlanner) mayReturn(s *PodState) bool {
 // isNeeded reports whether the peers lack room. If the pod had stopped answering, a doubt is enough, because no check has
 // watched its move.
 func (p *podPlanner) isNeeded(s *PodState) bool {
-	room := p.roomFor(s)
-	return room.IsUsedUp() || s.Verdict.IsUnresponsive && room.IsDoubtful()
+	return p.roomFor(s).IsUsedUp() || s.Verdict.IsUnresponsive && p.fitFor(s) != policy.Fits
 }
 
 // returnForSharedDependency puts back a pod that has left before its dependency was known to be shared. A running
@@ -239,7 +240,7 @@ func (p *podPlanner) stayWithoutReceiver(s *PodState) (Ruling, bool) {
 
 // stayIfPeersAreTooBusy holds a Dead pod only if it refuses connections. It sheds its share of the load that way.
 func (p *podPlanner) stayIfPeersAreTooBusy(s *PodState) (Ruling, bool) {
-	if s.Verdict.State == verdict.Dead && (s.Verdict.Reason != verdict.ReasonRefused || !p.wouldOverloadPeers(s)) {
+	if s.Verdict.State == verdict.Dead && (s.Verdict.Reason != verdict.ReasonRefused || p.policy.MaxLoadPercent != 0) {
 		return Ruling{}, false
 	}
 	why := p.whyPeersAreTooBusy(s)

@@ -50,9 +50,13 @@ func wereWorse(f *slowFleet, _ *PodState) {
 
 func isPaused(_ *slowFleet, pod *PodState) { pod.IsPaused, pod.ExemptFromFailover = true, true }
 
-func hasQueue(_ *slowFleet, pod *PodState) { pod.HasQueue = true }
+func hasQueue(_ *slowFleet, pod *PodState) { pod.Verdict.Load.IsSaturated = true }
 
-func oftenQueues(_ *slowFleet, pod *PodState) { pod.QueuePercent = 40 }
+func hasLoad(atLeast float64) podChange {
+	return func(_ *slowFleet, pod *PodState) { pod.Verdict.Load = policy.Load{AtLeast: atLeast, AtMost: 1} }
+}
+
+var oftenQueues = hasLoad(0.63)
 
 func answersAgain(_ *slowFleet, pod *PodState) {
 	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonRecovering}
@@ -134,7 +138,7 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"its severer hands nothing over", changes{isBlockedByRequest, func(_ *slowFleet, s *PodState) { s.BlockingRequest.IsSevererIdle = true }}, RuleOutOfService, staysOut},
 		{"its whole revision is slow", changes{func(_ *slowFleet, s *PodState) { s.Verdict.BadRevision.Description = "of web-b" }}, RuleBadRevision, getsClients},
 		{"it is slow", nil, RuleSlow, leaves},
-		{"it is slow, and its peers are busy", changes{forPeers(func(_ *slowFleet, s *PodState) { s.Load = 80 })}, RuleSlow, getsClients},
+		{"it is slow, and its peers are busy", changes{forPeers(hasLoad(0.8))}, RuleSlow, getsClients},
 		{"it works", changes{isHealthy}, RuleWorks, getsClients},
 		{"the mode is Off", changes{isHung, func(f *slowFleet, _ *PodState) { f.policy.Mode = ModeOff }}, RuleNotAllowed, getsClients},
 		{"its reports are old", changes{isHung, func(_ *slowFleet, s *PodState) { s.Verdict.FailureProven = false }}, RuleUnproven, getsClients},
@@ -144,7 +148,7 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"it has sessions", changes{isHung, func(f *slowFleet, s *PodState) { s.KeepsSessionsUntil = f.now.Add(time.Second) }}, RuleSessionAffinity, getsClients},
 		{"a peer is out already", changes{answersLate, func(f *slowFleet, _ *PodState) { isHung(f, &f.pods[1]); isOut(f, &f.pods[1]) }}, RuleTooManyAreOut, getsClients},
 		{"no Service routes to its peers", changes{isHung, forPeers(func(_ *slowFleet, s *PodState) { s.CannotReceive = true })}, RuleNoReceiver, getsClients},
-		{"its peers are busy", changes{answersLate, forPeers(func(_ *slowFleet, s *PodState) { s.Load = 80 })}, RulePeersAreTooBusy, getsClients},
+		{"its peers are busy", changes{answersLate, forPeers(hasLoad(0.8))}, RulePeersAreTooBusy, getsClients},
 		{"its peers have queues", changes{answersLate, forPeers(hasQueue)}, RulePeersAreTooBusy, getsClients},
 		{"its peers would overflow", changes{answersLate, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
 		{"it hangs, and they would overflow", changes{isHung, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
@@ -154,7 +158,7 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"it refuses connections, and they have room", changes{isDead(verdict.ReasonRefused)}, RuleFailed, leaves},
 		{"it is unreachable, and they would overflow", changes{isDead(verdict.ReasonUnreachable), forPeers(oftenQueues)}, RuleFailed, leaves},
 		{"it hangs while they give up their surplus", changes{isHung, forPeers(oftenQueues), forPeers(func(_ *slowFleet, s *PodState) { s.Move.Reason = ReasonSurplus })}, RulePeersAreTooBusy, getsClients},
-		{"they rarely have a queue", changes{isHung, forPeers(func(_ *slowFleet, s *PodState) { s.QueuePercent = 20 })}, RuleFailed, leaves},
+		{"they rarely have a queue", changes{isHung, forPeers(hasLoad(0.45))}, RuleFailed, leaves},
 		{"the last move was undone", changes{answersLate, wereWorse}, RuleLastMoveWasUndone, getsClients},
 		{"a hang doesn't wait for that", changes{isHung, wereWorse, forPeers(hasQueue)}, RuleFailed, leaves},
 		{"it hangs", changes{isHung}, RuleFailed, leaves},

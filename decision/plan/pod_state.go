@@ -14,7 +14,6 @@ type PodState struct {
 	Address     string // where clients connect. Only the clients of heartbeat servers are sent there.
 	Sessions    int    // the number of clients
 	Capacity    int    // the highest number of clients. Zero: not known.
-	Load        int    // how much of its CPU limit it uses, in percent. Zero: low, or not known.
 	Verdict     verdict.Verdict
 	// CannotReceive is true if no client would reach the pod. For example, no Service routes to the pod.
 	CannotReceive bool
@@ -24,12 +23,8 @@ type PodState struct {
 	// Clients says what the pod's clients get. HasAnswers is true if some have recently got an answer, even a bad one.
 	Clients    policy.Experience
 	HasAnswers bool
-	// HasQueue is true if new connections or probes wait for their turn, or if policy.IsFull.
-	HasQueue  bool
-	Move      Move
-	IsUnready bool
-	// QueuePercent is that of wire.ClientWaits.
-	QueuePercent int
+	Move       Move
+	IsUnready  bool
 	// IsIndispensable is true if one of the pod's Services has no other ready pod in service.
 	IsIndispensable bool
 	// HungProcess is set if one process of a pod hangs, while the others work.

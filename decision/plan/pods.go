@@ -57,6 +57,7 @@ func DecideForPods(now time.Time, policy Policy, brake verdict.Brake, pods []Pod
 	p.History.Experiment = policy.History.Experiment
 	p.prolongExperimentBackoff()
 	p.checkMoves()
+	p.findFits()
 
 	// Failures come first. They use up the limits, and the other pods keep their connections while clients leave one.
 	troubled, working := p.splitByUrgency()

@@ -121,8 +121,9 @@ func TestLoadOnlyKeepsOverloadedPodsOfServices(t *testing.T) {
 		fleet, working, total := slices.Clone(idle), 0.0, 0.0
 		for i := range fleet {
 			s := &fleet[i]
-			if s.Load = rapid.IntRange(0, 100).Draw(t, "load"); !s.Verdict.State.IsFailed() && !s.CannotReceive {
-				working, total = working+1, total+float64(s.Load)
+			load := rapid.IntRange(0, 100).Draw(t, "load")
+			if s.Verdict.Load.AtLeast = float64(load) / 100; !s.Verdict.State.IsFailed() && !s.CannotReceive {
+				working, total = working+1, total+float64(load)
 			}
 		}
 		d, without := decide(epoch, p, verdict.Brake{}, fleet, nil), decide(epoch, p, verdict.Brake{}, idle, nil)

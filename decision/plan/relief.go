@@ -29,9 +29,11 @@ func (p *podPlanner) planRelief() {
 		slices.ContainsFunc(p.active, func(a ActiveFailover) bool { return !movesAllClients(a.Reason) }) {
 		return
 	}
-	if moves := p.movesToRecoveredPod(); len(moves) > 0 {
-		p.beginRound(moves)
-		return
+	if p.policy.Relief.CanMoveSurplus {
+		if moves := p.movesToReturnedPod(); len(moves) > 0 {
+			p.beginRound(moves)
+			return
+		}
 	}
 	var slow []*PodState
 	for _, s := range p.pods {
@@ -43,19 +45,17 @@ func (p *podPlanner) planRelief() {
 			slow = append(slow, s)
 		}
 	}
-	if len(slow) == 0 {
-		return
-	}
 	slices.SortStableFunc(slow, func(a, b *PodState) int { return cmp.Compare(b.Verdict.Slowness.Own, a.Verdict.Slowness.Own) })
 	if p.policy.Relief.CanMoveSurplus {
-		p.ReliefObstacle = p.planRound(slow)
+		overloaded := slices.DeleteFunc(p.overloadedPods(), func(s *PodState) bool { return slices.Contains(slow, s) })
+		p.ReliefObstacle = p.planRound(slices.Concat(slow, overloaded))
 	}
 	if i := slices.IndexFunc(slow, func(s *PodState) bool { return !s.Verdict.Slowness.AnswersMost }); i >= 0 && len(p.Moves) == 0 {
 		p.slowest = slow[i]
 	}
 }
 
-// planRound moves the surplus of slow pods, or returns why it doesn't.
+// planRound moves the surplus of slow or overloaded pods, or returns why it doesn't.
 func (p *podPlanner) planRound(slow []*PodState) (obstacle string) {
 	moves, h := p.surplusMoves(slow), &p.History
 	switch {
@@ -63,10 +63,9 @@ func (p *podPlanner) planRound(slow []*PodState) (obstacle string) {
 		return ""
 	case slices.ContainsFunc(p.pods, p.mayFailNewClients):
 		return "they could reach a pod that fails its requests, or has recently done so"
-	case p.wouldBeUndone(slow[0]):
-		return peersAreNoBetter
-	case p.wouldOverloadPeers(slow[0]):
-		return peersWouldOverflow
+	}
+	if why := p.whyPeersAreTooBusy(slow[0]); why != "" {
+		return why
 	}
 	if p.now.Sub(h.LastRound.BeganAt) < roundMemory && !p.sumClients(p.isInService).IsQuickerThan(h.LastRound.Before) && !h.Backoffs.Surplus.Lasts(p.now) {
 		h.Backoffs.Surplus, h.LastRound = h.Backoffs.Surplus.Next(p.now), Move{}
@@ -102,14 +101,24 @@ func (d *Decision) waitForRelief(until time.Time) (obstacle string) {
 	return "after the last attempt, the next one waits until " + formatClockTime(until)
 }
 
-// surplusMoves plans a move for each slow pod with a load above 1. A drained client may reconnect to the same pod,
-// so the severer may drain each connection once, until the pod has only its share.
-func (f *fleetState) surplusMoves(slow []*PodState) (moves []ClientMove) {
-	peers := slices.DeleteFunc(slices.Clone(f.pods), func(s *PodState) bool { return !f.isAvailable(s) || s.Verdict.Slowness.IsSlow })
-	for _, s := range slow {
-		keep := max(1, int(math.Round(float64(s.Sessions)/max(1, s.Verdict.Slowness.Load))))
-		if keep < s.Sessions && len(peers) > 0 && len(moves) < MaxPodsRebalancedAtOnce {
-			moves = append(moves, surplusMove(s, keep, peers))
+// surplusMoves plans a move for each pod with more than its share of the load. A drained client may reconnect to the same
+// pod, so the severer may drain each connection once, until the pod has only its share.
+func (p *podPlanner) surplusMoves(busy []*PodState) (moves []ClientMove) {
+	if len(busy) == 0 {
+		return nil
+	}
+	mean := p.meanConnections()
+	peers := slices.DeleteFunc(slices.Clone(p.pods), func(s *PodState) bool {
+		return !p.isAvailable(s) || s.Verdict.Slowness.IsSlow || slices.Contains(busy, s)
+	})
+	for _, s := range busy {
+		m := surplusMove(s, max(1, int(math.Round(float64(s.Sessions)/max(1, s.Verdict.Slowness.Load)))), peers)
+		if !s.Verdict.Slowness.IsSlow {
+			m = surplusMove(s, int(math.Ceil(mean)), peers)
+			m.Evidence, m.DetectedAt = describeOverload(s, mean), p.now
+		}
+		if m.ConnectionsToKeep < s.Sessions && len(peers) > 0 && len(moves) < MaxPodsRebalancedAtOnce {
+			moves = append(moves, m)
 		}
 	}
 	return moves

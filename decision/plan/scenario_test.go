@@ -264,7 +264,9 @@ func applyServerArg(now time.Time, s *plan.PodState, a scenario.Arg) (err error)
 	case "capacity":
 		s.Capacity, err = strconv.Atoi(a.Value)
 	case "load":
-		s.Load, err = strconv.Atoi(a.Value)
+		var percent int
+		percent, err = strconv.Atoi(a.Value)
+		s.Verdict.Load.AtLeast = float64(percent) / 100
 	case "zone":
 		s.RoutingZone = a.Value
 	case "node":

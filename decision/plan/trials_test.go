@@ -46,7 +46,7 @@ func answersIn(wait time.Duration) policy.Experience {
 
 func (f *slowFleet) setPeersWait(wait time.Duration) {
 	for i := range f.pods[1:] {
-		f.pods[i+1].Clients = answersIn(wait)
+		f.pods[i+1].Clients, f.pods[i+1].Verdict.Load.AtMost = answersIn(wait), 10*wait.Seconds()
 	}
 }
 

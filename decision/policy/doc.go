@@ -12,7 +12,7 @@
 //   - few_clients.go judges a pod with one client, or with idle peers, by moving its clients as an experiment.
 //   - wait_history.go remembers how long clients used to wait.
 //   - experience.go says whether a move has made clients worse off, and backoff.go how long the next one then waits.
-//   - room.go estimates whether the peers could serve more clients.
+//   - load.go estimates each pod's load, and whether the peers could serve more clients.
 //   - tally.go has the statistics for these comparisons.
 //   - deadline.go says how long Rollcall waits before it does what can fail a request.
 //   - repeated_stalls.go keeps the pods of a Service in service if they stall all the time.

@@ -50,6 +50,9 @@ func (e Experience) Plus(other Experience) Experience {
 	return sum
 }
 
+// IsComparable reports whether the pods have had enough requests to be compared with others.
+func (e Experience) IsComparable() bool { return e.Requests.Ended >= minComparableAnswers }
+
 func (e Experience) lateTally(limit int) Tally { return Tally{e.Requests.Ended, int(e.Late[limit])} }
 
 func (e Experience) waited() time.Duration { return time.Duration(e.Requests.Ended) * e.Wait }

@@ -43,7 +43,7 @@ func TestWhenClientsAreWorseOff(t *testing.T) {
 		{name: "the same, and the peers have a backlog", after: usual, hasQueue: true, isWorse: true},
 	} {
 		var room Room
-		room.Add(c.after, c.hasQueue, 0)
+		room.Add(Load{IsSaturated: c.hasQueue})
 		if got := c.after.IsWorseThan(c.before, room, c.sparesFailures); got != c.isWorse {
 			t.Errorf("%s: clients are worse off: %t, want %t", c.name, got, c.isWorse)
 		}
@@ -55,42 +55,5 @@ func TestEachRequestCountsInTheWaitOfAService(t *testing.T) {
 	timingOut := ExperienceOf(wire.RequestCounts{Ended: 10, Abandoned: 10, AbandonedAfter: 5 * time.Second}, 7)
 	if got, want := quick.Plus(timingOut), experience(100, 15, 590*time.Millisecond, 8); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
-	}
-}
-
-func TestHowMuchRoomPodsHave(t *testing.T) {
-	light, busy := experience(100, 0, 20*time.Millisecond, 0), experience(100, 0, 50*time.Millisecond, 0)
-	for _, c := range []struct {
-		name                 string
-		clients              Experience
-		withQueue            int
-		isDoubtful, isUsedUp bool
-	}{
-		{"a single worker would be idle most of the time", light, 0, false, false},
-		{"it would be busy half of the time", busy, 0, true, false},
-		{"one of three has a queue", light, 1, true, false},
-		{"two of three have a queue", light, 2, true, true},
-	} {
-		var room Room
-		for i := range 3 {
-			room.Add(c.clients, i < c.withQueue, 0)
-		}
-		if room.IsDoubtful() != c.isDoubtful || room.IsUsedUp() != c.isUsedUp {
-			t.Errorf("%s: the room is doubtful: %t, and used up: %t", c.name, room.IsDoubtful(), room.IsUsedUp())
-		}
-	}
-}
-
-func TestMorePeersMayHaveAQueueMoreOften(t *testing.T) {
-	for peers, fullFrom := range map[int]int{1: 19, 2: 33, 5: 51} {
-		for _, percent := range []int{fullFrom - 2, fullFrom} {
-			var room Room
-			for range peers {
-				room.Add(Experience{}, false, percent)
-			}
-			if room.WouldOverflow() != (percent == fullFrom) {
-				t.Errorf("%d peers with a queue for %d %% of the time would overflow: %t", peers, percent, room.WouldOverflow())
-			}
-		}
 	}
 }

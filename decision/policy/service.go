@@ -39,7 +39,7 @@ type Pod struct {
 	Connections        int
 	// AreClientsMovable is true if the severer could drain them all.
 	AreClientsMovable bool
-	// CPUPercent is how much of its CPU limit it uses. Zero: little, or not known.
+	// CPUPercent is wire.Observation.Load. Zero: little, or not known.
 	CPUPercent int
 	// IsReachable is true if the agents can connect to it.
 	IsReachable bool

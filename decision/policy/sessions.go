@@ -77,6 +77,8 @@ type SessionLag struct {
 	recent []SessionScan
 	// beganAt and seenAt date the first and the last scan that showed the current lag.
 	beganAt, seenAt time.Time
+	// answeredAt dates the first scan that showed a late answer in it.
+	answeredAt time.Time
 }
 
 // Add adds a scan.
@@ -85,12 +87,15 @@ func (l *SessionLag) Add(s SessionScan) {
 	isOutdated := func(old SessionScan) bool { return s.At.Sub(old.At) > maxLagGap || old.Answers.All > s.Answers.All }
 	l.recent = append(slices.DeleteFunc(l.recent, isOutdated), s)
 	if s.At.Sub(l.seenAt) > maxLagGap {
-		l.beganAt, l.seenAt = time.Time{}, time.Time{}
+		l.beganAt, l.seenAt, l.answeredAt = time.Time{}, time.Time{}, time.Time{}
 	}
 	if !s.IsBlocked && !l.areMostLate() {
 		return
 	}
 	l.beganAt, l.seenAt = timing.Earliest(l.beganAt, s.LaggedSince, s.At), s.At
+	if l.hasNewLateAnswers() {
+		l.answeredAt = timing.Earliest(l.answeredAt, s.At)
+	}
 }
 
 // Since returns when the current lag began, or zero without one.
@@ -98,14 +103,19 @@ func (l *SessionLag) Since() time.Time { return l.beganAt }
 
 // areMostLate reports whether the last scan shows a late message, and most recent ones were late.
 func (l *SessionLag) areMostLate() bool {
-	first, previous, last := l.recent[0], l.recent[max(0, len(l.recent)-2)], l.recent[len(l.recent)-1]
+	first, last := l.recent[0], l.recent[len(l.recent)-1]
 	lateAnswers := int(last.Answers.Late - first.Answers.Late)
 	late, prompt := lateAnswers+last.Waiting, int(last.Answers.All-first.Answers.All)-lateAnswers
-	isCurrent := last.Waiting > 0 || last.Answers.Late > previous.Answers.Late
-	return isCurrent && late >= max(MinUnreadRequests, last.Sessions/lateShareDivisor) && late > prompt
+	return (last.Waiting > 0 || l.hasNewLateAnswers()) && late >= max(MinUnreadRequests, last.Sessions/lateShareDivisor) && late > prompt
 }
 
-// HasLasted reports whether the last scan has shown a lag that began at least d earlier.
+func (l *SessionLag) hasNewLateAnswers() bool {
+	return l.recent[len(l.recent)-1].Answers.Late > l.recent[max(0, len(l.recent)-2)].Answers.Late
+}
+
+// HasLasted reports whether the last scan has shown a lag that began at least d earlier. The first late answers may be
+// the end of a stall, so the lag must also go on after them.
 func (l *SessionLag) HasLasted(d time.Duration) bool {
-	return !l.seenAt.IsZero() && l.seenAt.Equal(l.recent[len(l.recent)-1].At) && l.seenAt.Sub(l.beganAt) >= d
+	isCurrent := !l.seenAt.IsZero() && l.seenAt.Equal(l.recent[len(l.recent)-1].At)
+	return isCurrent && l.seenAt.Sub(l.beganAt) >= d && l.seenAt.Sub(l.answeredAt) >= minLagTime
 }

@@ -24,6 +24,12 @@ func TestOnlyALagOfMostSessionsLasts(t *testing.T) {
 				}
 				return SessionScan{IsBlocked: at < 3*time.Second}
 			},
+			"a stall that ends just at the deadline": func(at time.Duration) SessionScan {
+				if at == deadline {
+					return SessionScan{Answers: SessionAnswers{All: 50, Late: 50}}
+				}
+				return SessionScan{IsBlocked: at < deadline}
+			},
 			"a stall of 3 s every 6 s":   func(at time.Duration) SessionScan { return SessionScan{IsBlocked: at%(6*time.Second) < 3*time.Second} },
 			"one client waits":           func(time.Duration) SessionScan { return SessionScan{Waiting: 1} },
 			"a few have long jobs":       func(time.Duration) SessionScan { return SessionScan{Waiting: 3, Answers: SessionAnswers{All: 2}} },

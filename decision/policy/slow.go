@@ -151,7 +151,7 @@ func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitCompa
 	switch {
 	case peers.isQuickerThan(a) && (hasSlowedDown || isOverloaded(peers)):
 		c.Peers, c.CanPeersTakeAll = peers.wait(), hasSlowedDown && s.canPeersTakeAll(p, c.NeedsExperiment)
-		c.ArePeersBusy = Room{pods: peers.pods, waited: peers.waited}.IsDoubtful()
+		c.ArePeersBusy = 2*peers.waited >= time.Duration(peers.pods)*wire.RequestWindow
 		mayLoadExplain := peers.wouldBeBusyWith(a.Count) && (!p.Requests.HasOneClient || s.areUsedPeersEmptier(a, peers))
 		if hasSlowedDown && !mayLoadExplain && (c.CanPeersTakeAll || p.Requests.HasOneClient) {
 			c.Load, c.AnswersMost = 0, false

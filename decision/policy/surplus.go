@@ -49,7 +49,7 @@ func (t Traffic) surplusOf(p *Pod, peers Traffic) (load float64, answersMost boo
 }
 
 // wouldBeBusyWith reports whether that many requests could cause a queue on one of these pods. That is so if they would
-// take half of a single worker's time, or half of the CPU limit.
+// take half of a single worker's time, or half of the CPU time that the pod can use.
 func (t Traffic) wouldBeBusyWith(requests int) bool {
 	wait := t.wait() + time.Millisecond // the kernel rounds each wait down
 	return 2*time.Duration(requests)*wait >= wire.RequestWindow || 2*requests*t.cpuPercent > 100*t.answers

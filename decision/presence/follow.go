@@ -9,6 +9,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/assess"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -115,4 +116,15 @@ func unreadyPodsProblem(group *assess.MemberGroup) problem.Problem {
 		return p.WithFirstFix("Check whether servers.followEndpoints.closeAfter (" + after.Duration.String() + ") has passed.")
 	}
 	return p.WithFirstFix("Set servers.followEndpoints.closeAfter to close connections that can't be drained, such as those with TLS.")
+}
+
+// roomForUnready returns the worst answer for any unready pod.
+func roomForUnready(group *assess.MemberGroup) v1alpha1.Room {
+	worst := policy.Fits
+	for i := range group.PlanPodStates {
+		if pod := &group.PlanPodStates[i]; pod.IsUnready && group.MayFollow() {
+			worst = max(worst, group.PlanDecision.Fits[pod.Name])
+		}
+	}
+	return [...]v1alpha1.Room{policy.MayFit: v1alpha1.RoomDoubtful, policy.DoesNotFit: v1alpha1.RoomNone}[worst]
 }

@@ -76,6 +76,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *assess.Result, group *assess.M
 	s.RoutedServices = group.RoutedServices()
 	// A controller that isn't ready may not know of a pause, so it only ever turns this off.
 	s.FollowsEndpoints = group.MayFollow() && (ready || last.FollowsEndpoints)
+	s.RoomForUnready = roomForUnready(group)
 	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {
 		// Keep the last known counts, because the controller has no current data.
 		s.Counts, s.NotAlive, s.TroubledPods, s.AdvisedIntervals = last.Counts, last.NotAlive, last.TroubledPods, last.AdvisedIntervals

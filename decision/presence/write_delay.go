@@ -48,7 +48,8 @@ func writeDelay(old, updated v1alpha1.PresenceStatus) (after time.Duration, unch
 // member's state or a condition's reason.
 func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 	if old.ObservedGeneration != updated.ObservedGeneration || old.Mode != updated.Mode || old.Reason != updated.Reason ||
-		old.FollowsEndpoints != updated.FollowsEndpoints || len(old.Conditions) != len(updated.Conditions) || len(old.NotAlive) != len(updated.NotAlive) ||
+		old.FollowsEndpoints != updated.FollowsEndpoints || old.RoomForUnready != updated.RoomForUnready ||
+		len(old.Conditions) != len(updated.Conditions) || len(old.NotAlive) != len(updated.NotAlive) ||
 		!equality.Semantic.DeepEqual(old.Evacuations, updated.Evacuations) || !equality.Semantic.DeepEqual(old.Sever, updated.Sever) ||
 		!equality.Semantic.DeepEqual(old.Restarts, updated.Restarts) || !slices.Equal(old.OtherPorts, updated.OtherPorts) ||
 		!slices.Equal(old.SessionAffinities, updated.SessionAffinities) || !slices.Equal(old.RoutedServices, updated.RoutedServices) ||

@@ -28,7 +28,7 @@ type KernelObservation struct {
 	PressureDetail string
 	// CannotCloseConnections is true if the severer can't close connections on this node.
 	CannotCloseConnections bool
-	// CPULoadPercent is how much of its CPU limit the pod uses, in percent. Zero: little, or not known.
+	// CPULoadPercent is wire.Observation.Load. Zero: little, or not known.
 	CPULoadPercent int
 	// CannotCloseDetail is the cause of CannotCloseConnections, if it isn't a missing feature of the kernel.
 	CannotCloseDetail string

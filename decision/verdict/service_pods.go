@@ -89,7 +89,20 @@ func (j *podJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	j.trackRestartEvidence(&v, e, last)
 	j.updateFlapPenalty(&v, e, last)
 	j.setTimes(&v, e, last, isKnown)
+	j.trackAbsence(&v, e, last)
 	return v
+}
+
+// trackAbsence notes when a pod returns to its Services, whether Rollcall or Kubernetes has taken it out.
+func (j *podJudge) trackAbsence(v *Verdict, e *PodEvidence, last Verdict) {
+	if v.Incarnation != last.Incarnation {
+		last = Verdict{}
+	}
+	isRouted := !e.IsOutOfService && !e.IsUnready
+	v.HasBeenRouted, v.IsAway, v.ReturnedAt = last.HasBeenRouted || isRouted, last.HasBeenRouted && !isRouted, last.ReturnedAt
+	if last.IsAway && isRouted {
+		v.ReturnedAt = j.controller.Now
+	}
 }
 
 func (e *PodEvidence) hasAnsweredAnObserver() bool {

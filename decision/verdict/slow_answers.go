@@ -10,6 +10,8 @@ import (
 
 // judgeByWaits sets v.Slowness. A slow pod hasn't failed, so it keeps its state, and counts toward no limit on failures.
 func (j *podJudge) judgeByWaits(v *Verdict, e *PodEvidence, last Verdict) {
+	v.CalmAnswers = policy.CalmAnswers(last.CalmAnswers, j.pod.Requests.Times)
+	v.Load = policy.EstimateLoad(&j.pod.Pod, e.Kernel.ShowsBacklog(), v.CalmAnswers)
 	isNew := e.Starting || v.Incarnation != last.Incarnation && j.controller.WarmedUp
 	v.Slowness = j.service.NextSlowness(j.controller.Now, last.Slowness, &j.pod.Pod, isNew)
 	j.recheckAt = timing.Earliest(j.recheckAt, v.Slowness.RecheckAt())

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/decision/policy"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // State is the state of a pod, a node or a client.
@@ -88,8 +89,14 @@ type Verdict struct {
 	IsUnresponsive bool
 	// ShortStallEndedAt is when the pod last began to answer again after a failure that was only a short stall, or zero.
 	ShortStallEndedAt time.Time
+	// IsAway is true while the Services of a pod don't route to it any more. ReturnedAt is when that last ended, or zero.
+	IsAway, HasBeenRouted bool
+	ReturnedAt            time.Time
 	// Outlier is set from the time that the pod's requests stand out, until policy.Outlier forgets its failures.
 	Outlier policy.Outlier
+	// Load is how busy the pod of a Service is. CalmAnswers is what policy.EstimateLoad must remember for it.
+	Load        policy.Load
+	CalmAnswers wire.AnswerTimes
 	// Slowness is set while the pod's clients wait longer than those of its peers, and while it warms up.
 	Slowness policy.Slowness
 	// BadRevision is set while the pod stays Alive, because its revision may be the cause of its trouble.

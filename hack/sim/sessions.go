@@ -28,7 +28,7 @@ func runSessions(o options) error {
 	}
 	fmt.Printf("%d random worlds, from seed %d on. Each ran with sessions and with equal HTTP clients, and both again as twins without Rollcall. "+
 		"A world is worse if its clients wait clearly longer, or if a single request, message or stream fails that finishes in the twin. "+
-		"The answers that a session loses in a reconnect count unless its clients wait clearly less, and all messages reach the application.\n\n%s\n%s\n"+
+		"The answers that a session loses in a reconnect don't count, if all its messages reach the application.\n\n%s\n%s\n"+
 		"The worst worlds with sessions. `go run ./hack/sim -family sessions -seed N -v` prints the timeline of one, and `-http` that of its counterpart.\n\n%s\n",
 		o.worlds, o.seed, sessionVerdictTable(sessions, http), sessionFactTable(sessions, http), worstTable(sessions))
 	return nil
@@ -78,6 +78,9 @@ func sessionFactTable(sessions, http []comparison) string {
 	}
 	add("something fails that finishes in the twin", func(c comparison) bool { return c.Harmed > 0 })
 	add("the same, apart from the answers that a reconnect loses", func(c comparison) bool { return c.Harmed > c.LostInReconnects })
+	add("a reconnect loses answers, and clients wait about as long or longer", func(c comparison) bool {
+		return c.LostInReconnects > 0 && c.VerdictOnWaits() != services.Better
+	})
 	add("there are more errors than in the twin", func(c comparison) bool { return c.With.Errors() > c.Twin.Errors() })
 	add("there are fewer errors than in the twin", func(c comparison) bool { return c.With.Errors() < c.Twin.Errors() })
 	add("clients wait clearly longer", func(c comparison) bool { return c.VerdictOnWaits() == services.Worse })

@@ -50,6 +50,7 @@ func StripPresence(o any) (any, error) {
 	stripped.Spec.Servers = p.Spec.Servers
 	stripped.Annotations, stripped.Status.FollowsEndpoints = pods.OnlyPauseOf(p.Annotations), p.Status.FollowsEndpoints
 	stripped.Status.OtherPorts, stripped.Status.FromService = p.Status.OtherPorts, p.Status.FromService
+	stripped.Status.RoomForUnready = p.Status.RoomForUnready
 	stripped.Status.SessionAffinities, stripped.Status.RoutedServices = p.Status.SessionAffinities, p.Status.RoutedServices
 	if c := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy); c != nil && c.Status == metav1.ConditionFalse {
 		stripped.Status.Conditions = []metav1.Condition{{Type: c.Type, Status: c.Status, Reason: c.Reason, LastTransitionTime: c.LastTransitionTime}}

@@ -48,7 +48,8 @@ type Observation struct {
 	// BusyConnections is how many of those connections are long-lived and carry requests all the time. It is
 	// 0 if the pod has more than MaxFewConnections.
 	BusyConnections int `json:"busyConnections,omitempty"`
-	// Load is how much of its CPU limit the pod uses, in percent (see LoadToReport). Only the severer reports it.
+	// Load is how much of the CPU time that the pod can use it needs, in percent (see LoadToReport). Its CPU limit, its
+	// threads or its processors limit that time. Only the severer reports it.
 	Load int `json:"load,omitempty"`
 	// Pressure names the resource that the pod's processes are short of, if any. Only the severer on the
 	// pod's node reports it.

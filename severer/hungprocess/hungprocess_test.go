@@ -81,6 +81,7 @@ func (p *fakePod) neverRead(holders ...int) *sockets.Socket {
 }
 
 func (p *fakePod) IsAnyStopped() bool                { return false }
+func (*fakePod) CPUTimes() (none CPUTimes)           { return none }
 func (p *fakePod) Count() int                        { return len(p.processes) }
 func (p *fakePod) Activity(id int) (Activity, error) { return p.activity[id], nil }
 func (p *fakePod) List() (all []Process, err error) {

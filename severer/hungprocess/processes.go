@@ -37,6 +37,7 @@ type Processes interface {
 	// List returns the processes that hold sockets.
 	List() ([]Process, error)
 	Activity(id int) (Activity, error)
+	CPUTimes() CPUTimes
 }
 
 // Process is a process of a pod.

@@ -41,6 +41,8 @@ const (
 	NoReadyPod      Obstacle = "noReadyPod"
 	// FewReadyPods means that the pod is unready, and so are too many of its peers. The others would be overloaded.
 	FewReadyPods Obstacle = "fewReadyPods"
+	// BusyPods means that the pod is unready, and that its peers lack room for its clients.
+	BusyPods Obstacle = "busyPods"
 )
 
 // membership is the history of a route that has led to the pod.
@@ -201,6 +203,8 @@ func (m *membership) findObstacle(now time.Time, pod *corev1.Pod, settings Setti
 		return PickedPod
 	case m.cause == Unready && steady < needed:
 		return FewReadyPods
+	case m.cause == Unready && settings.ArePeersFull:
+		return BusyPods
 	}
 	return ""
 }

@@ -39,6 +39,8 @@ type Settings struct {
 	CloseAfter *time.Duration
 	// SessionDeadline is how long sessions stay with an unready pod. It is nil without failover.moveSessions.
 	SessionDeadline *time.Duration
+	// ArePeersFull is true if the controller has found no room for the clients of an unready pod.
+	ArePeersFull bool
 	// IgnoresOtherServices is followEndpoints.ignoreOtherServices.
 	IgnoresOtherServices bool
 }
@@ -150,6 +152,12 @@ func (t *Tracker) join(now time.Time, s Service, pod *corev1.Pod) {
 // NeedsScan is false while no Service that the pod has left can have clients on it.
 func (t *Tracker) NeedsScan() bool {
 	return t.hasLeftClients || len(t.resets) > 0 || t.IsLeaving(t.scannedAt)
+}
+
+// IsOnlyUnready reports whether the pod has left its Services only because it is unready. It may return, so nothing
+// presses its clients to move.
+func (t *Tracker) IsOnlyUnready() bool {
+	return !slices.ContainsFunc(t.memberships, func(m *membership) bool { return m.cause != "" && m.cause != Unready })
 }
 
 // IsLeaving reports whether scans must be frequent. Clients may still arrive through a Service that the pod has left, or

@@ -88,6 +88,7 @@ func (w *podWatcher) runFullScan(ctx context.Context, now time.Time) error {
 			return err
 		}
 	}
+	w.sample.hasSessions = w.hasSessions()
 	w.traffic.setCallers(w.target.PodKey, w.callers.finishScan(w.requests.reported))
 	w.traffic.setCount(w.target.PodKey, connCount{conns: w.clients.onMainPort, at: now, wake: w.wake})
 	w.waits, w.backendStall = w.endMeasurement(now), w.requests.backends.Stall()

@@ -3,7 +3,6 @@ package sampler
 import (
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/severer/cgroup"
 )
 
@@ -24,7 +23,7 @@ type cgroupState struct {
 	nextOpenAttemptAt  time.Time
 	hasLoggedOpenError bool
 	pressure           cgroup.Pressure
-	cpuLoadPercent     int
+	percentOfLimit     int
 }
 
 // readCgroups reads the pod's cgroups, and returns the wait until the next reading. It returns waitForever
@@ -53,7 +52,7 @@ func (w *podWatcher) readCgroups(now time.Time) time.Duration {
 		s.closeReader()
 		return waitForever
 	}
-	s.cpuLoadPercent = wire.LoadToReport(s.cpuLoadPercent, s.reader.CPULoadPercent())
+	s.percentOfLimit = s.reader.CPULoadPercent()
 	if s.pressure.NeedsRecheck {
 		return backlogFullScanInterval
 	}
@@ -64,5 +63,5 @@ func (s *cgroupState) closeReader() {
 	if s.reader != nil {
 		s.reader.Close()
 	}
-	s.reader, s.pressure, s.cpuLoadPercent = nil, cgroup.Pressure{}, 0
+	s.reader, s.pressure, s.percentOfLimit = nil, cgroup.Pressure{}, 0
 }

@@ -27,6 +27,8 @@ type connSample struct {
 	active, spare []sockets.Socket
 	// offered counts the connections that the sample was drawn from. nextSpare is an index into spare.
 	offered, nextSpare int
+	// hasSessions is true if one of active is a session.
+	hasSessions bool
 	// hasShrunk is true if a sampled connection has ended.
 	hasShrunk bool
 	// hadInput is true if the last quick scan found a connection that the application had yet to accept, or unread data.
@@ -110,7 +112,7 @@ func (w *podWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFull
 	s.hadInput = hasInput
 	w.noteQueue(now, hasQueue)
 	mayMissClients := isDoubtful() && (!w.requests.coversCurrentClients(now) || w.stuckFinder.hasSeveralProcesses())
-	w.sessions.followSends(now, s.lastSendAt, w.hasSessions)
+	w.sessions.followSends(now, s.lastSendAt, s.hasSessions)
 	w.mayBeStopped = w.hasStoppedSending(now)
 	return inputWaits || w.mayBeStopped || mayMissClients && w.isSampleOutdated(sinceFullScan), err
 }

@@ -29,6 +29,8 @@ type requestState struct {
 	isSilenceScanned bool
 	// reported is the result of the last reading.
 	reported wire.RequestCounts
+	// meanOpen is how many requests have been open on average, by the last reading.
+	meanOpen float64
 }
 
 // startCounting begins to read the requests of the pod that the watcher has just entered.
@@ -76,7 +78,8 @@ func (w *podWatcher) readRequests(now time.Time) {
 	r.window.Add(now, &r.total, w.mayGetResets())
 	r.window.CountsEmptyCalls = r.waits.CountsEmptyCalls
 	r.window.HasOpenRequests, r.report.AreClientsMoving = len(r.waits.Open) > 0, w.isMovingClients()
-	r.reported = r.report.Update(now, r.window.Sum())
+	sum := r.window.Sum()
+	r.reported, r.meanOpen = r.report.Update(now, sum), policy.OpenRequests(sum)
 	if count, _ := r.waits.AtLeast(minNeglectTime); count > 0 {
 		w.stuckFinder.hasLongRequest = true
 	}

@@ -26,11 +26,11 @@ type sessionWatch struct {
 	sends, answersSoon habit
 }
 
-// followSends adds a quick scan. hasSessions is called only if a series of sends has ended.
-func (s *sessionWatch) followSends(now, lastSendAt time.Time, hasSessions func() bool) {
+// followSends adds a quick scan.
+func (s *sessionWatch) followSends(now, lastSendAt time.Time, hasSessions bool) {
 	if now.Sub(lastSendAt) < maxRecentAnswerAge {
 		s.sends.keep(lastSendAt)
-	} else if s.sends.end() && hasSessions() {
+	} else if s.sends.end() && hasSessions {
 		s.sends.report(now)
 	}
 }

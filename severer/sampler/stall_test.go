@@ -186,8 +186,9 @@ func (p *modelPod) Close() error                                     { return ni
 
 type modelProcesses struct{ pod *modelPod }
 
-func (m modelProcesses) Count() int         { return m.pod.processCount }
-func (m modelProcesses) IsAnyStopped() bool { return m.pod.isStopped }
+func (m modelProcesses) Count() int                          { return m.pod.processCount }
+func (m modelProcesses) IsAnyStopped() bool                  { return m.pod.isStopped }
+func (modelProcesses) CPUTimes() (none hungprocess.CPUTimes) { return none }
 func (m modelProcesses) Activity(int) (hungprocess.Activity, error) {
 	return hungprocess.Activity{}, nil
 }

@@ -17,8 +17,9 @@ type fakeProcesses struct {
 	isFirstStopped  bool
 }
 
-func (p *fakeProcesses) IsAnyStopped() bool { return p.isFirstStopped }
-func (p *fakeProcesses) Count() int         { return p.count }
+func (p *fakeProcesses) IsAnyStopped() bool                  { return p.isFirstStopped }
+func (*fakeProcesses) CPUTimes() (none hungprocess.CPUTimes) { return none }
+func (p *fakeProcesses) Count() int                          { return p.count }
 func (p *fakeProcesses) Activity(int) (hungprocess.Activity, error) {
 	return hungprocess.Activity{IsEventLoopIdle: true}, nil
 }

@@ -134,6 +134,7 @@ type podWatcher struct {
 	connCountChangedAt      time.Time
 	busyConns               podconns.BusyCounter
 	waitReport              waitReport
+	cpuLoad                 cpuLoad
 	queueShare              queueShare
 	sessions                sessionWatch
 	callers                 callerList
@@ -201,6 +202,7 @@ func roundDownWakeupTime(t time.Time) time.Time {
 func (w *podWatcher) runDueScans(ctx context.Context, now time.Time) time.Duration {
 	cgroupWait := w.readCgroups(now)
 	w.readRequests(now)
+	w.measureCPULoad(now)
 	backendWait := w.followSilence(ctx, now)
 	w.setFailoverLikely(now, w.cgroups.pressure.NeedsRecheck || w.isPodSuspect())
 	// The watcher may have woken up only for the cgroups, the processes or the backends, which can need more frequent
@@ -230,7 +232,7 @@ func (w *podWatcher) haveReadingsChangedSince(o *wire.Observation) bool {
 // copyReadingsTo sets the readings of cgroups, processes and requests in an observation. It runs at every wake-up, so
 // it leaves out Pressure.Detail, which would allocate.
 func (w *podWatcher) copyReadingsTo(o *wire.Observation) {
-	o.Pressure, o.Load = wire.ResourcePressure{Kind: string(w.cgroups.pressure.Kind)}, w.cgroups.cpuLoadPercent
+	o.Pressure, o.Load = wire.ResourcePressure{Kind: string(w.cgroups.pressure.Kind)}, w.cpuLoad.reported
 	o.Stuck, o.Hang = w.stuckFinder.found, w.causeFinder.findings()
 	o.WaitingConnections, o.Waits = w.waitReport.count, w.waitReport.ClientWaits
 	o.Requests, o.CannotCountRequests = w.requests.reported, w.requests.problem

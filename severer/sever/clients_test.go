@@ -101,6 +101,7 @@ func TestClientsOfASidecarAreClosedIfTheApplicationHangs(t *testing.T) {
 type fakeProcesses struct{}
 
 func (fakeProcesses) IsAnyStopped() bool                         { return true }
+func (fakeProcesses) CPUTimes() (none hungprocess.CPUTimes)      { return none }
 func (fakeProcesses) Count() int                                 { return 3 }
 func (fakeProcesses) Activity(int) (hungprocess.Activity, error) { return hungprocess.Activity{}, nil }
 func (fakeProcesses) List() ([]hungprocess.Process, error) {
@@ -161,7 +162,8 @@ func TestOnlyTheConnectionsOfAHungProcessAreClosed(t *testing.T) {
 // busyProcesses are a running worker with the first three connections of a fixture, and another with the fourth.
 type busyProcesses struct{ fakeProcesses }
 
-func (busyProcesses) IsAnyStopped() bool { return false }
+func (busyProcesses) IsAnyStopped() bool                    { return false }
+func (busyProcesses) CPUTimes() (none hungprocess.CPUTimes) { return none }
 func (busyProcesses) List() ([]hungprocess.Process, error) {
 	return []hungprocess.Process{{ID: 1, SocketInodes: []uint32{1, 2, 3}}, {ID: 2, SocketInodes: []uint32{4}}}, nil
 }

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/severer/handover"
@@ -50,6 +52,8 @@ type podFollower struct {
 	drain        *drainer
 	closing      closingState
 	staying      stayingState
+	// mostClients is the highest number that a scan of this departure has found.
+	mostClients int
 	// departedAt is when the pod last left a Service.
 	departedAt   time.Time
 	drainBeganAt time.Time
@@ -160,17 +164,19 @@ func (f *podFollower) readChanges(now time.Time) {
 // mayAct also reads the spec, so that a user can stop the severer while no controller runs.
 // `rollcall pause` arrives only through the Presence's status, so that needs a controller.
 func (f *podFollower) mayAct() bool {
-	p, policy := f.Presence, &f.Presence.Spec.Servers.Failover
+	p, settings := f.Presence, &f.Presence.Spec.Servers.Failover
 	isPaused := metav1.HasAnnotation(f.Pod.ObjectMeta, v1alpha1.PausedAnnotation) || metav1.HasAnnotation(p.ObjectMeta, v1alpha1.PausedAnnotation)
-	return p.Status.FollowsEndpoints && policy.Mode == v1alpha1.ModeAutomatic && policy.Sever.Severs() && !isPaused
+	return p.Status.FollowsEndpoints && settings.Mode == v1alpha1.ModeAutomatic && settings.Sever.Severs() && !isPaused
 }
 
+// clientsPerSecond returns the rate for drains and resets.
 func (f *podFollower) clientsPerSecond() int32 {
-	policy := &f.Presence.Spec.Servers.Failover
-	if limit := policy.Sever.ClientsPerSecond; limit != nil {
-		return min(*limit, policy.ClientsPerSecond)
+	settings := &f.Presence.Spec.Servers.Failover
+	rate := min(settings.ClientsPerSecond, ptr.Deref(settings.Sever.ClientsPerSecond, math.MaxInt32))
+	if f.Presence.Status.RoomForUnready != "" && f.tracker.IsOnlyUnready() {
+		return min(rate, int32(policy.CautiousRate(f.mostClients)))
 	}
-	return policy.ClientsPerSecond
+	return rate
 }
 
 // leavingClients is the result of one scan.
@@ -258,7 +264,7 @@ func (f *podFollower) scan(ctx context.Context, mayAct bool, now time.Time) (fou
 	if err != nil {
 		return found, err
 	}
-	found.staying = map[stayReason]int{}
+	found.staying, f.mostClients = map[stayReason]int{}, max(f.mostClients, len(clients))
 	conns, settings := f.severer.trace(ctx, f.Pod.UID, clients, originPatience), f.settings()
 	for i, fate := range f.tracker.Scan(now, settings, conns, len(clients) == maxSampledConns) {
 		switch c := clients[i]; {
@@ -279,7 +285,8 @@ func (f *podFollower) settings() routes.Settings {
 	spec := f.Presence.Spec.Servers
 	settings := routes.Settings{
 		Service: spec.Service, MinHealthy: spec.Failover.MinHealthy, IgnoresOtherServices: spec.FollowEndpoints.IgnoreOtherServices,
-		Callers: routes.Callers{AreInterchangeable: spec.Interchangeable, RoutedServices: f.Presence.Status.RoutedServices, HasIdentity: pods.HasIdentity(f.Pod)},
+		ArePeersFull: f.Presence.Status.RoomForUnready == v1alpha1.RoomNone,
+		Callers:      routes.Callers{AreInterchangeable: spec.Interchangeable, RoutedServices: f.Presence.Status.RoutedServices, HasIdentity: pods.HasIdentity(f.Pod)},
 	}
 	if after := spec.FollowEndpoints.CloseAfter; after != nil {
 		settings.CloseAfter = &after.Duration
@@ -311,5 +318,6 @@ func (f *podFollower) rest() {
 	}
 	f.countDrained(f.drain.forgetDeparted(nil))
 	f.reportStaying(nil)
+	f.mostClients = 0
 	f.podSockets, f.connLister, f.closing, f.staying = nil, podconns.Lister{}, newClosingState(f.severer), stayingState{}
 }

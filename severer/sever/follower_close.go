@@ -52,17 +52,22 @@ func newClosingState(s *Severer) closingState {
 
 // keepServedSessions lets the sessions of an unready pod stay while it works for them. clients has all that a scan found.
 func (f *podFollower) keepServedSessions(found *leavingClients, clients []podconns.Conn, deadline time.Duration, now time.Time) {
-	traffic, sent := &f.closing.sessionTraffic, make(map[uint64]uint64, len(clients))
+	traffic, sent := &f.closing.sessionTraffic, make(map[uint64]policy.Sent, len(clients))
 	for _, c := range clients {
-		sent[c.Cookie] = podconns.Counters(c.Socket).Written
+		counters := podconns.Counters(c.Socket)
+		sent[c.Cookie] = policy.Sent{Bytes: counters.Written, Packets: uint64(counters.SegmentsOut)}
 	}
 	traffic.Add(now, sent, deadline)
 	var cookies []uint64
 	for _, c := range found.sessions {
 		cookies = append(cookies, c.Cookie)
 	}
-	if len(cookies) > 0 && !traffic.HasFallenSilent(cookies) {
-		found.staying[stayReason{obstacle: servedSession}], found.sessions = len(cookies), nil
+	if len(cookies) == 0 || traffic.HasFallenSilent(cookies) {
+		return
+	}
+	found.sessions = nil
+	if traffic.IsKnown() {
+		found.staying[stayReason{obstacle: servedSession}] = len(cookies)
 	}
 }
 

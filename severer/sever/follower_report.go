@@ -75,6 +75,8 @@ func (r stayReason) explain() string {
 		return service + " has no other ready pod for them."
 	case routes.FewReadyPods:
 		return "Too few pods of " + service + " are steadily ready, and more clients could overload them. servers.failover.minHealthy sets the limit."
+	case routes.BusyPods:
+		return "The other pods of " + service + " are too busy for more clients. Add pods. servers.failover.maxLoad sets the limit."
 	case replicaLink:
 		return "They come from pods of the same application, so they may be links such as replication."
 	case servedSession:

@@ -270,3 +270,17 @@ func TestTheSevererWatchesTheEndpointSlicesOfARealAPIServer(t *testing.T) {
 	f.must(api.Update(t.Context(), f.slice))
 	harness.Eventually(t, "the connections are closed", func() bool { return f.closedCount() == 12 })
 }
+
+func TestAnUnreadyPodIsDrainedAsFarAsItsPeersHaveRoom(t *testing.T) {
+	for room, want := range map[v1alpha1.Room]int{"": 12, v1alpha1.RoomDoubtful: 4, v1alpha1.RoomNone: 0} {
+		f := newFollowFixture(t, handover.HTTP2)
+		f.Presence.Status.RoomForUnready = room
+		f.turnUnready()
+		if f.pass(5); len(f.taker.drained) < want-1 || len(f.taker.drained) > want {
+			t.Errorf("with the room %q, %d connections are drained, want about %d", room, len(f.taker.drained), want)
+		}
+		if room == v1alpha1.RoomNone {
+			f.expectOneEvent("too busy for more clients")
+		}
+	}
+}

@@ -9,14 +9,15 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/meter"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
 	"github.com/rollcall-dev/rollcall/severer/session"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
 const (
-	// quietMomentPatience is how long the severer waits for a session to have no message under way.
-	quietMomentPatience = 3 * time.Second
+	// momentPatience is how long the severer closes only quiet sessions. After each such time, it accepts a worse moment.
+	momentPatience = 2 * time.Second
 	// A round looks for quiet sessions among at least minSessionLooks, and among twice as many as it may close.
 	minSessionLooks = 256
 )
@@ -27,8 +28,8 @@ func (s *Severer) isSession(pod types.UID, c podconns.Conn, isDeclared bool) boo
 	return !c.EndsAtSidecar && (isDeclared || s.taker.Session(pod, c.Socket) != session.None)
 }
 
-// sessionCloser closes the sessions that must leave one pod, for whatever reason. A reset loses the answers that are
-// under way, so it prefers the sessions that have none. Unread messages stay in the socket, as they do if a client gives
+// sessionCloser closes the sessions that must leave one pod, for whatever reason. A reset loses what is under way, so
+// it waits a little for a quiet moment. Unread messages stay in the socket, as they do if a client gives
 // up by itself.
 type sessionCloser struct {
 	severer *Severer
@@ -79,21 +80,38 @@ func (c *sessionCloser) choose(ctx context.Context, r sessionRound, limit int, n
 	}
 	looks := min(len(r.due), max(minSessionLooks, 2*limit))
 	first := c.severer.source.IntN(len(r.due) - looks + 1) // otherwise the same busy sessions could hide all others
-	var chosen, busy []sockets.Socket
+	var byMoment [justAnswered + 1][]sockets.Socket
 	err := r.podSockets.Refresh(ctx, r.due[first:first+looks], func(s sockets.Socket) {
-		if isQuiet(s) {
-			chosen = append(chosen, s)
-		} else {
-			busy = append(busy, s)
-		}
+		m := momentOf(s)
+		byMoment[m] = append(byMoment[m], s)
 	})
-	if r.hasStalled || now.Sub(c.dueSince) >= quietMomentPatience {
-		chosen = slices.Concat(chosen, busy)
+	worst := min(justAnswered, moment(now.Sub(c.dueSince)/momentPatience))
+	if r.hasStalled {
+		worst = justAnswered
 	}
+	chosen := slices.Concat(byMoment[:worst+1]...)
 	return chosen[:min(limit, len(chosen))], err
 }
 
-// isQuiet reports whether a session seems to have no message under way, in either direction.
-func isQuiet(s sockets.Socket) bool {
-	return s.TCPInfo != nil && !podconns.Counters(s).State().Waits() && s.ReadQueue == 0 && hasSentAll(s)
+// moment says what a reset would cost a session now. The lower values cost less.
+type moment int
+
+const (
+	quiet moment = iota
+	// waiting means that the client waits for the application. It loses that answer.
+	waiting
+	// justAnswered means that the application has just sent something. The client may react to that, and a message that
+	// meets the reset on its way is lost.
+	justAnswered
+)
+
+func momentOf(s sockets.Socket) moment {
+	c := podconns.Counters(s)
+	switch {
+	case c.State().Waits() || c.Unread > 0:
+		return waiting
+	case c.SinceSend < meter.PromptTime+c.RTT || c.State() == meter.Transfer && c.Unacknowledged > 0:
+		return justAnswered
+	}
+	return quiet
 }

@@ -86,20 +86,22 @@ func TestSessionsLeaveALaggingPodAtTheirDeadline(t *testing.T) {
 	})
 }
 
-func TestASessionLeavesAWorkingPodAtAQuietMoment(t *testing.T) {
+func TestSessionsLeaveAWorkingPodAtTheirBestMoment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, drain := newSessionFixture(t), v1alpha1.SessionOrder{PerSecond: 100}
-		s.renewSessionOrder(drain, 2)
-		s.expectClosedSessions(0)
+		// Two sessions are quiet, three have just got an answer, and five wait for one.
 		s.updateConns(func(i int, c *sockets.Socket) {
-			if i < 8 {
+			switch {
+			case i < 4:
+				c.ReadQueue, c.TCPInfo.TimeSinceLastSend, c.TCPInfo.TimeSinceLastReceive = 0, time.Second, 2*time.Second
+			case i < 10:
 				c.ReadQueue, c.TCPInfo.TimeSinceLastSend = 0, 0
 			}
 		})
-		s.renewSessionOrder(drain, 1)
-		s.expectClosedSessions(4)
-		s.renewSessionOrder(drain, 3) // the others never have one
-		s.expectClosedSessions(10)
+		for _, want := range []int{2, 7, 10} {
+			s.renewSessionOrder(drain, 2)
+			s.expectClosedSessions(want)
+		}
 	})
 }
 
@@ -118,7 +120,9 @@ func TestSessionsThatAreServedStayWithAFailedPod(t *testing.T) {
 func TestADrainClosesSessionsAtItsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSessionFixture(t)
-		s.serveAll()
+		s.updateConns(func(_ int, c *sockets.Socket) {
+			c.ReadQueue, c.TCPInfo.TimeSinceLastSend, c.TCPInfo.TimeSinceLastReceive = 0, time.Second, 2*time.Second
+		})
 		if s.renewSessionOrder(v1alpha1.SessionOrder{PerSecond: 2}, 3); s.closedCount() == 0 || s.closedCount() > 5 {
 			t.Errorf("%d sessions are closed after 3 s, at two a second", s.closedCount())
 		}
@@ -175,6 +179,7 @@ func TestOnlySessionsThatGetNothingLeaveAnUnreadyPod(t *testing.T) {
 			f.updateConns(func(_ int, c *sockets.Socket) {
 				if c.TCPInfo != nil {
 					c.TCPInfo.BytesAcked += bytesPerSecond
+					c.TCPInfo.DataSegmentsSent++
 				}
 			})
 		}

@@ -817,6 +817,9 @@ var schemaYAML = typed.YAMLObject(`types:
           elementType:
             namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.Restart
           elementRelationship: atomic
+    - name: roomForUnready
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.Room
     - name: routedServices
       type:
         list:
@@ -982,6 +985,8 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: maxPerHour
       type:
         scalar: numeric
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.Room
+  scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.ServersSpec
   map:
     fields:

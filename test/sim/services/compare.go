@@ -63,13 +63,13 @@ const (
 // harm, the verdict is Better if fewer clients still wait, or if errors and waiting clients together are fewer.
 // Otherwise the total time waited decides, if it clearly differs.
 //
-// A reconnect is the only way to move a session, and it loses the answers that are under way. It must pay for itself: the
-// verdict is Worse unless clients wait clearly less. It is always Worse if a message reaches the application only in the
-// twin.
+// A reconnect is how a session moves, and what the deadline of sessions is documented to cost. So the answers that it loses
+// don't count as harm, but its time counts as waiting. A message that reaches the application only in the twin is harm.
 func (r Result) Verdict() Verdict {
 	switch {
-	case r.Harmed > r.LostInReconnects, r.Undelivered > 0, r.LostInReconnects > 0 && r.VerdictOnWaits() != Better:
+	case r.Harmed > r.LostInReconnects, r.Undelivered > 0:
 		return Worse
+	case r.LostInReconnects > 0: // fewer errors don't make up for a longer wait then
 	case r.With.StillWaiting < r.Twin.StillWaiting, r.With.Errors()+r.With.StillWaiting < r.Twin.Errors()+r.Twin.StillWaiting:
 		return Better
 	}

@@ -6,6 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/severer/cgroup"
+	"github.com/rollcall-dev/rollcall/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/severer/simhost"
 )
 
@@ -41,3 +42,21 @@ func (g *podCgroup) ReadPressure(now time.Time, _ time.Duration) (cgroup.Pressur
 
 func (g *podCgroup) CPULoadPercent() int { return g.PercentOfLimit() }
 func (*podCgroup) Close()                {}
+
+// CPUTimes shows one thread for each process. Go's runtime spreads its work over more threads than can run at once.
+func (t processTable) CPUTimes() hungprocess.CPUTimes {
+	app := t.pod.sim.world.Application
+	times, threads := hungprocess.CPUTimes{Processors: largeNodeProcessors, ByThread: map[int]hungprocess.ThreadTimes{}}, 1
+	if app.Capacity == SmallNode {
+		times.Processors = app.Workers
+	}
+	if app.Kind == Goroutines {
+		threads = 2*app.Workers + 1
+	}
+	for i, w := range t.pod.workers {
+		for thread := range threads {
+			times.ByThread[t.firstID()+i*threads+thread] = hungprocess.ThreadTimes{Running: t.pod.cpuTimeOf(w) / time.Duration(threads)}
+		}
+	}
+	return times
+}

@@ -118,14 +118,15 @@ func TestSessionsLeaveAPodThatStaysUnready(t *testing.T) {
 	}
 }
 
-func TestAReconnectMustPayForItself(t *testing.T) {
+func TestAReconnectIsJudgedByWaitsAndMessages(t *testing.T) {
 	long, short := Score{Waited: time.Hour}, Score{Waited: time.Minute}
 	for name, c := range map[string]struct {
 		Result
 		want Verdict
 	}{
 		"it loses answers, and clients wait less":    {Result{With: short, Twin: long, Harmed: 9, LostInReconnects: 9}, Better},
-		"it loses one, and clients wait as long":     {Result{With: long, Twin: long, Harmed: 1, LostInReconnects: 1}, Worse},
+		"it loses one, and clients wait as long":     {Result{With: long, Twin: long, Harmed: 1, LostInReconnects: 1}, Equal},
+		"it loses one, and clients wait longer":      {Result{With: long, Twin: short, Harmed: 1, LostInReconnects: 1}, Worse},
 		"a message reaches only the twin":            {Result{With: short, Twin: long, Harmed: 9, LostInReconnects: 9, Undelivered: 1}, Worse},
 		"another request fails that the twin serves": {Result{With: short, Twin: long, Harmed: 10, LostInReconnects: 9}, Worse},
 	} {

@@ -32,10 +32,9 @@ type FailoverPolicyApplyConfiguration struct {
 	// Absent: 50%. If failover.maxFailed is absent too, an application's slow pods also count as healthy,
 	// but only for the failover of a pod that hangs, or fails nearly all requests.
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
-	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
-	// clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that hangs, or
-	// fails nearly all requests. Then a pod also stays if requests often queue on the others. Not for heartbeat
-	// servers, which report their capacity.
+	// How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
+	// Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
+	// that serves no client leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
 	MaxLoad *int32 `json:"maxLoad,omitempty"`
 	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
 	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not

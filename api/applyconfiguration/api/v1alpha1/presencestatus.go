@@ -3,6 +3,7 @@
 package v1alpha1
 
 import (
+	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 	v1 "k8s.io/client-go/applyconfigurations/meta/v1"
 )
 
@@ -50,6 +51,9 @@ type PresenceStatusApplyConfiguration struct {
 	Conditions []v1.ConditionApplyConfiguration `json:"conditions,omitempty"`
 	// True while the severers may act on servers.followEndpoints: the mode is Automatic, and Rollcall isn't paused.
 	FollowsEndpoints *bool `json:"followsEndpoints,omitempty"`
+	// Whether the other pods can take the clients of the unready pods. With Doubtful, the severers move a few at a time.
+	// With None, they move none. Absent: the other pods have room, or no unready pod has clients.
+	RoomForUnready *apiv1alpha1.Room `json:"roomForUnready,omitempty"`
 	// Up to 128 Services of the servers that bind each client to one pod, by themselves or through an ingress.
 	SessionAffinities []SessionAffinityApplyConfiguration `json:"sessionAffinities,omitempty"`
 	// The pods' Services that an Ingress or a route of the Gateway API leads to, without any sign of affinity. An
@@ -241,6 +245,14 @@ func (b *PresenceStatusApplyConfiguration) WithConditions(values ...*v1.Conditio
 // If called multiple times, the FollowsEndpoints field is set to the value of the last call.
 func (b *PresenceStatusApplyConfiguration) WithFollowsEndpoints(value bool) *PresenceStatusApplyConfiguration {
 	b.FollowsEndpoints = &value
+	return b
+}
+
+// WithRoomForUnready sets the RoomForUnready field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the RoomForUnready field is set to the value of the last call.
+func (b *PresenceStatusApplyConfiguration) WithRoomForUnready(value apiv1alpha1.Room) *PresenceStatusApplyConfiguration {
+	b.RoomForUnready = &value
 	return b
 }
 

@@ -1,0 +1,101 @@
+package plan
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/decision/policy"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
+)
+
+// newFleetAfterStall returns three busy pods. The first has just returned, and the others have its ten clients.
+func newFleetAfterStall() *slowFleet {
+	f := newSlowFleet(3)
+	f.pods[0].Verdict, f.pods[0].Clients = verdict.Verdict{State: verdict.Alive, ReturnedAt: f.now}, policy.Experience{}
+	f.pods[0].Sessions, f.pods[1].Sessions, f.pods[2].Sessions = 0, 15, 15
+	return f
+}
+
+func TestBusyPeersGiveARecoveredPodItsClientsBackOnce(t *testing.T) {
+	f := newFleetAfterStall()
+	moves := f.decideAfter(time.Second).Moves
+	if len(moves) != 2 {
+		t.Fatalf("got %+v, want a move for each peer", moves)
+	}
+	for _, m := range moves {
+		if m.Reason != ReasonSurplus || m.ConnectionsToKeep != 10 || len(m.Targets) != 1 || m.Targets[0].Pod != "web-0" {
+			t.Errorf("got %+v, want that the pod keeps its share, and that web-0 gets the rest", m)
+		}
+	}
+	if moves := f.decideAfter(time.Second).Moves; len(moves) > 0 {
+		t.Errorf("got a second round: %+v", moves)
+	}
+}
+
+func TestARecoveredPodGetsNoClientsBack(t *testing.T) {
+	for name, change := range map[string]func(*slowFleet){
+		"the peers have room":         func(f *slowFleet) { f.setPeersWait(30 * time.Millisecond) },
+		"it has enough clients":       func(f *slowFleet) { f.pods[0].Sessions = 8 },
+		"it has recovered long ago":   func(f *slowFleet) { f.now = f.now.Add(returnMemory) },
+		"it has failed requests":      func(f *slowFleet) { f.pods[0].Verdict.Outlier.Delay = time.Minute },
+		"it still looks slow":         func(f *slowFleet) { f.pods[0].Verdict.Slowness.StandsOutSince = f.now },
+		"it has been on trial":        func(f *slowFleet) { f.policy.History.Trials = map[string]Trial{"web-0": {}} },
+		"it warms up":                 func(f *slowFleet) { f.pods[0].Verdict.Slowness.IsCold = true },
+		"it has a queue":              func(f *slowFleet) { f.pods[0].Verdict.Load.IsSaturated = true },
+		"it is one of many pods":      func(f *slowFleet) { f.pods = append(f.pods, newSlowFleet(20).pods[3:]...) },
+		"it is unready":               func(f *slowFleet) { f.pods[0].IsUnready = true },
+		"a peer looks broken":         func(f *slowFleet) { f.pods[1].Verdict.LooksBrokenSinceMillis = 1 },
+		"the last round was undone":   func(f *slowFleet) { f.policy.History.Backoffs.Surplus = policy.LongestBackoff(f.now) },
+		"connections can't be moved":  func(f *slowFleet) { f.policy.Relief.CanMoveSurplus = false },
+		"onSlowAnswers isn't enabled": func(f *slowFleet) { f.policy.Relief.IsEnabled = false },
+	} {
+		f := newFleetAfterStall()
+		change(f)
+		if moves := f.decideAfter(time.Second).Moves; len(moves) > 0 {
+			t.Errorf("%s: got %+v", name, moves)
+		}
+	}
+}
+
+func TestAPodThatHasFailedRequestsGetsItsClientsBackOnceItServesOthers(t *testing.T) {
+	f := newFleetAfterStall()
+	f.pods[0].Verdict.Outlier.Delay, f.pods[0].Clients = time.Minute, answersIn(100*time.Millisecond)
+	if moves := f.decideAfter(time.Second).Moves; len(moves) != 2 {
+		t.Errorf("got %+v, want a move for each peer", moves)
+	}
+}
+
+func TestANewLeaderGivesAPodItsClientsBack(t *testing.T) {
+	f := newFleetAfterStall()
+	f.policy.Relief.IsEnabled = false // as on a standby
+	f.decideAfter(time.Second)
+	f.policy.Relief.IsEnabled = true
+	if moves := f.decideAfter(time.Minute).Moves; len(moves) != 2 {
+		t.Errorf("got %+v, want a move for each peer", moves)
+	}
+}
+
+func TestAnOverloadedPodGivesUpItsSurplusWithoutKnownWaits(t *testing.T) {
+	overloaded := policy.Load{AtLeast: 1, AtMost: 1, IsSaturated: true}
+	for name, c := range map[string]struct {
+		change   func(*slowFleet)
+		wantKeep int
+	}{
+		"its peers have room":           {func(*slowFleet) {}, 40},
+		"it is too busy for its probes": {func(f *slowFleet) { f.pods[0].Verdict.State = verdict.Suspect }, 40},
+		"it keeps up":                   {func(f *slowFleet) { f.pods[0].Verdict.Load.IsSaturated = false }, 0},
+		"it has only its share":         {func(f *slowFleet) { f.pods[1].Sessions, f.pods[2].Sessions = 90, 90 }, 0},
+		"its peers are busy too":        {func(f *slowFleet) { forPeers(hasLoad(0.8))(f, nil) }, 0},
+	} {
+		f := newSlowFleet(3)
+		f.pods[0].Verdict, f.pods[0].Clients, f.pods[0].Sessions = verdict.Verdict{State: verdict.Alive, Load: overloaded}, policy.Experience{}, 100
+		c.change(f)
+		keep := 0
+		for _, m := range f.decideAfter(time.Second).Moves {
+			keep += m.ConnectionsToKeep
+		}
+		if keep != c.wantKeep {
+			t.Errorf("%s: the pod keeps %d connections, want %d. Zero means no move", name, keep, c.wantKeep)
+		}
+	}
+}
