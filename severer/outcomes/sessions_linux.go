@@ -1,6 +1,7 @@
 package outcomes
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 
@@ -9,32 +10,38 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/session"
 )
 
-// maxSignatures is MAX_SIGNATURES in bpf/sessions.h.
-const maxSignatures = 24
+// maxSignatures and maxContinuations are MAX_SIGNATURES and MAX_CONTINUATIONS in bpf/sessions.h.
+const maxSignatures, maxContinuations = 24, 16
 
-// setSignatures gives the program the table of package session. An unused entry fits no packet, because its value has a
-// bit that its mask lacks.
+// setSignatures gives the program the table of package session.
 func setSignatures(spec *ebpf.CollectionSpec) error {
-	all := session.Signatures()
-	for len(all) < maxSignatures {
-		all = append(all, session.Signature{Value: [session.SignatureSize]byte{1}})
-	}
-	if err := spec.Variables["signatures"].Set(all); err != nil {
+	err := errors.Join(
+		spec.Variables["signatures"].Set(padded(session.Signatures(), maxSignatures)),
+		spec.Variables["continuations"].Set(padded(session.Continuations(), maxContinuations)))
+	if err != nil {
 		return fmt.Errorf("set the signatures of sessions: %w", err)
 	}
 	return nil
 }
 
+// padded adds entries that fit no packet, because their value has a bit that their mask lacks.
+func padded(all []session.Signature, length int) []session.Signature {
+	for len(all) < length {
+		all = append(all, session.Signature{Value: [session.SignatureSize]byte{1}})
+	}
+	return all
+}
+
 // Session returns the kind of session that a client has begun, once the application has answered. Until then, the
 // client's bytes are a request that must not run late.
 //
-// The result is never session.WebSocket. The program counts every upgrade of HTTP/1.x as one, and reads no header.
+// The program reads no header of HTTP/1.x. So it knows a WebSocket only once its client has sent a message.
 func (c *Counter) Session(local, client netip.AddrPort) session.Kind {
 	var found conn
 	if key, _, isCounted := c.findConn(local, client); !isCounted || c.kernel.Conns.Lookup(&key, &found) != nil {
 		return session.None
 	}
-	if found.IsNew || found.Subscription == subscribing || found.Session == session.WebSocket {
+	if found.IsNew || found.Subscription == subscribing || found.Session == session.Upgraded {
 		return session.None
 	}
 	return found.Session

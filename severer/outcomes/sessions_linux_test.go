@@ -40,17 +40,33 @@ func redisCommand(words ...string) string {
 func TestTheProgramRecognizesSessions(t *testing.T) {
 	subscribe := steps{accept(), client(0, redisCommand("info")), app(0, "+OK\r\n"), client(0, redisCommand("subscribe", "news")), app(0, "+OK\r\n")}
 	for want, scripts := range map[session.Kind]map[string]steps{
-		session.MQTT: {
-			"MQTT 3.1.1":     {accept(), client(0, mqttConnect), app(0, mqttAccepted)},
-			"a long CONNECT": {accept(), client(0, "\x10\x80\x01"+mqttConnect[2:]), app(0, mqttAccepted)},
+		session.WebSocket: {
+			"an upgrade with a frame":        append(slices.Clone(webSocketHandshake), client(s, webSocketFrame(textFrame, "hi"))),
+			"an old WebSocket":               {client(0, webSocketFrame(pongFrame, ""))},
+			"an old one with a long message": {client(0, "\x81\xfe\x00\x80"+strings.Repeat("x", 132)), client(s, webSocketFrame(textFrame, "hi"))},
 		},
-		session.NATS: {"NATS": {accept(), app(0, natsInfo), client(0, "CONNECT {\"verbose\":false}\r\n")}},
+		session.MQTT: {
+			"an old subscriber": {client(0, "\xc0\x00")},
+			"an old publisher":  {client(0, "\x32\x06\x00\x01t\x00\x01x")},
+			"MQTT 3.1.1":        {accept(), client(0, mqttConnect), app(0, mqttAccepted)},
+			"a long CONNECT":    {accept(), client(0, "\x10\x80\x01"+mqttConnect[2:]), app(0, mqttAccepted)},
+		},
+		session.NATS: {
+			"NATS":          {accept(), app(0, natsInfo), client(0, "CONNECT {\"verbose\":false}\r\n")},
+			"an old client": {client(0, "PONG\r\n")},
+		},
 		session.RedisSubscriber: {
 			"a subscriber":       subscribe,
 			"one that pings":     append(slices.Clone(subscribe), client(s, redisCommand("PING"))),
 			"one with a pattern": {accept(), client(0, redisCommand("PSUBSCRIBE", "n*")), app(0, "+OK\r\n")},
 		},
 		session.None: {
+			"another upgrade":               append(slices.Clone(webSocketHandshake), client(s, "\x80\x03\x00\x01 SPDY")),
+			"a frame without an upgrade":    {accept(), client(0, webSocketFrame(textFrame, "hi")), app(0, "ok")},
+			"an old client of LDAP":         {client(0, "\x30\x05\x02\x01\x01\x42\x00")},
+			"an old client of Redis":        {client(0, "PING\r\n")},
+			"old bytes with another size":   {client(0, webSocketFrame(textFrame, "hi")+"x")},
+			"a frame late in an old stream": {client(0, record(23, 1400)), client(0, record(23, 1400)), client(0, record(23, 1400)), client(0, webSocketFrame(textFrame, "hi"))},
 			"an unanswered CONNECT":         {accept(), client(0, mqttConnect)},
 			"a database's connection":       {accept(), client(0, redisCommand("GET", "subscribe")), app(0, "+OK\r\n")},
 			"a subscriber's transaction":    append(slices.Clone(subscribe), client(s, redisCommand("MULTI"))),

@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// Kind is the protocol of a session. The eBPF program of package outcomes has the numbers of None and WebSocket too.
+// Kind is the protocol of a session. The eBPF program of package outcomes has the numbers of None, WebSocket and Upgraded too.
 type Kind uint8
 
 // The kinds of sessions.
@@ -25,6 +25,8 @@ const (
 	MQTT
 	NATS
 	RedisSubscriber
+	// Upgraded is any upgrade of HTTP/1.x for the eBPF program, until a message of the client shows a WebSocket.
+	Upgraded Kind = 255
 )
 
 // protocol says how to recognize one kind of session. Signatures explains the patterns.
@@ -40,6 +42,10 @@ type protocol struct {
 	subscribes []string
 	// asks has the messages that the protocol obliges the application to answer.
 	asks []string
+	// continues has a client's messages that show the protocol of a connection whose beginning the severer has missed.
+	continues []string
+	// If sizeOffset isn't zero, such a packet must be that much longer than its second byte says. It is then one whole message.
+	sizeOffset int8
 }
 
 // answer is an HTTP response with a status, and a header whose value has a prefix.
@@ -54,6 +60,8 @@ var protocols = []protocol{
 		answer: answer{http.StatusSwitchingProtocols, "Upgrade", "websocket"},
 		// These are a ping (RFC 6455, section 5.5.2), and an event of Socket.IO with the ID of an acknowledgement.
 		asks: []string{"\x89", "\x8142#"},
+		// These are text and data, both also compressed, a ping and a pong. Their second byte has the bit 128 for the mask.
+		continues: []string{"\x81", "\x82", "\xc1", "\xc2", "\x89", "\x8a"}, sizeOffset: 6 - 128,
 	},
 	{
 		kind:   EventStream,
@@ -65,11 +73,15 @@ var protocols = []protocol{
 		opens: []string{"\x10?\x00\x04MQTT", "\x10??\x00\x04MQTT", "\x10?\x00\x06MQIsdp", "\x10??\x00\x06MQIsdp"},
 		// These are CONNECT, PUBLISH with QoS 1 or 2, SUBSCRIBE and PINGREQ (MQTT 5.0, section 2.1.2).
 		asks: []string{"\x10", "\x32", "\x33", "\x34", "\x35", "\x82", "\xc0\x00"},
+		// These are PUBLISH with QoS 0 or 1, PUBACK and PINGREQ.
+		continues: []string{"\x30?\x00", "\x32?\x00", "\x40\x02", "\xc0\x00"}, sizeOffset: 2,
 	},
 	{
 		kind:  NATS,
 		opens: []string{"CONNECT {"},
 		asks:  []string{"PING\r\n"},
+		// A client of Redis can send the same PING, but no PONG.
+		continues: []string{"PUB ", "PONG\r\n"},
 	},
 	{
 		kind:       RedisSubscriber,

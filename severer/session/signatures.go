@@ -11,6 +11,7 @@ const (
 	Opens Role = iota + 1
 	Subscribes
 	Asks
+	Continues
 )
 
 // Signature is a pattern, in the layout of struct signature in the eBPF program. A client's packet has it if the bits
@@ -20,10 +21,12 @@ type Signature struct {
 	Value, Mask [SignatureSize]byte
 	Kind        Kind
 	Role        Role
-	_           [6]byte
+	// SizeOffset is that of protocol, for the role Continues.
+	SizeOffset int8
+	_          [5]byte
 }
 
-// Signatures returns the patterns of all protocols. In a pattern, "?" stands for any byte, and "#" for a digit. A
+// Signatures returns the patterns of all protocols, except Continuations. In a pattern, "?" stands for any byte, and "#" for a digit. A
 // capital letter stands for both cases.
 func Signatures() (all []Signature) {
 	for _, p := range protocols {
@@ -39,6 +42,18 @@ func Signatures() (all []Signature) {
 	return all
 }
 
+// Continuations returns the Signatures with the role Continues. They apply to the bytes of a WebSocket as they are.
+func Continuations() (all []Signature) {
+	for _, p := range protocols {
+		for _, pattern := range p.continues {
+			s := compile(p.kind, Continues, pattern)
+			s.SizeOffset = p.sizeOffset
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
 func compile(kind Kind, role Role, pattern string) Signature {
 	const allBits, digitBits, caseBit = 0xff, 0xf0, 0x20
 	s := Signature{Kind: kind, Role: role}
@@ -47,7 +62,7 @@ func compile(kind Kind, role Role, pattern string) Signature {
 		case b == '?':
 		case b == '#':
 			s.Value[i], s.Mask[i] = '0', digitBits
-		case b >= 'A' && b <= 'Z':
+		case b >= 'A' && b <= 'Z' && role != Continues:
 			s.Value[i], s.Mask[i] = b, allBits&^caseBit
 		default:
 			s.Value[i], s.Mask[i] = b, allBits

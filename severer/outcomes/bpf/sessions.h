@@ -10,6 +10,9 @@
 #include "turns.h"
 
 #define MAX_SIGNATURES 24
+#define MAX_CONTINUATIONS 16
+// Any long stream of random bytes would fit a continuation at some time. So only this many bytes of a connection count.
+#define MAX_SEARCHED_BYTES 4096
 // An answer within PROMPT_TIME belongs to the message before it. policy.LateSessionWait equals LATE_TIME.
 #define PROMPT_TIME (100 * MILLISECOND)
 #define LATE_TIME (250 * MILLISECOND)
@@ -23,15 +26,18 @@
 #define HAS_MASK 0x80
 #define HAS_SHORT_LENGTH 126
 
-enum role { NO_ROLE, OPENS, SUBSCRIBES, ASKS };
+enum role { NO_ROLE, OPENS, SUBSCRIBES, ASKS, CONTINUES };
 
 struct signature {
 	__u32 value[3], mask[3];
-	__u8 kind, role, padding[6];
+	__u8 kind, role;
+	__s8 size_offset;
+	__u8 padding[5];
 };
 
-// The loader sets these from session.Signatures.
+// The loader sets these from session.Signatures and session.Continuations.
 const volatile struct signature signatures[MAX_SIGNATURES];
+const volatile struct signature continuations[MAX_CONTINUATIONS];
 
 union start {
 	__u8 bytes[12];
@@ -53,6 +59,20 @@ __noinline int find_signature(__u32 first, __u32 second, __u32 third, __u32 kind
 	return 0;
 }
 
+// find_continuation returns the kind of the first continuation that fits a packet. stated_size is its second byte.
+__noinline int find_continuation(__u32 first, __u32 second, int size, int stated_size)
+{
+	for (__u32 i = 0; i < MAX_CONTINUATIONS; i++) {
+		const volatile struct signature *s = &continuations[i];
+
+		if (((first & s->mask[0]) ^ s->value[0]) | ((second & s->mask[1]) ^ s->value[1]))
+			continue;
+		if (!s->size_offset || size == stated_size + s->size_offset)
+			return s->kind;
+	}
+	return NO_SESSION;
+}
+
 // read_frame_start reads the first byte of a WebSocket frame, and the first four of its payload.
 static __always_inline void read_frame_start(const struct packet *p, union start *start)
 {
@@ -69,14 +89,29 @@ static __always_inline void read_frame_start(const struct packet *p, union start
 }
 
 // read_start leaves zeros after the end of a short packet.
-static __always_inline void read_start(const struct packet *p, const struct conn *c, union start *start)
+static __always_inline void read_start(const struct packet *p, union start *start)
 {
-	if (c->session == WEBSOCKET)
-		read_frame_start(p, start);
-	else if (p->size >= sizeof(p->head))
+	if (p->size >= sizeof(p->head))
 		__builtin_memcpy(start, p->head, sizeof(p->head));
 	else if (read_data(p, 0, start, 6))
 		read_data(p, 0, start, 2);
+}
+
+// continue_session finds the protocol of an upgraded connection, or of one that is older than the program.
+static __always_inline void continue_session(const struct packet *p, struct conn *c, const union start *start)
+{
+	int is_unknown = c->session == NO_SESSION && !c->has_handshake && p->seq - c->first_byte[CLIENT] < MAX_SEARCHED_BYTES;
+	int kind;
+
+	if (!is_unknown && c->session != UPGRADED)
+		return;
+	kind = find_continuation(start->words[0], start->words[1], p->size, start->bytes[1]);
+	if (kind == WEBSOCKET || (kind != NO_SESSION && is_unknown)) {
+		c->session = kind;
+		c->is_one_way = 0;
+		if (is_unknown)
+			c->request = NO_REQUEST;
+	}
 }
 
 // follow_session notes whether a client's packet begins or ends a session. It returns whether the packet is one that its
@@ -86,7 +121,13 @@ static __noinline int follow_session(const struct packet *p, struct conn *c, int
 	union start start = {};
 	int found;
 
-	read_start(p, c, &start);
+	read_start(p, &start);
+	continue_session(p, c, &start);
+	if (c->session == WEBSOCKET || c->session == UPGRADED) {
+		start = (union start){};
+		read_frame_start(p, &start);
+		return find_signature(start.words[0], start.words[1], start.words[2], WEBSOCKET, OPENS);
+	}
 	if (c->session == NO_SESSION) {
 		found = find_signature(start.words[0], start.words[1], start.words[2], NO_SESSION, ASKS);
 		if ((__u8)found == SUBSCRIBES ? c->request != NO_REQUEST : !found || !is_first)

@@ -90,8 +90,8 @@ enum request {
 	LIKELY_REQUEST,
 };
 
-// These are values of session.Kind. Any upgrade of HTTP/1.x counts as a WEBSOCKET.
-enum session { NO_SESSION, WEBSOCKET };
+// These are values of session.Kind. UPGRADED becomes WEBSOCKET at the client's first short frame.
+enum session { NO_SESSION, WEBSOCKET, UPGRADED = 255 };
 
 // Until the server has answered a subscription, other commands may follow it in the same packet.
 enum subscription { NO_SUBSCRIPTION, SUBSCRIBING, SUBSCRIBED };

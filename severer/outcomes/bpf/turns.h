@@ -97,7 +97,7 @@ static __always_inline void on_server_data(struct packet *p, struct conn *c)
 	if (status)
 		c->is_http1 = status >= 200;
 	if (status == 101) {
-		c->session = WEBSOCKET;
+		c->session = UPGRADED;
 		c->is_one_way = 0;
 	}
 	c->awaits_tickets = 0;
