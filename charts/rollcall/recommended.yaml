@@ -16,6 +16,7 @@ controller:
     failover:
       handover: HTTP
       handoverToLastPod: true
+      moveSessions: true
       onErrors: true
       onSlowAnswers: true
     followEndpoints: {}

@@ -68,11 +68,12 @@ controller:
   replicas: 2
   # -- Derive a Presence from each Service. It advises, unless the label `rollcall.dev/mode` of the Service or its namespace is `Automatic` or `Off`. `false` deletes these Presences, with their history. `auto`: true, but an upgrade keeps it off.
   watchServices: auto
-  # -- Settings of the derived Presences in mode `Automatic`: `failover`, `followEndpoints`, `interchangeable`, `overload` and `rebalance`, as in `spec.servers` of a Presence. Changes reach the existing ones. The defaults move clients without a reset. The chart leaves out those that need the severer or `agent.sever.handover` while that is off.
+  # -- Settings of the derived Presences in mode `Automatic`: `failover`, `followEndpoints`, `interchangeable`, `overload` and `rebalance`, as in `spec.servers` of a Presence. Changes reach the existing ones. The defaults move HTTP clients without a reset, and close sessions such as WebSockets. The chart leaves out those that need the severer or `agent.sever.handover` while that is off.
   derivedSettings:
     failover:
       handover: HTTP
       handoverToLastPod: true
+      moveSessions: true
       onErrors: true
       onSlowAnswers: true
     followEndpoints: {}

@@ -5365,7 +5365,7 @@ spec:
             - --namespace=$(POD_NAMESPACE)
             - --default-installation=true
             - --watch-services
-            - "--derived-settings={\"failover\":{\"handover\":\"HTTP\",\"handoverToLastPod\":true,\"onErrors\":true,\"onSlowAnswers\":true},\"followEndpoints\":{}}"
+            - "--derived-settings={\"failover\":{\"handover\":\"HTTP\",\"handoverToLastPod\":true,\"moveSessions\":true,\"onErrors\":true,\"onSlowAnswers\":true},\"followEndpoints\":{}}"
             - --prestop-delay=5s
             - --divert-in-slices
             - --webhook-listen=:10250

@@ -17,14 +17,11 @@ const (
 
 var laggingLoop = ofPod("the event loop runs only every 3 s", toVictim(plant("lag 3000")))
 
-// turnOnMoveSessions is the command of docs/websockets.md.
-var turnOnMoveSessions = onlyWatched(kubectl(`patch presence web.derived --type merge -p '{"spec": {"servers": {"failover": {"moveSessions": true}}}}'`))
-
-// sessionCases show when WebSockets leave their pod.
+// sessionCases show when WebSockets leave their pod. Those with rivals are in the README.
 func sessionCases() []testCase {
 	rivals, users := []rival{haproxyRival, livenessRival, fastLivenessRival}, []clients{webSockets(30)}
 	leavesHang := []expectation{rescued(sessionHangLimit), onlyVictimsFail, disconnectsOnce, leavesService}
-	all := withOnlyTheLabel([]testCase{
+	return withOnlyTheLabel([]testCase{
 		{name: "sessions-hang", weight: heavy, server: shop, clients: users, rivals: rivals, fault: blockedForGood, watch: 45 * time.Second, want: leavesHang},
 		{
 			name: "sessions-lag", weight: heavy, server: shop, clients: users, rivals: rivals, fault: laggingLoop, watch: 45 * time.Second,
@@ -47,10 +44,6 @@ func sessionCases() []testCase {
 			fault: paused, watch: hangWatch, want: []expectation{onlyVictimsFail, disconnectsOnce, recoversAsSoon, bites(originPause - 2*time.Second)},
 		},
 	})
-	for i := range all {
-		all[i].configure = turnOnMoveSessions
-	}
-	return all
 }
 
 // formatSessions returns the table of the sessionCases with rivals, or "" unless all sessionCases were selected.
@@ -66,6 +59,6 @@ func formatSessions(selected []testCase, reports []report) string {
 		}
 	}
 	return "Thirty WebSocket clients of the library `ws` use three Node pods with a readiness probe. Each sends a message a second after its last answer, has no timeout, " +
-		"and reconnects after 0.1 s. The pods imitate a gateway. Rollcall has the chart's defaults, the label and `failover.moveSessions`. Each fault happens in all copies at the same time. " +
+		"and reconnects after 0.1 s. The pods imitate a gateway. Rollcall has the chart's defaults and the label. Each fault happens in all copies at the same time. " +
 		scoreLegend + " " + describeCommits(reports) + "\n\n" + results.Table(rows)
 }

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,7 +36,6 @@ func presenceObject(s *simulation, service *corev1.Service) (p *v1alpha1.Presenc
 	}
 	failover := &p.Spec.Servers.Failover
 	failover.OnSlowAnswers = failover.OnSlowAnswers || w.OnSlowAnswers
-	failover.MoveSessions = failover.MoveSessions || slices.ContainsFunc(w.Clients, func(c Clients) bool { return c.Kind.isSession() })
 	if w.HandsOver {
 		failover.Handover = v1alpha1.HandoverHTTP
 	}

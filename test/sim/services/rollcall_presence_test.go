@@ -28,7 +28,7 @@ func (s *simulation) countProbes(p *pod, since time.Duration) (probes int) {
 func TestTheLabelGivesTheRecommendedSettings(t *testing.T) {
 	// If the values change, check that the simulator models the new settings. Then measure sim-services again.
 	want, err := readServersSpec([]byte("{service: web, followEndpoints: {}, " +
-		"failover: {mode: Automatic, handover: HTTP, handoverToLastPod: true, onErrors: true, onSlowAnswers: true}}"))
+		"failover: {mode: Automatic, handover: HTTP, handoverToLastPod: true, moveSessions: true, onErrors: true, onSlowAnswers: true}}"))
 	if err != nil {
 		t.Fatal(err)
 	}
