@@ -89,6 +89,7 @@ func (w *podWatcher) runFullScan(ctx context.Context, now time.Time) error {
 		}
 	}
 	w.sample.hasSessions = w.hasSessions()
+	w.sessions.followSends(now, w.sample.lastSendAt, w.hasSessions)
 	w.traffic.setCallers(w.target.PodKey, w.callers.finishScan(w.requests.reported))
 	w.traffic.setCount(w.target.PodKey, connCount{conns: w.clients.onMainPort, at: now, wake: w.wake})
 	w.waits, w.backendStall = w.endMeasurement(now), w.requests.backends.Stall()
@@ -143,6 +144,7 @@ func (w *podWatcher) scanConns(ctx context.Context, now time.Time) error {
 		}
 		if !isObserver && !c.EndsAtSidecar && c.State == sockets.Established && c.TCPInfo != nil {
 			w.stuckFinder.noteIfNeglected(c.Socket)
+			w.sample.noteSend(podconns.Counters(c.Socket), now)
 			w.sample.add(c.Socket, w.source)
 		}
 	})

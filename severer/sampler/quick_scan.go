@@ -27,7 +27,7 @@ type connSample struct {
 	active, spare []sockets.Socket
 	// offered counts the connections that the sample was drawn from. nextSpare is an index into spare.
 	offered, nextSpare int
-	// hasSessions is true if one of active is a session.
+	// hasSessions is true if one of active was a session at the full scan.
 	hasSessions bool
 	// hasShrunk is true if a sampled connection has ended.
 	hasShrunk bool
@@ -60,6 +60,12 @@ func (s *connSample) add(c sockets.Socket, random *timing.Source) {
 	}
 }
 
+func (s *connSample) noteSend(c meter.Conn, now time.Time) {
+	if c.Written > 0 {
+		s.lastSendAt = timing.Latest(s.lastSendAt, now.Add(-c.SinceSend))
+	}
+}
+
 // nextSpares returns the spare connections in turn.
 func (s *connSample) nextSpares() []sockets.Socket {
 	if s.nextSpare >= len(s.spare) {
@@ -85,8 +91,8 @@ func (w *podWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFull
 			found++
 			w.stuckFinder.noteIfNeglected(socket)
 			c := podconns.Counters(socket)
+			s.noteSend(c, now)
 			if c.Written > 0 {
-				s.lastSendAt = timing.Latest(s.lastSendAt, now.Add(-c.SinceSend))
 				s.lastAnswerAt = timing.Latest(s.lastAnswerAt, now.Add(-c.SinceAnswer()))
 			}
 			// Skip older input, because the last full scan has judged it already.
@@ -112,7 +118,7 @@ func (w *podWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFull
 	s.hadInput = hasInput
 	w.noteQueue(now, hasQueue)
 	mayMissClients := isDoubtful() && (!w.requests.coversCurrentClients(now) || w.stuckFinder.hasSeveralProcesses())
-	w.sessions.followSends(now, s.lastSendAt, s.hasSessions)
+	w.sessions.followSends(now, s.lastSendAt, w.hasSessions)
 	w.mayBeStopped = w.hasStoppedSending(now)
 	return inputWaits || w.mayBeStopped || mayMissClients && w.isSampleOutdated(sinceFullScan), err
 }

@@ -26,11 +26,12 @@ type sessionWatch struct {
 	sends, answersSoon habit
 }
 
-// followSends adds a quick scan.
-func (s *sessionWatch) followSends(now, lastSendAt time.Time, hasSessions bool) {
+// followSends adds a scan. It asks hasSessions only when the pod falls silent, because a connection that was still in
+// its handshake at the last full scan may be a session by now.
+func (s *sessionWatch) followSends(now, lastSendAt time.Time, hasSessions func() bool) {
 	if now.Sub(lastSendAt) < maxRecentAnswerAge {
 		s.sends.keep(lastSendAt)
-	} else if s.sends.end() && hasSessions {
+	} else if s.sends.end() && hasSessions() {
 		s.sends.report(now)
 	}
 }

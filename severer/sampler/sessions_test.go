@@ -28,7 +28,7 @@ func TestOnlyTheSilenceOfASteadySenderIsReported(t *testing.T) {
 			if c.sends(second) {
 				lastSendAt = now
 			}
-			s.followSends(now, lastSendAt, c.hasSessions)
+			s.followSends(now, lastSendAt, func() bool { return c.hasSessions })
 			if s.sends.hasJustEnded(now) && !wasSilent {
 				reports++
 			}
