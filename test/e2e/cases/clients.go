@@ -137,6 +137,11 @@ func grpcGo(count int) clients    { return goClients("grpc-go", "grpc", count).k
 func dns(count int) clients       { return goClients("DNS, a socket for each lookup", "dns", count) }
 func dnsSocket(count int) clients { return goClients("DNS, one socket", "dns-socket", count) }
 
+// streamedPOSTs imitate the clients of a language model.
+func streamedPOSTs(count int) clients {
+	return goClients("POSTs with a streamed answer", "streamed-post", count).streaming()
+}
+
 // keyed clients each have a path of their own, such as a key or a user's name.
 func keyed(count int) clients { return keptAlive(count).withFlags("-path '/keys/{id}'") }
 

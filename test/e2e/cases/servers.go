@@ -33,6 +33,8 @@ type server struct {
 	graceSeconds int
 	// limits are the resource limits of the container, such as "cpu: 200m".
 	limits string
+	// appProtocol is that of the Service's port 8080.
+	appProtocol string
 	// servicePorts are more ports of the Service than TCP 8080.
 	servicePorts []string
 	hasNoService bool
@@ -64,6 +66,8 @@ func (s server) limitedTo(limits string) server { s.limits = limits; return s }
 func (s server) withoutService() server         { s.hasNoService = true; return s }
 
 func (s server) withHeadlessService() server { s.hasHeadlessService = true; return s }
+
+func (s server) declaring(appProtocol string) server { s.appProtocol = appProtocol; return s }
 
 // asStatefulSet also adds the headless Service that gives the pods their DNS names.
 func (s server) asStatefulSet() server {

@@ -39,7 +39,7 @@ spec:
   sessionAffinity: ClientIP
   {{- end}}
   selector: {{.Labels}}
-  ports: [{name: app, port: 8080}{{range .ServicePorts}}, {{.}}{{end}}]
+  ports: [{name: app, port: 8080{{with .AppProtocol}}, appProtocol: {{.}}{{end}}}{{range .ServicePorts}}, {{.}}{{end}}]
 ---
 {{- end}}
 {{- if .HasHeadlessService}}
@@ -138,7 +138,7 @@ func (s *side) apply(ctx context.Context, sv server, flags string) error {
 		"Name": name, "Labels": labels, "Replicas": sv.podCount(), "Script": s.environment() + sv.script, "Image": sv.image,
 		"Container": sv.container, "PodFields": append(podFields, sv.pod...), "GraceSeconds": sv.graceSeconds,
 		"Limits": sv.limits, "HasService": !sv.hasNoService, "ServiceType": serviceType, "ServicePorts": sv.servicePorts, "HasAffinity": sv.hasAffinity,
-		"ServiceLabels": serviceLabels, "Kind": sv.kind(), "Workload": sv.workload, "HasHeadlessService": sv.hasHeadlessService,
+		"AppProtocol": sv.appProtocol, "ServiceLabels": serviceLabels, "Kind": sv.kind(), "Workload": sv.workload, "HasHeadlessService": sv.hasHeadlessService,
 		"HasProxy": sv.proxyScript != "", "ProxyScript": s.environment() + sv.proxyScript, "IsProxyNative": sv.isProxyNative,
 	}); err != nil {
 		return err

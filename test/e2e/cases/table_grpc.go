@@ -79,10 +79,13 @@ var drainCases = []testCase{
 	},
 	{
 		name: "lossless-drain", needs: withExtras, server: goGRPC, presence: grpcWithHandover, clients: grpcClients(6, 0),
-		fault: ofPod("`kubectl presence drain`", onlyWatched(func(ctx context.Context, s *side) error {
-			return s.kubectl(ctx, "presence drain %s --wait", s.victims[0].pod.Name)
-		})), watch: 3 * time.Second, want: []expectation{lossless, harmless, drains, victimHasNoClients},
+		fault: ofPod("`kubectl presence drain`", onlyWatched(drainVictim)), watch: 3 * time.Second,
+		want: []expectation{lossless, harmless, drains, victimHasNoClients},
 	},
+}
+
+func drainVictim(ctx context.Context, s *side) error {
+	return s.kubectl(ctx, "presence drain %s --wait", s.victims[0].pod.Name)
 }
 
 var drains = expectation{"drained", func(o *outcome) error {

@@ -15,7 +15,10 @@ const (
 	sessionLagLimit  = 15 * time.Second
 )
 
-var laggingLoop = ofPod("the event loop runs only every 3 s", toVictim(plant("lag 3000")))
+var (
+	laggingLoop = ofPod("the event loop runs only every 3 s", toVictim(plant("lag 3000")))
+	tlsGateway  = tlsShop.with(`readinessProbe: {httpGet: {port: app, scheme: HTTPS}}`).declaring("kubernetes.io/wss")
+)
 
 // sessionCases show when WebSockets leave their pod. Those with rivals are in the README.
 func sessionCases() []testCase {
@@ -42,6 +45,28 @@ func sessionCases() []testCase {
 		{
 			name: "sessions-long-stall", server: shop, clients: users,
 			fault: paused, watch: hangWatch, want: []expectation{onlyVictimsFail, disconnectsOnce, recoversAsSoon, bites(originPause - 2*time.Second)},
+		},
+		{
+			name: "sessions-streamed-post", server: shop, clients: []clients{streamedPOSTs(21), fresh(20)}, prelude: wait(10 * time.Second),
+			fault: paused, watch: hangWatch, want: []expectation{keepsStreams, leavesService},
+		},
+		{
+			name: "sessions-tls", server: tlsGateway, clients: overTLS(webSockets(30)),
+			fault: blockedForGood, watch: hangWatch, want: leavesHang,
+		},
+		{
+			name: "sessions-older-than-severer", weight: heavy, server: shop, clients: users, prelude: inOrder(onlyWatched(restartSeverers), wait(15*time.Second)),
+			fault: blockedForGood, watch: hangWatch, want: leavesHang,
+		},
+		{
+			name: "sessions-drain", server: shop, clients: []clients{webSockets(30), listeningWebSockets(21)},
+			fault: ofPod("`kubectl presence drain`", onlyWatched(drainVictim)), watch: 5 * time.Second,
+			want: []expectation{victimHasNoClients, onlyVictimsFail, disconnectsOnce},
+		},
+		{
+			name: "sessions-drain-in-failover", server: shop, clients: []clients{listeningWebSockets(21), fresh(20)},
+			fault: ofPod("a pod answers all work with 500, and is drained during its Failover", toVictim(plant("errors")), wait(20*time.Second), onlyWatched(drainVictim)),
+			watch: 5 * time.Second, want: []expectation{victimHasNoClients, leavesWithin(20 * time.Second)},
 		},
 	})
 }

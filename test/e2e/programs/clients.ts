@@ -1,13 +1,14 @@
 // WebSocket clients that use ws at its default settings. README.md explains what they print.
 //
-//	node clients.js ask|listen IP:PORT COUNT SECONDS-BETWEEN-REQUESTS
+//	node clients.js ask|listen IP:PORT COUNT SECONDS-BETWEEN-REQUESTS [-tls]
 import { WebSocket } from "ws";
 
-const [mode, address, count, seconds] = process.argv.slice(2);
+const [mode, address, count, seconds, flag] = process.argv.slice(2);
+const scheme = flag === "-tls" ? "wss" : "ws";
 const interval = Number(seconds) * 1000;
 
 function connect(id: number): void {
-  const socket = new WebSocket(`ws://${address}/${mode}`);
+  const socket = new WebSocket(`${scheme}://${address}/${mode}`, { rejectUnauthorized: false });
   let failure: string | undefined;
   let next: NodeJS.Timeout | undefined;
   const note = (event: string): void => console.log(`${Date.now()} ${id} ${event}`);

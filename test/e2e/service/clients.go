@@ -48,10 +48,10 @@ type ClientsConfig struct {
 
 // clientKinds are the ways to use a server. Each function serves one client until an error, or until ctx ends.
 var clientKinds = map[string]func(*client, context.Context) error{
-	"post": (*client).postOnOneConnection, "fresh": (*client).postOnNewConnections, "events": (*client).readEvents, "write": (*client).writeRecords,
+	"post": (*client).postOnOneConnection, "fresh": (*client).postOnNewConnections, "events": (*client).getEvents, "write": (*client).writeRecords,
 	"upload": (*client).uploadForEver, "grpc": (*client).callGRPC, "grpc-stream": (*client).readGRPCStreams, "grpc-report": (*client).askForReports,
 	"http": (*client).useNetHTTP, "dns": (*client).lookUpOnNewSockets, "dns-socket": (*client).lookUpOnOneSocket, "retry": (*client).retryPost,
-	"scrape": (*client).scrape,
+	"scrape": (*client).scrape, "streamed-post": (*client).postForEvents,
 }
 
 // RunClients runs clients until ctx ends. It prints their events to out, as programs/README.md describes.

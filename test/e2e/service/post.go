@@ -146,14 +146,19 @@ func (c *client) postOnOneConnection(ctx context.Context) error {
 	}
 }
 
+func (c *client) getEvents(ctx context.Context) error { return c.readEvents(ctx, http.MethodGet) }
+
+// postForEvents asks as the client of a language model does.
+func (c *client) postForEvents(ctx context.Context) error { return c.readEvents(ctx, http.MethodPost) }
+
 // readEvents reads a stream that has a line for each second.
-func (c *client) readEvents(ctx context.Context) error {
+func (c *client) readEvents(ctx context.Context, method string) error {
 	c.note("asks")
 	conn, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
-	response, err := conn.send(http.MethodGet, "/events", true) //nolint:bodyclose // that would wait for the end of the stream
+	response, err := conn.send(method, "/events", true) //nolint:bodyclose // that would wait for the end of the stream
 	defer conn.close()
 	if err != nil {
 		return err
