@@ -131,3 +131,24 @@ func TestKernelShowsWhichProcessHangs(t *testing.T) {
 		})
 	}
 }
+
+func TestKernelShowsWhichThreadUsesAProcessor(t *testing.T) {
+	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32")
+	l := namespacetest.Listen(t, pod, "tcp", "[::]:80")
+	idle, busy := startWorker(t, pod, l, inEventLoop), startWorker(t, pod, l, "loop")
+	ns, err := sockets.Open(pod)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ns.Close()
+	inode, err := ns.NamespaceInode()
+	node, err2 := OpenNodeProcesses("/proc")
+	if err != nil || err2 != nil {
+		t.Fatal(err, err2)
+	}
+	harness.Eventually(t, "the busy worker has run for clearly longer than the idle one", func() bool {
+		times := node.InNamespace(inode).CPUTimes()
+		ofIdle, isListed := times.ByThread[idle.Pid]
+		return isListed && times.Processors > 0 && times.ByThread[busy.Pid].Running > ofIdle.Running+50*time.Millisecond
+	})
+}

@@ -48,7 +48,7 @@ func sessionCases() []testCase {
 		},
 		{
 			name: "sessions-streamed-post", server: shop, clients: []clients{streamedPOSTs(21), fresh(20)}, prelude: wait(10 * time.Second),
-			fault: paused, watch: hangWatch, want: []expectation{keepsStreams, leavesService},
+			fault: paused, watch: hangWatch, want: []expectation{keepsStreams, lossless, bites(originPause - 2*time.Second)},
 		},
 		{
 			name: "sessions-tls", server: tlsGateway, clients: overTLS(webSockets(30)),
