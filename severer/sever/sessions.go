@@ -2,6 +2,7 @@ package sever
 
 import (
 	"context"
+	"net/netip"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,10 +18,9 @@ import (
 type sessionState struct {
 	closer    sessionCloser
 	lagByPort map[uint16]*policy.SessionLag
-	// closable has the cookies of the connections that the pod had when sessions first had to leave. It is nil before that,
-	// and while a scan can't hold them all. A later connection may be that of a client that has come back, and would come
-	// back again.
-	closable map[uint64]bool
+	// closable has the cookies of the connections that the pod had when sessions first had to leave, by their clients'
+	// addresses and ports. It is nil before that, and while a scan can't hold them all.
+	closable map[netip.AddrPort]uint64
 	// open counts the sessions that could leave, at the last scan. leaving counts those of them that had to.
 	open, leaving int
 }
@@ -45,18 +45,28 @@ func (j *severJob) moveSessions(ctx context.Context, order *v1alpha1.SeverOrder,
 	}
 	var due []sockets.Socket
 	for _, c := range sessions {
-		if isDue[c.Port] && (s.closable == nil || s.closable[c.Cookie]) {
+		if isDue[c.Port] && s.mayClose(c.Socket) {
 			due = append(due, c.Socket)
 		}
 	}
 	s.open, s.leaving = len(sessions), len(due)
 	if len(due) > 0 && s.closable == nil && len(clients) < maxSampledConns {
-		s.closable = map[uint64]bool{}
+		s.closable = map[netip.AddrPort]uint64{}
 		for _, c := range clients {
-			s.closable[c.Cookie] = true
+			s.closable[c.Remote] = c.Cookie
 		}
 	}
 	return j.closeSessions(ctx, order, due, len(due), now)
+}
+
+// mayClose spares a later connection, because its client may have chosen the pod, and would come back again.
+//
+// That isn't so if it has the port of a closed one. For 10 s after a server's reset, conntrack sends that port to the same
+// pod, whatever the Service says. A proxy with thousands of sessions reuses most ports that soon. Such a connection may close
+// until the pod has answered it.
+func (s *sessionState) mayClose(c sockets.Socket) bool {
+	cookie, isKnownPort := s.closable[c.Remote]
+	return s.closable == nil || isKnownPort && (c.Cookie == cookie || podconns.Counters(c).Written == 0)
 }
 
 // closeSessions closes up to limit of the sessions that are due, and returns their cookies.

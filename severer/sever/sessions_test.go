@@ -131,18 +131,32 @@ func TestADrainClosesSessionsAtItsRate(t *testing.T) {
 	})
 }
 
-func TestAClientThatComesBackKeepsItsNewSession(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, drain := newSessionFixture(t), v1alpha1.SessionOrder{PerSecond: 100}
-		back := s.clients[1]
-		s.renewSessionOrder(drain, 6)
-		back.Cookie += 100
-		s.mu.Lock()
-		s.clients = append(s.clients, back)
-		s.mu.Unlock()
-		s.renewSessionOrder(drain, 20)
-		s.expectClosedSessions(10)
-	})
+func TestAClientThatComesBackStaysUnlessItsOldPortHasBroughtIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		portOffset uint16
+		sent       uint64
+		want       int
+	}{
+		"from another port":                {portOffset: 1000, want: 10},
+		"from the same port, and answered": {sent: 100, want: 10},
+		"from the same port":               {want: 11},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, drain := newSessionFixture(t), v1alpha1.SessionOrder{PerSecond: 100}
+				back := s.clients[1]
+				s.renewSessionOrder(drain, 6)
+				back.Cookie += 100
+				back.Remote = netip.AddrPortFrom(back.Remote.Addr(), back.Remote.Port()+c.portOffset)
+				back.TCPInfo = &sockets.TCPInfo{BytesReceived: uint64(back.ReadQueue), BytesAcked: c.sent}
+				s.mu.Lock()
+				s.clients = append(s.clients, back)
+				s.mu.Unlock()
+				s.renewSessionOrder(drain, 20)
+				s.expectClosedSessions(c.want)
+			})
+		})
+	}
 }
 
 func TestTheSessionOfAPinnedCallerStays(t *testing.T) {
