@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/decision/policy"
+	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
 func TestOnlyTheSilenceOfASteadySenderIsReported(t *testing.T) {
@@ -65,6 +66,21 @@ func TestOnlyTheBeginningOfALagIsReported(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: it is reported for %d s of an hour, want %d s", name, got, c.want)
+		}
+	}
+}
+
+func TestEachNewClientIsReportedEarlyInALag(t *testing.T) {
+	for lagLength, want := range map[time.Duration]int{time.Second: 2, time.Hour: 1} {
+		p := &fakePodSockets{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{"10.0.0.7:1"}}
+		w, reported := newTestWatcher(p)
+		now := time.Unix(1e9, 0)
+		w.runDueScans(t.Context(), now)
+		p.clients, now = append(p.clients, "10.0.0.8:1"), now.Add(minConnCountInterval)
+		w.sessions.lag.Add(policy.SessionScan{At: now, IsBlocked: true, LaggedSince: now.Add(-lagLength)})
+		w.runDueScans(t.Context(), now)
+		if got := *(*reported)[len(*reported)-1].Connections; got != want {
+			t.Errorf("after a lag of %v, %d connections are reported, want %d", lagLength, got, want)
 		}
 	}
 }

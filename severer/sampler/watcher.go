@@ -370,7 +370,7 @@ func (w *podWatcher) handoverProblem() string {
 func (w *podWatcher) clientCountsToReport(now time.Time) clientCounts {
 	if last := w.lastReportedObservation; last.Connections != nil {
 		reported, since := clientCounts{*last.Connections, last.OtherPortConnections}, now.Sub(w.connCountChangedAt)
-		isDue := w.isMovingClients() || shouldReportConnCount(reported.onMainPort, w.clients.onMainPort, since) || shouldReportConnCount(reported.onOtherPorts, w.clients.onOtherPorts, since)
+		isDue := w.needsExactConnCounts(now) || shouldReportConnCount(reported.onMainPort, w.clients.onMainPort, since) || shouldReportConnCount(reported.onOtherPorts, w.clients.onOtherPorts, since)
 		if reported == w.clients || !isDue {
 			return reported
 		}
@@ -402,11 +402,16 @@ func (w *podWatcher) setFailoverLikely(now time.Time, isLikely bool) {
 	}
 }
 
-// needsFrequentConnCounts reports whether to count all connections every minConnCountInterval. That applies while
-// clients are being moved, and briefly after a move first seems likely, so that a Failover starts with a
-// correct count.
+// needsExactConnCounts reports whether to report each change in the number of connections. That applies while clients
+// are being moved. It also does early in a lag of sessions, because the count decides how many of them must reconnect.
+func (w *podWatcher) needsExactConnCounts(now time.Time) bool {
+	return w.isMovingClients() || now.Sub(w.sessions.lag.Since()) < 2*maxConnCountInterval
+}
+
+// needsFrequentConnCounts reports whether to count all connections every minConnCountInterval. That also applies briefly
+// after a move first seems likely, so that a Failover starts with a correct count.
 func (w *podWatcher) needsFrequentConnCounts(now time.Time) bool {
-	return w.isMovingClients() || !w.failoverLikelySince.IsZero() && now.Sub(w.failoverLikelySince) < shortConnRecountDelay
+	return w.needsExactConnCounts(now) || !w.failoverLikelySince.IsZero() && now.Sub(w.failoverLikelySince) < shortConnRecountDelay
 }
 
 func (w *podWatcher) reportSocketsUnreadable(why string, now time.Time) {

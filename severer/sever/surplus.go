@@ -111,7 +111,7 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("%d HTTP/2 connections stay, because the severer hasn't seen them from their start. A reset would fail their calls.", s.unprovenConns)})
 	case len(s.closableConns) == 0 && s.pinnedConns > 0 && s.closedConns < count:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, describePinned(s.pinnedConns)})
-	case len(s.closableConns) == 0 || s.closedConns >= count:
+	case len(s.closableConns)+len(s.sessions) == 0 || s.closedConns >= count:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, "The severer has closed all connections that it may close. The others may be from clients that have moved already."})
 	case rate == 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The severer has chosen the connections to close, and waits for the controller."})
