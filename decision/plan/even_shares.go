@@ -54,15 +54,15 @@ func (p *podPlanner) hasJustReturned(s *PodState) bool {
 	return isProven && p.isAvailable(s) && !s.IsUnready && !v.Load.IsSaturated && v.Slowness.StandsOutSince.IsZero() && !v.Slowness.IsCold
 }
 
-// overloadedPods returns the pods that can't keep up with far more than their share of the connections. This also finds a
-// pod whose waits aren't known, as those of an application's own messages often are.
+// overloadedPods returns the pods that can't keep up with clearly more than their share of the connections. This also
+// finds a pod whose waits aren't known or compared, as with an application's own messages, or once it is unready.
 func (p *podPlanner) overloadedPods() (overloaded []*PodState) {
 	if !slices.ContainsFunc(p.pods, func(s *PodState) bool { return s.Verdict.Load.IsOverloaded() }) {
 		return nil
 	}
 	mean := p.meanConnections()
 	for _, s := range p.pods {
-		hasSurplus := float64(s.Sessions) > mean+max(mean/4, MinClientsAboveMean)
+		hasSurplus := float64(s.Sessions) > mean+max(mean/4, math.Sqrt(mean))
 		if hasSurplus && takesLoad(s) && s.Verdict.Load.IsOverloaded() && !s.Verdict.HasBadRevision() && !s.IsIndispensable && !p.isFailedOrRemoved(s) {
 			overloaded = append(overloaded, s)
 		}

@@ -118,6 +118,25 @@ func TestSessionsLeaveAPodThatStaysUnready(t *testing.T) {
 	}
 }
 
+func TestPodsThatAreUnreadyFromOverloadShedSessionsAfterAScaleUp(t *testing.T) {
+	t.Parallel()
+	busy := askers
+	busy.Count, busy.Compute, busy.Concurrency = 32, 100*time.Millisecond, 1
+	w := chat(1, Fault{Kind: NoFault}, 2*time.Minute, busy)
+	w.Pods = 2
+	s := withRollcall(t, w)
+	s.runUntil(40 * time.Second)
+	before := s.longestWaitSince(30 * time.Second)
+	for range 4 {
+		s.startPod(1)
+	}
+	s.runUntil(100 * time.Second)
+	after := s.longestWaitSince(90 * time.Second)
+	if closed, most := s.countClosedSessions(); after > before/2 || most > 2 {
+		t.Errorf("clients wait for up to %v instead of %v. %d sessions were closed, and up to %d of one client", after, before, closed, most)
+	}
+}
+
 func TestAReconnectIsJudgedByWaitsAndMessages(t *testing.T) {
 	long, short := Score{Waited: time.Hour}, Score{Waited: time.Minute}
 	for name, c := range map[string]struct {
