@@ -54,15 +54,20 @@ func (p *podPlanner) hasJustReturned(s *PodState) bool {
 	return isProven && p.isAvailable(s) && !s.IsUnready && !v.Load.IsSaturated && v.Slowness.StandsOutSince.IsZero() && !v.Slowness.IsCold
 }
 
-// overloadedPods returns the pods that can't keep up with clearly more than their share of the connections. This also
-// finds a pod whose waits aren't known or compared, as with an application's own messages, or once it is unready.
+// overloadedPods returns the pods that can't keep up with clearly more than their share of the connections, and whose waits
+// aren't compared with their peers'. The waits for an application's own messages are often unknown, and an unready pod
+// doesn't count as slow.
 func (p *podPlanner) overloadedPods() (overloaded []*PodState) {
 	if !slices.ContainsFunc(p.pods, func(s *PodState) bool { return s.Verdict.Load.IsOverloaded() }) {
 		return nil
 	}
 	mean := p.meanConnections()
 	for _, s := range p.pods {
-		hasSurplus := float64(s.Sessions) > mean+max(mean/4, math.Sqrt(mean))
+		surplus := float64(s.Sessions) - mean
+		hasSurplus := !s.Clients.IsComparable() && surplus > max(mean/4, MinClientsAboveMean)
+		if s.IsUnready { // it gets no new clients, so a queue can't explain its connections
+			hasSurplus = surplus > max(mean/4, math.Sqrt(mean))
+		}
 		if hasSurplus && takesLoad(s) && s.Verdict.Load.IsOverloaded() && !s.Verdict.HasBadRevision() && !s.IsIndispensable && !p.isFailedOrRemoved(s) {
 			overloaded = append(overloaded, s)
 		}
