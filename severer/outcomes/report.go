@@ -59,7 +59,8 @@ func (r *Report) Update(now time.Time, c wire.RequestCounts) wire.RequestCounts 
 		hasHighShareChanged(rejectionsOf(r.counts), rejectionsOf(c)), hasHighShareChanged(othersOf(r.counts), othersOf(c)),
 		c.FailsNearlyAll && hasVolumeChanged(reported.Ended, current.Ended):
 		interval, r.changedAt = quickInterval, now
-	case mayHaveFailed(c) && now.Sub(r.changedAt) < slowInterval:
+	case mayHaveFailed(c) && now.Sub(r.changedAt) < slowInterval,
+		current.Ended == 0 && reported.Failed > 0 && now.Sub(r.changedAt) < slowInterval: // the last failures of a pod that has left
 		interval = quickInterval
 	case policy.IsFull(c) && !policy.IsFull(r.counts), r.needsNewTimes(now, c.Times), hasDrifted && r.AreClientsMoving,
 		now.Sub(r.movedAt) < policy.MaxExperimentTime && haveLateAnswersChanged(r.counts.Times, c.Times):
