@@ -18,9 +18,9 @@ import (
 type sessionState struct {
 	closer    sessionCloser
 	lagByPort map[uint16]*policy.SessionLag
-	// closable has the cookies of the connections that the pod had when sessions first had to leave, by their clients'
-	// addresses and ports. It is nil before that, and while a scan can't hold them all.
-	closable map[netip.AddrPort]uint64
+	// closable has the cookies of the connections that the pod had when sessions first had to leave, by the addresses
+	// of both ends. It is nil before that, and while a scan can't hold them all.
+	closable map[[2]netip.AddrPort]uint64
 	// open counts the sessions that could leave, at the last scan. leaving counts those of them that had to.
 	open, leaving int
 }
@@ -51,9 +51,9 @@ func (j *severJob) moveSessions(ctx context.Context, order *v1alpha1.SeverOrder,
 	}
 	s.open, s.leaving = len(sessions), len(due)
 	if len(due) > 0 && s.closable == nil && len(clients) < maxSampledConns {
-		s.closable = map[netip.AddrPort]uint64{}
+		s.closable = map[[2]netip.AddrPort]uint64{}
 		for _, c := range clients {
-			s.closable[c.Remote] = c.Cookie
+			s.closable[[2]netip.AddrPort{c.Local, c.Remote}] = c.Cookie
 		}
 	}
 	return j.closeSessions(ctx, order, due, len(due), now)
@@ -65,7 +65,7 @@ func (j *severJob) moveSessions(ctx context.Context, order *v1alpha1.SeverOrder,
 // pod, whatever the Service says. A proxy with thousands of sessions reuses most ports that soon. Such a connection may close
 // until the pod has answered it.
 func (s *sessionState) mayClose(c sockets.Socket) bool {
-	cookie, isKnownPort := s.closable[c.Remote]
+	cookie, isKnownPort := s.closable[[2]netip.AddrPort{c.Local, c.Remote}]
 	return s.closable == nil || isKnownPort && (c.Cookie == cookie || podconns.Counters(c).Written == 0)
 }
 
