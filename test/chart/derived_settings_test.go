@@ -46,7 +46,7 @@ func TestLabelledServicesGetOnlySettingsThatCanWork(t *testing.T) {
 	t.Parallel()
 	const own, checks = "controller.derivedSettings.", `"onErrors": true, "onSlowAnswers": true`
 	for values, want := range map[string]string{
-		"":                            `{"failover": {"handover": "HTTP", "handoverToLastPod": true, ` + checks + `}, "followEndpoints": {}}`,
+		"":                            `{"failover": {"handover": "HTTP", "handoverToLastPod": true, "moveSessions": true, ` + checks + `}, "followEndpoints": {}}`,
 		"agent.sever.handover=false":  `{"failover": {` + checks + `}}`,
 		"agent.sever.enabled=false":   "",
 		"agent.sever.askKernel=false": "",
@@ -54,7 +54,7 @@ func TestLabelledServicesGetOnlySettingsThatCanWork(t *testing.T) {
 		"controller.derivedSettings=null": "",
 		own + "failover.handover=null":    `{"failover": {` + checks + `}}`,
 		own + "failover.sever.mode=Off":   `{"failover": {"sever": {"mode": "Off"}, ` + checks + `}}`,
-		own + "followEndpoints=null":      `{"failover": {"handover": "HTTP", "handoverToLastPod": true, ` + checks + `}}`,
+		own + "followEndpoints=null":      `{"failover": {"handover": "HTTP", "handoverToLastPod": true, "moveSessions": true, ` + checks + `}}`,
 
 		own + "followEndpoints.closeAfter=0s,agent.sever.handover=false": `{"failover": {` + checks + `}, "followEndpoints": {"closeAfter": "0s"}}`,
 		own + "interchangeable=true,agent.sever.enabled=false":           `{"interchangeable": true}`,

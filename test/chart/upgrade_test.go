@@ -63,7 +63,7 @@ const serverDryRun = "--dry-run=server"
 func TestUpgradeFromOtherDefaultsKeepsWhatTheInstallationHas(t *testing.T) {
 	old := chartWithOtherDefaults(t)
 	oldRecommended := []string{"--values", filepath.Join(old, "recommended.yaml")}
-	const allSettings = `{"failover":{"handover":"HTTP","handoverToLastPod":true,"onErrors":true,"onSlowAnswers":true},"followEndpoints":{}}`
+	const allSettings = `{"failover":{"handover":"HTTP","handoverToLastPod":true,"moveSessions":true,"onErrors":true,"onSlowAnswers":true},"followEndpoints":{}}`
 	for _, tt := range []struct {
 		name string
 		// before are the values for the old chart. after are the same for today's, if they differ.

@@ -107,13 +107,14 @@ func TestListenersLeaveAStoppedPodThatGetsNoProbes(t *testing.T) {
 func TestSessionsLeaveAPodThatStaysUnready(t *testing.T) {
 	t.Parallel()
 	unready, idle := Fault{Kind: Draining, At: 20 * time.Second, Length: Forever}, listeners
-	idle.Every = 15 * time.Second
+	idle.Every = time.Minute
 	if r := compare(t, chat(1, unready, 90*time.Second, listeners)); r.ClosedSessions > 0 {
 		t.Errorf("sessions leave although they get their events: %s", r)
 	}
 	r := compare(t, chat(1, unready, 90*time.Second, idle))
-	// Each reconnect takes at least half a second, which the score must count.
-	if r.ClosedSessions != 10 || r.Failovers > 0 || r.Harmed != 10 || r.With.Waited < r.Twin.Waited+10*minSessionReconnectDelay {
+	// The last few of the ten may just have got an event. Each reconnect takes at least half a second, which the score must count.
+	reconnects := time.Duration(r.ClosedSessions) * minSessionReconnectDelay
+	if r.ClosedSessions < 8 || r.Failovers > 0 || r.Harmed != r.ClosedSessions || r.With.Waited < r.Twin.Waited+reconnects {
 		t.Error(r)
 	}
 }
