@@ -54,9 +54,8 @@ func (p *podPlanner) hasJustReturned(s *PodState) bool {
 	return isProven && p.isAvailable(s) && !s.IsUnready && !v.Load.IsSaturated && v.Slowness.StandsOutSince.IsZero() && !v.Slowness.IsCold
 }
 
-// overloadedPods returns the pods that can't keep up with clearly more than their share of the connections, and whose waits
-// aren't compared with their peers'. The waits for an application's own messages are often unknown, and an unready pod
-// doesn't count as slow.
+// overloadedPods returns the pods that can't keep up, and have clearly more than their share of the connections. It covers
+// what the rule for slow pods can't compare: an unready pod, and an application's own messages with unknown waits.
 func (p *podPlanner) overloadedPods() (overloaded []*PodState) {
 	if !slices.ContainsFunc(p.pods, func(s *PodState) bool { return s.Verdict.Load.IsOverloaded() }) {
 		return nil

@@ -42,7 +42,7 @@ type protocol struct {
 	subscribes []string
 	// asks has the messages that the protocol obliges the application to answer.
 	asks []string
-	// continues has a client's messages that show the protocol of a connection whose beginning the severer has missed.
+	// continues has a client's later messages. They show the protocol if the severer has missed the connection's beginning.
 	continues []string
 	// If sizeOffset isn't zero, such a packet must be that much longer than its second byte says. It is then one whole message.
 	sizeOffset int8
