@@ -101,8 +101,12 @@ func TestUpgradeFromOtherDefaultsKeepsWhatTheInstallationHas(t *testing.T) {
 				if got := objects.features(t); got != tt.want {
 					t.Errorf("after an upgrade with %v, the installation has %q, want %q", args, got, tt.want)
 				}
-				if got := derivedSettings(objects.controllerArgs(t)); got != tt.settings {
-					t.Errorf("after an upgrade with %v, labelled Services have the settings %q, want %q", args, got, tt.settings)
+				want := tt.settings
+				if args[0] == "--reuse-values" { // Helm then ignores the defaults that the chart has gained
+					want = strings.Replace(want, `"moveSessions":true,`, "", 1)
+				}
+				if got := derivedSettings(objects.controllerArgs(t)); got != want {
+					t.Errorf("after an upgrade with %v, labelled Services have the settings %q, want %q", args, got, want)
 				}
 			}
 		})
