@@ -89,6 +89,22 @@ func startWorker(t *testing.T, pod *os.File, l *net.TCPListener, mode string) *o
 	return cmd.Process
 }
 
+// enter opens the sockets and the processes of a pod.
+func enter(t *testing.T, pod *os.File) (*sockets.DiagConn, Processes) {
+	t.Helper()
+	ns, err := sockets.Open(pod)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ns.Close() })
+	inode, err := ns.NamespaceInode()
+	node, err2 := OpenNodeProcesses("/proc")
+	if err != nil || err2 != nil {
+		t.Fatal(err, err2)
+	}
+	return ns, node.InNamespace(inode)
+}
+
 func TestKernelShowsWhichProcessHangs(t *testing.T) {
 	for _, c := range []struct {
 		name, mode, want string
@@ -108,21 +124,12 @@ func TestKernelShowsWhichProcessHangs(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			ns, err := sockets.Open(pod)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer ns.Close()
-			inode, err := ns.NamespaceInode()
-			node, err2 := OpenNodeProcesses("/proc")
-			if err != nil || err2 != nil {
-				t.Fatal(err, err2)
-			}
+			ns, processes := enter(t, pod)
 			var d Detector
 			now := time.Now()
 			harness.Eventually(t, "only the connections of the hung worker are closable", func() bool {
 				now = now.Add(time.Second)
-				r, err := d.Check(t.Context(), ns, node.InNamespace(inode), podconns.Pod{Port: 80}, 2*time.Second, now)
+				r, err := d.Check(t.Context(), ns, processes, podconns.Pod{Port: 80}, 2*time.Second, now)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -136,18 +143,9 @@ func TestKernelShowsWhichThreadUsesAProcessor(t *testing.T) {
 	pod := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32")
 	l := namespacetest.Listen(t, pod, "tcp", "[::]:80")
 	idle, busy := startWorker(t, pod, l, inEventLoop), startWorker(t, pod, l, "loop")
-	ns, err := sockets.Open(pod)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ns.Close()
-	inode, err := ns.NamespaceInode()
-	node, err2 := OpenNodeProcesses("/proc")
-	if err != nil || err2 != nil {
-		t.Fatal(err, err2)
-	}
+	_, processes := enter(t, pod)
 	harness.Eventually(t, "the busy worker has run for clearly longer than the idle one", func() bool {
-		times := node.InNamespace(inode).CPUTimes()
+		times := processes.CPUTimes()
 		ofIdle, isListed := times.ByThread[idle.Pid]
 		return isListed && times.Processors > 0 && times.ByThread[busy.Pid].Running > ofIdle.Running+50*time.Millisecond
 	})
