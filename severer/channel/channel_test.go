@@ -1,10 +1,13 @@
 package channel
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"sync/atomic"
@@ -120,6 +123,34 @@ func TestSeverersCallEachOther(t *testing.T) {
 	}
 	if got := must(io.ReadAll(tunnel)); string(got) != "a request" {
 		t.Errorf("the tunnel has returned %q", got)
+	}
+}
+
+// eagerCaller is a ResponseWriter whose caller begins to send as soon as it has the answer.
+type eagerCaller struct {
+	http.ResponseWriter
+	conn                 net.Conn
+	hasAnswer, isTooSoon bool
+}
+
+func (c *eagerCaller) WriteHeader(int) { c.hasAnswer = true }
+
+func (c *eagerCaller) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	c.isTooSoon = c.hasAnswer
+	return c.conn, bufio.NewReadWriter(nil, bufio.NewWriter(c.conn)), nil
+}
+
+func TestATunnelIsAnnouncedAfterTheHTTPServerHasStoppedReading(t *testing.T) {
+	listener := must(net.Listen("tcp", loopback+":0"))
+	defer listener.Close()
+	near := must(net.Dial("tcp", listener.Addr().String()))
+	defer near.Close()
+	w := &eagerCaller{ResponseWriter: httptest.NewRecorder(), conn: must(listener.Accept())}
+	defer must(switchProtocols(w)).Close()
+	answer := must(http.ReadResponse(bufio.NewReader(near), nil))
+	defer answer.Body.Close()
+	if answer.StatusCode != http.StatusSwitchingProtocols || w.isTooSoon {
+		t.Errorf("got the status %d, and it was written before Hijack: %t", answer.StatusCode, w.isTooSoon)
 	}
 }
 

@@ -28,14 +28,27 @@ func HandleCalls[Question, Answer any](c *Channel, path string, answer func(ctx 
 // HandleTunnels answers the calls of Channel.Connect. from is the node of the severer that asks.
 func HandleTunnels[Question any](c *Channel, path string, open func(ctx context.Context, from string, q Question) (Tunnel, error)) {
 	handle(c, path, open, func(w http.ResponseWriter, t Tunnel) {
-		w.WriteHeader(http.StatusSwitchingProtocols)
-		conn, _, err := http.NewResponseController(w).Hijack()
+		conn, err := switchProtocols(w)
 		if err != nil {
 			t.Close()
 			return
 		}
-		t.Serve(conn.(*net.TCPConn))
+		t.Serve(conn)
 	})
+}
+
+// switchProtocols takes the connection from net/http, and only then tells the caller to begin. Until Hijack returns,
+// net/http reads from the connection, and would take the tunnel's first byte.
+func switchProtocols(w http.ResponseWriter) (*net.TCPConn, error) {
+	answer := http.Response{StatusCode: http.StatusSwitchingProtocols, ProtoMajor: 1, ProtoMinor: 1, Header: w.Header()}
+	conn, buffer, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(answer.Write(buffer), buffer.Flush()); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return conn.(*net.TCPConn), nil
 }
 
 // handle authenticates the caller before it reads the question.
