@@ -34,8 +34,8 @@ const (
 // restart, and a deleted Presence leaves no series. A counter would hide the first Failover: Prometheus sees no
 // increase in a series that begins at 1.
 type presenceMetrics struct {
-	lastFailover, failoverStopped *prometheus.Desc
-	judgement                     atomic.Pointer[assess.Result]
+	lastFailover, failoverStopped, lacksRoom *prometheus.Desc
+	judgement                                atomic.Pointer[assess.Result]
 }
 
 func newPresenceMetrics() *presenceMetrics {
@@ -46,6 +46,9 @@ func newPresenceMetrics() *presenceMetrics {
 		failoverStopped: prometheus.NewDesc("rollcall_failover_stopped",
 			"1 while failover is stopped, by reason. It names a Presence and its mode only if that Presence's own servers are the cause.",
 			[]string{workloadNamespaceLabel, "presence", "mode", "reason"}, nil),
+		lacksRoom: prometheus.NewDesc("rollcall_peers_lack_room",
+			"1 while the clients of a failed, slow or unready pod stay, because its peers are too busy to take them.",
+			[]string{workloadNamespaceLabel, "presence"}, nil),
 	}
 }
 
@@ -53,6 +56,7 @@ func newPresenceMetrics() *presenceMetrics {
 func (m *presenceMetrics) Describe(to chan<- *prometheus.Desc) {
 	to <- m.lastFailover
 	to <- m.failoverStopped
+	to <- m.lacksRoom
 }
 
 // Collect implements prometheus.Collector.
@@ -66,6 +70,11 @@ func (m *presenceMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 	for l := range failoverStops(r) {
 		to <- prometheus.MustNewConstMetric(m.failoverStopped, prometheus.GaugeValue, 1, l.namespace, l.presence, l.mode, l.reason)
+	}
+	for key, g := range r.Groups {
+		if g.PlanDecision.LacksRoom && g.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic {
+			to <- prometheus.MustNewConstMetric(m.lacksRoom, prometheus.GaugeValue, 1, key.Namespace, key.Name)
+		}
 	}
 }
 

@@ -29,6 +29,9 @@ func (a *podAssessor) moveOf(e *verdict.PodEvidence) plan.Move {
 		return plan.Move{}
 	}
 	m := plan.Move{Reason: string(fo.Spec.Reason), BeganAt: a.cfg.Failovers.FirstSeenAt(fo), Clients: int(fo.Spec.Clients)}
+	if fo.Trims() {
+		m.Keep = int(*fo.Spec.Keep)
+	}
 	m.Before, m.IsMeasured = failover.ClientsBefore(fo)
 	return m
 }

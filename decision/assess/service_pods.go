@@ -52,6 +52,7 @@ func (a *podAssessor) gatherAllEvidence() []verdict.PodEvidence {
 		e.Starting = e.Starting || a.isRestarting(*p)
 		e.IsNodeCutOff = r.NodeJudgement.Verdicts[e.Node].Reason == verdict.ReasonCutOff
 		e.IsOutOfService = a.cfg.Evidence.Directives()[p.Name].Drain || !a.group.Diversion.IsRoutable(*p)
+		e.HasBeenAway = p.BecameReadyLate || slices.ContainsFunc(a.failoversByPod[p.Name], failover.DrainsPod)
 		e.Callee = a.lastResult.calleeEvidence(e.Name)
 		e.ClientsMoved = a.wereClientsMoved(p, e.Incarnation)
 		// An agent with an outdated list may still report on an earlier pod of this name.
@@ -102,6 +103,7 @@ func (a *podAssessor) describeAllForPlan(all []verdict.PodEvidence) (pods []plan
 
 		pod.ServiceLacksAcceptingLabel, pod.CannotReceive = !diversion.CanDivertFrom(*p), !diversion.IsRoutable(*p)
 		pod.Move, pod.IsUnready, pod.IsIndispensable = a.moveOf(e), e.IsUnready, isLastEndpoint[p.Name]
+		pod.IsWithdrawing = (p.Terminating || !p.Ready) && !pod.Verdict.State.IsFailed() && !readsNothing(e.Kernel)
 		// The label takes even the last pod out of its Service.
 		if isLastEndpoint[p.Name] && !diversion.UsesAcceptingLabel() || pod.OutOfService && e.ClientsMoved {
 			pod.IsLastEndpoint = !isOutOfService(*p)

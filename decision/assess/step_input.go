@@ -62,9 +62,9 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 	}
 	settings := group.Presence.Spec.Servers.Failover
 	in.FailoverMode, in.IsObservedOnly, in.ClientsPerSecond = settings.Mode, cluster.IsObservedOnly(group.Presence), float64(settings.ClientsPerSecond)
-	v := group.Judgement.Verdicts[podKey]
+	v, ruling := group.Judgement.Verdicts[podKey], group.PlanDecision.Rulings[podKey]
 	in.PodState, in.PodStateProven = v.State, v.FailureProven
-	in.HasStoppedAnswering, in.Returns = v.HasStoppedAnswering(), group.PlanDecision.Rulings[podKey].Returns
+	in.HasStoppedAnswering, in.Returns = v.HasStoppedAnswering(), ruling.Returns
 	in.Check, in.Clients = r.MoveCheck(fo), s.totalsOf(group).clients
 	rebalance := group.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
@@ -105,12 +105,11 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		}
 		in.Sever.Handover, in.Sever.DrainsConnections = group.handoverStatus(fo), group.mayDrain(fo)
 		in.Sever.HandsOverToLastPod = group.HandsOverToLastPod()
-		in.Sever.Rule = group.PlanDecision.Rulings[podKey].Rule
+		in.Sever.Rule, in.Sever.Allows = ruling.Rule, ruling.Allows
 		in.Sever.IsInterchangeable, in.Sever.RoutedServices = group.IsInterchangeable(), group.RoutedServices()
 		in.Sever.AnswersWithErrors = v.Reason == verdict.ReasonRequestsFail && v.Outlier.Proof.AreMostFailuresErrors()
 		in.Sever.Sessions = s.sessionInput(group, fo, &v)
 		in.Sever.FailsNearlyAll = v.FailsNearlyAll()
-		in.Sever.IsPodWithdrawing = (pod.Terminating || !pod.Ready) && !v.State.IsFailed() && !readsNothing(group.Evidence[podKey].Kernel)
 	}
 	if fo.ClosesStuckConnections() {
 		in.Stuck = group.stuckConnections(r, podKey)

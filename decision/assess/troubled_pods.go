@@ -36,7 +36,7 @@ func (a *podAssessor) describeTroubledPod(s *plan.PodState, e *verdict.PodEviden
 		return v1alpha1.TroubledPod{}, false
 	}
 	_, name, _ := strings.Cut(s.Name, "/")
-	p := v1alpha1.TroubledPod{Name: name, Symptom: v1alpha1.Symptom(t.Symptom), Message: v.Message, OutOfService: a.group.IsOutOfService(s)}
+	p := v1alpha1.TroubledPod{Name: name, Symptom: v1alpha1.Symptom(t.Symptom), Message: a.group.DescribeTrouble(s), OutOfService: a.group.IsOutOfService(s)}
 	p.Since = cluster.APIMicroTime(cmp.Or(timing.Earliest(v.DetectedAt, v.Slowness.StandsOutSince, finding.Since), now))
 	if !t.HasOwnCause {
 		p.WaitsFor = a.lastResult.calleeOf(s.Name)
@@ -56,6 +56,14 @@ func (a *podAssessor) describeTroubledPod(s *plan.PodState, e *verdict.PodEviden
 		p.Message = "Its " + e.Kernel.Stuck.Process
 	}
 	return p, true
+}
+
+// DescribeTrouble returns the evidence against a pod. If the pod fails requests and doesn't count as failed, it adds why.
+func (g *MemberGroup) DescribeTrouble(s *plan.PodState) string {
+	if cause := g.PlanDecision.Rulings[s.Name].Cause; cause != "" && s.Verdict.LooksBroken() {
+		return s.Verdict.Message + ". It stays in service, because " + cause
+	}
+	return s.Verdict.Message
 }
 
 // CalleeProblem describes the pods that wait for a callee. It is empty if any pod is troubled for a reason of its own, or

@@ -19,6 +19,9 @@ import (
 // terminating pod. With a shorter grace period, the clients wait until the pod is killed.
 const longGracePeriodThreshold = time.Minute
 
+// usualStartTime is how long most pods take at most to become Ready.
+const usualStartTime = 2 * time.Minute
+
 // Pod holds the fields of a Kubernetes pod that the controller uses.
 type Pod struct {
 	Name string // "namespace/pod"
@@ -38,6 +41,8 @@ type Pod struct {
 	Ready               bool
 	// WasEverReady reports whether the pod was ready at least once since its containers started.
 	WasEverReady bool
+	// BecameReadyLate is true if the pod last became Ready long after its creation, so probably not for the first time.
+	BecameReadyLate bool
 	// Running reports whether all containers run. Restarts is how often they were restarted.
 	Running             bool
 	Restarts            int32
@@ -104,6 +109,7 @@ func PodOf(p *corev1.Pod) Pod {
 		if c.Type == corev1.PodReady {
 			s.Ready = c.Status == corev1.ConditionTrue
 			s.WasEverReady = s.Ready || containersRunningBefore(p, c.LastTransitionTime)
+			s.BecameReadyLate = s.Ready && c.LastTransitionTime.Sub(p.CreationTimestamp.Time) > usualStartTime
 		}
 	}
 	s.Running = len(p.Status.ContainerStatuses) > 0

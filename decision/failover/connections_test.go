@@ -186,7 +186,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 				if l.isHeld {
 					progress.Pace.HoldReason = "a receiver is slow"
 				}
-				step := NextStep(fo, progress, input)
+				step := stepWithRuling(fo, progress, input)
 				progress, fo.Status = step.Progress, step.Status
 				if ProcessingReason(fo) != l.outcome || fo.Status.Moved != l.moved || fo.Status.Pending != l.pending || step.NeedsSessionCount ||
 					fo.Status.MovedBy != (v1alpha1.MovedBy{Severed: l.severed, OwnTimeout: l.ownTimeout}) {
@@ -226,7 +226,7 @@ func TestUncountedConnectionsAreReportedAsUnknown(t *testing.T) {
 			progress.ClientsToMove, progress.StartedAt = 0, input.Now
 			input.Now, input.PodState = input.Now.Add(c.after), c.state
 			input.pod().Connections = ConnectionCounts{OnSourcePod: -1}
-			step := NextStep(fo, progress, input)
+			step := stepWithRuling(fo, progress, input)
 			fo.Status = step.Status
 			message := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message
 			if ProcessingReason(fo) != c.outcome || step.DeleteDirective {
@@ -246,7 +246,7 @@ func TestNewPodWithSameNameIsNotSevered(t *testing.T) {
 		fo, progress, input := ignoredFailover()
 		input.pod().Connections = ConnectionCounts{OnSourcePod: 100, OnOtherPods: 200}
 		input.pod().Incarnation = incarnation
-		if step := NextStep(fo, progress, input); (step.Status.Sever != nil) != want {
+		if step := stepWithRuling(fo, progress, input); (step.Status.Sever != nil) != want {
 			t.Errorf("incarnation %s: got the order %+v for the severer", incarnation, step.Status.Sever)
 		}
 	}
@@ -260,7 +260,7 @@ func TestNewLeaderContinuesConnectionCount(t *testing.T) {
 	progress := RestoreProgress(fo, input)
 	for _, elsewhere := range []int{230, 240} {
 		input.pod().Connections.OnOtherPods, input.pod().Connections.OnSourcePod = elsewhere, 300-elsewhere
-		step := NextStep(fo, progress, input)
+		step := stepWithRuling(fo, progress, input)
 		if progress, fo.Status = step.Progress, step.Status; int(step.Status.Moved) != elsewhere-200 {
 			t.Errorf("with %d connections to other servers, %d clients are moved, want the growth since 200", elsewhere, step.Status.Moved)
 		}

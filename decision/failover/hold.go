@@ -5,7 +5,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/plan"
-	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
 // holdMessages has the rules that keep a pod in its Services while its Failover runs.
@@ -31,7 +30,7 @@ func (s *Step) trackHold(in StepInput) {
 // orderHandoverInService has the severer hand over the requests of a hung pod that is held.
 func (s Step) orderHandoverInService(fo *v1alpha1.Failover, in StepInput, rate float64) Step {
 	s.setState(fo, in, v1alpha1.ReasonMoving, holdMessages[in.Sever.Rule])
-	if rate <= 0 || !in.allowsOrder(fo) || !in.PodStateProven || in.PodState != verdict.Overloaded || !s.isSameInstance(in) {
+	if rate <= 0 || !in.allowsOrder(fo) || !in.Sever.Allows.Handover || !s.isSameInstance(in) {
 		return s.withdrawSeverOrder()
 	}
 	order := v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Handover: in.Sever.handoverOrder(in.newSeverOrder(rate).ClientsPerSecond)}

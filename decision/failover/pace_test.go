@@ -36,7 +36,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	step := func(after time.Duration) Step {
 		t.Helper()
 		f.Now = f.Now.Add(after)
-		s := NextStep(fo, progress, f)
+		s := stepWithRuling(fo, progress, f)
 		fo.Status, progress = s.Status, s.Progress
 		if s.PutDirective != nil {
 			f.Directive = s.PutDirective

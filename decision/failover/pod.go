@@ -7,7 +7,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -44,9 +43,8 @@ type podStep struct {
 	pod *Pod
 }
 
-// orderSeveringOfPod has the severer move the clients of a pod while current evidence proves its failure. With
-// failover.handover, the severer also drains a pod that is on trial, or that a user drains. While it is unclear
-// whether a drained pod hangs, only its sessions move, because its requests could block the other pods.
+// orderSeveringOfPod has the severer move the clients of a pod by the means that its ruling allows. A user's drain
+// always moves the sessions.
 func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 	rate := s.moveRate(fo, in)
 	if IsTrial(fo) && rate > 0 {
@@ -56,21 +54,20 @@ func (s Step) orderSeveringOfPod(fo *v1alpha1.Failover, in StepInput) Step {
 	if in.Sever.isHeld() {
 		return s.orderHandoverInService(fo, in, rate)
 	}
-	hasFailed := in.hasProvenFailure() && !IsTrial(fo)
-	onlyDrains := in.Sever.DrainsConnections && (IsTrial(fo) || !isCreatedByController(fo) && (in.PodState == verdict.Alive || in.Sever.IsPodWithdrawing))
+	mayReset, mayDrain := in.Sever.Allows.Reset, in.Sever.Allows.Drain && in.Sever.DrainsConnections
 	movesSessions := !isCreatedByController(fo) && in.Sever.Sessions.MayMove
-	if rate <= 0 || !in.allowsSevering(fo) || !hasFailed && !onlyDrains && !movesSessions || !s.isSameInstance(in) {
+	if rate <= 0 || !in.allowsSevering(fo) || !mayReset && !mayDrain && !movesSessions || !s.isSameInstance(in) {
 		return s.withdrawSeverOrder()
 	}
 	if wait := timing.Latest(s.Progress.DirectiveWrittenAt, s.Progress.HoldEndedAt).Add(proxyPropagationDelay).Sub(in.Now); wait > 0 && !s.Progress.WasOutOfService {
 		return s.postponeSeverOrder(wait)
 	}
 	order := in.newSeverOrder(rate)
-	if hasFailed && !onlyDrains {
+	if mayReset {
 		return s.limitSeverOrder(fo, in, order)
 	}
 	gentle := v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Sessions: in.sessionOrder(fo, order.ClientsPerSecond)}
-	if onlyDrains {
+	if mayDrain {
 		gentle.Drain = v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}
 	}
 	return s.setSeverOrder(in, gentle)
@@ -84,12 +81,12 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	if !pod.LosesAllConns(in.Now) {
 		order.After, order.StuckAfter = &metav1.Duration{Duration: in.Sever.SeverAfter}, &metav1.Duration{Duration: in.Sever.SeverAfter}
 	}
-	if in.PodState == verdict.Overloaded { // no request reaches a pod without a network
+	if in.Sever.Allows.Handover {
 		order.Handover = in.Sever.handoverOrder(order.ClientsPerSecond)
-		if in.Sever.DrainsConnections {
-			order.Drain.ConnectionsPerSecond = order.ClientsPerSecond
-			order.Drain.ToAnyPod = in.Sever.AnswersWithErrors && (in.Sever.FailsNearlyAll || order.Handover.ReceiverUID != "")
-		}
+	}
+	if in.Sever.Allows.Drain && in.Sever.DrainsConnections {
+		order.Drain.ConnectionsPerSecond = order.ClientsPerSecond
+		order.Drain.ToAnyPod = in.Sever.AnswersWithErrors && (in.Sever.FailsNearlyAll || order.Handover.ReceiverUID != "")
 	}
 	if in.Sever.HasHungProcess {
 		order.GentlePerSecond = order.ClientsPerSecond

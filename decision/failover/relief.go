@@ -38,6 +38,8 @@ func (s Step) endSurplusMove(fo *v1alpha1.Failover, in StepInput, drained, left 
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has %d connections left.%s", left, s.describeLosslessMoves(in)))
 	case drained > 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %d connections, and the server has %d left.", drained, left))
+	case in.SurplusConnections.ClosedConnections > 0 && left <= int(*fo.Spec.Keep):
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has %d connections, which is no more than its share.", left))
 	case holdReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Paused: "+holdReason+".")
 	}

@@ -32,8 +32,8 @@ type SessionInput struct {
 // sessionOrder returns the order to close sessions at a rate. It is empty if they must stay.
 func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha1.SessionOrder {
 	sessions, order := in.Sever.Sessions, v1alpha1.SessionOrder{PerSecond: perSecond}
-	// A slow pod gets quicker as its sessions leave, which must not end the move halfway.
-	hasBegun := closedSessions(in.SevererReport) > 0
+	// A slow pod gets quicker as its sessions leave, which must not end the move halfway. A round is one move.
+	hasBegun := closedSessions(in.SevererReport) > 0 || fo.Trims() && in.SurplusConnections.HasClosedSessions
 	pod := in.podForSessions()
 	if sessions.Fit != policy.Fits && fo.Spec.Reason != v1alpha1.FailoverDrain {
 		order.PerSecond = min(perSecond, int32(policy.CautiousRate(int(fo.Spec.Clients))))

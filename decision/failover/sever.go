@@ -61,6 +61,8 @@ type SeverInput struct {
 	HandsOverToLastPod bool
 	// Rule is the rule that says whether the pod gets clients. Some keep it in its Services: see isHeld.
 	Rule plan.Rule
+	// Allows is that of the same ruling.
+	Allows plan.Means
 	// IsInterchangeable and RoutedServices tell the severer which callers may move, although they have picked the pod.
 	IsInterchangeable bool
 	RoutedServices    []string
@@ -70,10 +72,7 @@ type SeverInput struct {
 	// AnswersWithErrors is true if the pod has failed for its errors, so it can answer each last request itself. If it
 	// FailsNearlyAll, its clients have nothing to lose, and move even while too few pods work for a handover.
 	AnswersWithErrors, FailsNearlyAll bool
-	// IsPodWithdrawing is true if the pod terminates or isn't ready, and doesn't hang. Such a pod may refuse its probes,
-	// so a drain doesn't wait until it is Alive.
-	IsPodWithdrawing bool
-	Sessions         SessionInput
+	Sessions                          SessionInput
 }
 
 // SeveringReason returns the reason of a Failover's condition Severing, or "".

@@ -47,7 +47,7 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 			if f.Now = f.Now.Add(c.elapsed); c.change != nil {
 				c.change(&f.Sever)
 			}
-			o := NextStep(fo, m, f).Status.Sever
+			o := stepWithRuling(fo, m, f).Status.Sever
 			if o == nil || o.ClientsPerSecond != c.rate || o.FirstWave != c.firstWave || o.GentlePerSecond != c.gentleRate || (o.After != nil) != c.checksProgress {
 				t.Errorf("got %+v, want the rate %d, the first wave %d, the gentle rate %d, and checks: %t", o, c.rate, c.firstWave, c.gentleRate, c.checksProgress)
 			}
@@ -58,12 +58,12 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 func TestTheOrderToCloseIsWrittenWhenTheWaitEnds(t *testing.T) {
 	fo, m, f := stalledServiceFailover()
 	f.Now = f.Now.Add(time.Second)
-	waiting := NextStep(fo, m, f)
+	waiting := stepWithRuling(fo, m, f)
 	if waiting.RequeueAfter != policy.MeasurementError {
 		t.Fatalf("the next step is after %v, want %v", waiting.RequeueAfter, policy.MeasurementError)
 	}
 	fo.Status, f.Now = waiting.Status, f.Now.Add(waiting.RequeueAfter)
-	if _, urgent := compareStatus(waiting.Status, NextStep(fo, waiting.Progress, f).Status); !urgent {
+	if _, urgent := compareStatus(waiting.Status, stepWithRuling(fo, waiting.Progress, f).Status); !urgent {
 		t.Error("the order waits for the next regular write of the status")
 	}
 }
@@ -83,7 +83,7 @@ func TestAFailoverDoesNotTimeOutWhileConnectionsAreSpared(t *testing.T) {
 		fo, m, f := stalledServiceFailover()
 		c.change(&f.Sever)
 		for range 2 * MinMoveTimeout / time.Second {
-			s := NextStep(fo, m, f)
+			s := stepWithRuling(fo, m, f)
 			fo.Status, m, f.Now = s.Status, s.Progress, f.Now.Add(time.Second)
 		}
 		if ProcessingReason(fo) != c.outcome {
@@ -94,11 +94,11 @@ func TestAFailoverDoesNotTimeOutWhileConnectionsAreSpared(t *testing.T) {
 
 func TestHeartbeatServersWaitOnlyIfThePresenceSaysSo(t *testing.T) {
 	fo, m, f := ignoredFailover()
-	if o := NextStep(fo, m, f).Status.Sever; o == nil || o.After != nil || o.GentlePerSecond != 0 {
+	if o := stepWithRuling(fo, m, f).Status.Sever; o == nil || o.After != nil || o.GentlePerSecond != 0 {
 		t.Errorf("got %+v, want an order without checks", o)
 	}
 	f.Sever.SeverAfter = 11 * time.Second
-	if o := NextStep(fo, m, f).Status.Sever; o != nil {
+	if o := stepWithRuling(fo, m, f).Status.Sever; o != nil {
 		t.Errorf("got %+v after 10 of 11 s, want no order", o)
 	}
 }
@@ -107,7 +107,7 @@ func TestHandoversBeginBeforeTheWaitEnds(t *testing.T) {
 	for state, want := range map[verdict.State]int32{verdict.Overloaded: 400, verdict.Dead: 0} {
 		fo, m, f := stalledServiceFailover()
 		f.Sever.Handover.ReceiverUID, f.PodState = "receiver", state
-		if o := NextStep(fo, m, f).Status.Sever; o == nil || o.ClientsPerSecond != 0 || o.Handover.RequestsPerSecond != want {
+		if o := stepWithRuling(fo, m, f).Status.Sever; o == nil || o.ClientsPerSecond != 0 || o.Handover.RequestsPerSecond != want {
 			t.Errorf("%s: got %+v, want no resets and %d handovers a second", state, o, want)
 		}
 	}
@@ -116,7 +116,7 @@ func TestHandoversBeginBeforeTheWaitEnds(t *testing.T) {
 func TestAFailedReceiverEndsTheHandovers(t *testing.T) {
 	fo, m, f := stalledServiceFailover()
 	f.Sever.Handover = v1alpha1.HandoverStatus{ReceiverUID: "receiver", ReceiverFailed: true, Message: "It has stalled."}
-	if s := NextStep(fo, m, f).Status; s.Sever.Handover.RequestsPerSecond != 0 || s.Handover != f.Sever.Handover {
+	if s := stepWithRuling(fo, m, f).Status; s.Sever.Handover.RequestsPerSecond != 0 || s.Handover != f.Sever.Handover {
 		t.Errorf("got the order %+v and the status %+v, want no handovers and the cause", s.Sever, s.Handover)
 	}
 }
@@ -133,7 +133,7 @@ func TestADrainDoesNotWaitForTheDeadline(t *testing.T) {
 	} {
 		fo, m, f := stalledServiceFailover()
 		fo.Spec.Reason, f.PodState, f.Sever.DrainsConnections = c.reason, c.state, true
-		if o := NextStep(fo, m, f).Status.Sever; o == nil || o.Drain != c.want || o.ClientsPerSecond != 0 || o.After == nil {
+		if o := stepWithRuling(fo, m, f).Status.Sever; o == nil || o.Drain != c.want || o.ClientsPerSecond != 0 || o.After == nil {
 			t.Errorf("%s: got %+v, want %+v and no reset", name, o, c.want)
 		}
 	}

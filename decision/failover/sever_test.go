@@ -92,7 +92,7 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 			fo, m, f := ignoredFailover()
 			fo.Status.Sever = &v1alpha1.SeverOrder{Node: "node-0"} // the previous order
 			c.change(fo, &m, &f)
-			got := NextStep(fo, m, f).Status.Sever
+			got := stepWithRuling(fo, m, f).Status.Sever
 			if (got != nil) != (c.rate > 0) {
 				t.Fatalf("got order %+v, want the rate %d", got, c.rate)
 			}
@@ -107,7 +107,7 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 func TestSeverOrderIsRenewedInTime(t *testing.T) {
 	fo, m, f := ignoredFailover()
 	for range 50 {
-		s := NextStep(fo, m, f)
+		s := stepWithRuling(fo, m, f)
 		order := s.Status.Sever
 		if order == nil {
 			t.Fatal("got no order for the severer")
@@ -130,7 +130,7 @@ func TestSeverOrderIsRenewedInTime(t *testing.T) {
 func TestNextCheckIsWhenDirectiveTimesOut(t *testing.T) {
 	fo, m, f := ignoredFailover()
 	m.DirectiveWrittenAt = f.Now.Add(300*time.Millisecond - directiveGracePeriod)
-	if s := NextStep(fo, m, f); s.Status.Sever != nil || s.RequeueAfter != 300*time.Millisecond {
+	if s := stepWithRuling(fo, m, f); s.Status.Sever != nil || s.RequeueAfter != 300*time.Millisecond {
 		t.Errorf("got order %+v and the next step after %v, want none and 300ms", s.Status.Sever, s.RequeueAfter)
 	}
 }

@@ -1,7 +1,10 @@
 package failover
 
 import (
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/evidence"
+	"github.com/rollcall-dev/rollcall/decision/plan"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
@@ -20,4 +23,13 @@ func (in *StepInput) pod() *Pod {
 		in.Source = pod
 	}
 	return pod
+}
+
+// stepWithRuling is NextStep with the means that the planner allows for the state of the pod.
+func stepWithRuling(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
+	in.Sever.Allows = in.Sever.Rule.Means(&plan.PodState{
+		Verdict: verdict.Verdict{State: in.PodState, FailureProven: in.PodStateProven},
+		Move:    plan.Move{Reason: string(fo.Spec.Reason)}, Drained: fo.Spec.Reason == v1alpha1.FailoverDrain,
+	})
+	return NextStep(fo, progress, in)
 }

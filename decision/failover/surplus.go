@@ -44,6 +44,8 @@ type RebalanceProgress struct {
 	HasSurplusConnections bool
 	// ClosedConnections is how many connections all severers together have closed.
 	ClosedConnections int
+	// HasClosedSessions is true if sessions are among them.
+	HasClosedSessions bool
 	// ClientsReturnToSamePod is true if disconnected clients reconnect to the pod that they came from,
 	// so rebalancing has no effect.
 	ClientsReturnToSamePod bool
@@ -69,6 +71,7 @@ func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool,
 			continue
 		}
 		s.ClosedConnections += int(d.Connections)
+		s.HasClosedSessions = s.HasClosedSessions || d.Sessions > 0
 		if d.FirstAt != nil && d.FirstAt.Time.Before(firstClosedAt) {
 			firstClosedAt = d.FirstAt.Time
 		}

@@ -60,6 +60,8 @@ type Decision struct {
 	// BlockedByCapacity is true if clients of a failed pod stay there, because the receivers don't have
 	// enough free capacity, or would be busier than Policy.MaxLoadPercent.
 	BlockedByCapacity bool
+	// LacksRoom is true if the clients of a Service's failed, slow or unready pod stay, because its peers are too busy.
+	LacksRoom bool
 	// ShedOrders are the heartbeat servers that should refuse new clients now. All others should accept them.
 	ShedOrders []ShedOrder
 	// Balance has the reason and the message for the condition Balanced. It is empty unless

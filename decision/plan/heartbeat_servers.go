@@ -87,7 +87,7 @@ func (d *Decision) planFailovers(now time.Time, p Policy, brake verdict.Brake, f
 		}
 		if why, fix := f.whyTooManyAreOut(p, s); why != "" {
 			lacksCapacity = true
-			d.addObstacle(why, fix)
+			d.addObstacle(s.Name+" stays in service: "+why, fix)
 			continue
 		}
 		targets, blocked, full := r.distribute(s.Sessions)

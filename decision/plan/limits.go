@@ -40,7 +40,7 @@ func (f *fleetState) whyTooManyAreOut(p Policy, s *PodState) (why, fix string) {
 	if s.Verdict.AddsNoCapacity() {
 		fix = verdict.LiftLimitsAdvice + "."
 	}
-	return fmt.Sprintf("%s stays in service: %d of at most %d servers are out of service already", s.Name, f.outOfServiceCount, allowed), fix
+	return fmt.Sprintf("%d of at most %d servers are out of service already", f.outOfServiceCount, allowed), fix
 }
 
 // byDetection sorts the oldest failure first, so that it gets what the limits allow.

@@ -9,8 +9,6 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 )
 
-const peersAreNoBetter = "the other pods can't keep up with their own clients, or serve them worse"
-
 // maxLoad returns how busy the peers may become.
 func (p Policy) maxLoad() float64 {
 	return float64(cmp.Or(p.MaxLoadPercent, policy.FullLoadPercent)) / 100
@@ -32,27 +30,38 @@ func takesLoad(s *PodState) bool {
 // another working pod.
 func (f *fleetState) receivingArea(from *PodState) routingArea {
 	for _, a := range []routingArea{{node: from.RoutingNode}, {zone: from.RoutingZone}} {
-		if a != (routingArea{}) && slices.ContainsFunc(f.pods, func(s *PodState) bool { return s != from && a.contains(s) && takesLoad(s) }) {
+		if a != (routingArea{}) && slices.ContainsFunc(f.pods, func(s *PodState) bool { return s.Name != from.Name && a.contains(s) && takesLoad(s) }) {
 			return a
 		}
 	}
 	return routingArea{}
 }
 
-// roomFor describes the pods that would get the clients of a pod. The pods of one round leave each other out. The load of
-// a failed pod can't be measured, so the result assumes that each pod brings as much work as a peer has.
-func (f *fleetState) roomFor(from *PodState) policy.Room {
-	room, area := policy.Room{Leaving: 1}, f.receivingArea(from)
+// roomFor describes the pods that would get the clients of a pod, or that get its surplus now.
+func (f *fleetState) roomFor(from *PodState) policy.Room { return f.roomForPart(from, from.Move.Keep) }
+
+// roomForPart assumes that a pod keeps some connections. The pods of one round leave each other out.
+//
+// The load of a failed pod can't be measured, so each pod is taken to bring as much work as a peer has. A surplus brings
+// less if it has fewer connections than a peer.
+func (f *fleetState) roomForPart(from *PodState, keep int) (room policy.Room) {
+	area, peers, connections := f.receivingArea(from), 0, 0
 	for _, s := range f.pods {
-		stays := s.Move.Reason == "" || s.Move.Reason == ReasonSurplus && from.Move.Reason != ReasonSurplus
+		stays := s.Move.Reason == "" || s.Move.Reason == ReasonSurplus && keep == 0
 		switch {
-		case s == from, !area.contains(s):
+		case s.Name == from.Name, !area.contains(s):
 		case takesLoad(s) && !s.IsUnready && stays:
 			room.Add(s.Verdict.Load)
+			peers, connections = peers+1, connections+s.Sessions
 		case f.isLoadOnItsWay(s):
 			room.Leaving++
 		}
 	}
+	own := 1.0
+	if keep > 0 {
+		own = min(1, float64(max(0, from.Sessions-keep)*peers)/float64(max(1, connections)))
+	}
+	room.Leaving += own
 	return room
 }
 
@@ -78,52 +87,20 @@ func (p *podPlanner) findFits() {
 				p.Fits = map[string]policy.Fit{}
 			}
 			p.Fits[s.Name] = fit
+			p.LacksRoom = p.LacksRoom || fit == policy.DoesNotFit && s.Move.Reason == ""
 		}
 	}
 }
 
-// whyPeersWouldOverflow explains why the peers lack room for the clients of a pod, or returns "". They would fail their own
-// clients too, and their liveness probes.
-//
-// A pod that serves no client leaves anyway after the time that a request may run, because it is then unlikely to
-// recover. A Policy.MaxLoadPercent that a user has set has no such end.
-func (p *podPlanner) whyPeersWouldOverflow(s *PodState) string {
-	if p.policy.MaxLoadPercent == 0 && !p.isInService(s) || p.fitFor(s) != policy.DoesNotFit {
-		return ""
-	}
-	servesNone := s.Verdict.HasStoppedAnswering() || s.Verdict.FailsNearlyAll()
-	if p.policy.MaxLoadPercent == 0 && servesNone && p.isDueElseRecheck(p.now, s.Verdict.FailedAt.Add(policy.DefaultRunningLimit)) {
-		return ""
-	}
-	return describeOverflow(p.roomFor(s), p.policy)
-}
-
-func describeOverflow(room policy.Room, p Policy) string {
-	return fmt.Sprintf("the load of the other servers is %.0f %% and would rise to %.0f %%, above the limit of %.0f %%",
-		100*room.Now().AtLeast, 100*room.After().AtLeast, 100*p.maxLoad())
-}
-
-// whyPeersAreTooBusy explains why the peers can't take the clients of a pod, or returns "".
-func (p *podPlanner) whyPeersAreTooBusy(s *PodState) string {
-	if (!s.Verdict.State.IsFailed() || stillAnswers(&s.Verdict)) && p.wouldBeUndone(s) {
-		return peersAreNoBetter
-	}
-	return p.whyPeersWouldOverflow(s)
-}
-
-// overloadAfterAnyFailure assumes for each working pod that it fails, and checks whether the others could take its
-// work. It explains the first case in which they couldn't, or returns "".
-func (f *fleetState) overloadAfterAnyFailure(p Policy) string {
-	checked := map[[2]string]bool{}
-	for _, s := range f.pods {
-		place := [2]string{s.RoutingNode, s.RoutingZone}
-		if !takesLoad(s) || checked[place] {
-			continue
-		}
-		checked[place] = true
-		if room := f.roomFor(s); room.Fit(p.maxLoad()) == policy.DoesNotFit {
-			return describeOverflow(room, p)
-		}
+// whyNoRoom explains why some peers can't take more clients, or returns "". They would fail their own clients too, and
+// their liveness probes. Queues on most of them are no reason to leave clients on a pod that serves none.
+func (p Policy) whyNoRoom(room policy.Room, servesClients bool) string {
+	switch {
+	case room.Fit(p.maxLoad()) == policy.DoesNotFit:
+		return fmt.Sprintf("the load of the other servers is %.0f %% and would rise to %.0f %%, above the limit of %.0f %%",
+			100*room.Now().AtLeast, 100*room.After().AtLeast, 100*p.maxLoad())
+	case servesClients && room.IsUsedUp():
+		return "the other pods can't keep up with their own clients"
 	}
 	return ""
 }

@@ -20,6 +20,8 @@ type Move struct {
 	BeganAt time.Time
 	// Clients is how many clients the pod had then, or zero.
 	Clients int
+	// Keep is how many connections the pod keeps if the Failover moves its surplus.
+	Keep int
 	// Before is what the clients of all pods got then. IsMeasured is false without a severer, and until the Failover's
 	// status has that.
 	Before     policy.Experience
@@ -111,12 +113,6 @@ func (p *BackoffsAfterUndo) after(reason string) *policy.Backoff {
 		return &p.Surplus
 	}
 	return &p.Failure
-}
-
-// wouldBeUndone reports whether the peers do so badly already that the check would undo a move of a pod at once.
-func (p *podPlanner) wouldBeUndone(s *PodState) bool {
-	peers := p.clientsOfPeers(s)
-	return !policy.TrustsQuickAnswers && peers.IsWorseThan(peers.Plus(s.Clients), p.roomFor(s), failsRequests(s))
 }
 
 // clientsOfPeers says what clients get from the pods that take those of a pod. If the pod fails requests, a peer that

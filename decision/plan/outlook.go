@@ -84,7 +84,7 @@ func (f *fleetState) restartObstacle(now time.Time, p Policy, staying []*PodStat
 	return Obstacle{}
 }
 
-// limitObstacle returns the setting that would keep Rollcall from acting on the first failure.
+// limitObstacle returns what would keep Rollcall from acting on the first failure. It asks the brake, and then podRules.
 func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 	if n := f.count(isRunning); n > 1 && p.MinHealthy != nil && n-1 < p.MinHealthy(n) {
 		return Obstacle{
@@ -93,30 +93,54 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 			Fix:    "Add pods, or lower servers.failover.minHealthy.",
 		}
 	}
-	if i := slices.IndexFunc(f.pods, func(s *PodState) bool { return isRunning(s) && s.ExemptFromFailover }); i >= 0 {
-		return Obstacle{Reason: verdict.BrakePaused, Cause: f.pods[i].Name + " is paused", Fix: "Remove the annotation rollcall.dev/paused from the pod, or from its node."}
+	// Pods of the same kind get the same ruling.
+	type kind struct {
+		area                              routingArea
+		isExempt, canReceive, cannotLeave bool
 	}
-	if !slices.ContainsFunc(f.pods, func(s *PodState) bool { return isManaged(s) && !f.mustStayInService(s) }) {
-		return Obstacle{} // the remaining limits apply only to moves
-	}
-	if allowed := p.maxOutOfService(len(f.pods)); p.MaxOutOfService != nil && f.outOfServiceCount >= allowed {
-		return Obstacle{
-			Reason: ObstacleNoHeadroom,
-			Cause:  fmt.Sprintf("%d of at most %d servers are out of service already", f.outOfServiceCount, allowed),
-			Fix:    "Remove the Failover of a drain, or raise servers.failover.maxServers.",
+	seen := map[kind]bool{}
+	for _, s := range f.pods {
+		k := kind{routingArea{s.RoutingNode, s.RoutingZone}, s.ExemptFromFailover, f.canReceive(s), f.mustStayInService(s)}
+		if !isRunning(s) || s.Drained || seen[k] || k.cannotLeave && !k.isExempt {
+			continue
+		}
+		seen[k] = true
+		if o := f.obstacleFor(f.ruleOnImaginedHang(now, p, s), p, s); o.Reason != "" {
+			return o
 		}
 	}
-	if since := p.History.AnswersSlowSince; !since.IsZero() && now.Sub(since) >= verdict.AnswerTimeSettlePeriod && f.areAnswersSlow() {
+	return Obstacle{}
+}
+
+// ruleOnImaginedHang returns the ruling for a pod if it had hung for so long that every delay were over.
+func (f *fleetState) ruleOnImaginedHang(now time.Time, p Policy, s *PodState) Ruling {
+	hung, fleet := *s, *f
+	hung.Verdict = verdict.Verdict{State: verdict.Overloaded, FailureProven: true, IsUnresponsive: true}
+	hung.Move, hung.KeepsSessionsUntil = Move{}, time.Time{}
+	if since := p.History.AnswersSlowSince; since.IsZero() || now.Sub(since) < verdict.AnswerTimeSettlePeriod {
+		fleet.receiverCount = f.reachableCount // a slow moment is no obstacle
+	}
+	if f.canReceive(s) {
+		fleet.receiverCount--
+	}
+	p.Mode = ModeAutomatic
+	return (&podPlanner{fleetState: &fleet, now: now, policy: p}).rule(&hung)
+}
+
+// obstacleFor presents a ruling on a hung pod.
+func (f *fleetState) obstacleFor(r Ruling, p Policy, s *PodState) Obstacle {
+	switch {
+	case r.Rule == RuleNotAllowed:
+		return Obstacle{Reason: verdict.BrakePaused, Cause: s.Name + " is paused", Fix: "Remove the annotation rollcall.dev/paused from the pod, or from its node."}
+	case r.Rule == RuleTooManyAreOut:
+		return Obstacle{Reason: ObstacleNoHeadroom, Cause: r.Cause, Fix: "Remove the Failover of a drain, or raise servers.failover.maxServers."}
+	case r.Rule == RuleNoReceiver:
 		return Obstacle{
 			Reason: ObstacleSlowAnswers,
 			Cause:  fmt.Sprintf("the other servers take %v or more to answer, so they would receive no clients", f.slowAnswerThreshold),
 		}
-	}
-	if p.MaxLoadPercent == 0 || p.RestartOverloadedAfter > 0 {
-		return Obstacle{}
-	}
-	if why := f.overloadAfterAnyFailure(p); why != "" {
-		return Obstacle{Reason: ObstacleNoHeadroom, Cause: why}
+	case r.Rule == RulePeersAreTooBusy && p.RestartOverloadedAfter <= 0:
+		return Obstacle{Reason: ObstacleNoHeadroom, Cause: r.Cause}
 	}
 	return Obstacle{}
 }

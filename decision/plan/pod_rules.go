@@ -2,6 +2,7 @@ package plan
 
 import (
 	"slices"
+	"time"
 
 	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
@@ -23,6 +24,13 @@ const (
 	RuleOutOfService      Rule = "OutOfService"
 	RuleBadRevision       Rule = "BadRevision"
 	RuleSlow              Rule = "Slow"
+	RuleNoPeers           Rule = "NoPeers"
+	RulePeersFail         Rule = "PeersFail"
+	RuleRateLimit         Rule = "RateLimit"
+	RulePeersMayRefuse    Rule = "PeersMayRefuse"
+	RuleErrorsDontCount   Rule = "ErrorsDontCount"
+	RuleJustReturned      Rule = "JustReturned"
+	RuleTooLittleEvidence Rule = "TooLittleEvidence"
 	RuleWorks             Rule = "Works"
 	RuleNotAllowed        Rule = "NotAllowed"
 	RuleUnproven          Rule = "Unproven"
@@ -37,11 +45,13 @@ const (
 	RuleFailed            Rule = "Failed"
 )
 
+type ruleFunc func(*podPlanner, *PodState) (_ Ruling, applies bool)
+
 // podRules decide whether a pod gets clients. The first rule that applies wins, so each rule may assume that none above
-// it applies. docs/policy.md lists them in the same order.
+// it applies. A rule changes nothing: ruleOn acts on its result. docs/policy.md lists them in the same order.
 var podRules = [...]struct {
 	name Rule
-	try  func(*podPlanner, *PodState) (_ Ruling, applies bool)
+	try  ruleFunc
 }{
 	// Pods that are out of service.
 	{RulePutBack, (*podPlanner).returnIfPutBack},
@@ -56,6 +66,14 @@ var podRules = [...]struct {
 	// Pods that haven't failed.
 	{RuleBadRevision, (*podPlanner).stayForReleaseGate},
 	{RuleSlow, (*podPlanner).tryWithoutSlowPod},
+	{RuleNoPeers, stayDespiteFailures(policy.NoPeers, "no other pod is ready and works")},
+	{RulePeersFail, stayDespiteFailures(policy.PeersFail, "many requests fail on its peers too")},
+	{RuleRateLimit, stayDespiteFailures(policy.RateLimit, "this looks like a rate limit, and fewer pods might refuse even more")},
+	{RulePeersMayRefuse, stayDespiteFailures(policy.PeersMayRefuse,
+		"it also gives good answers, and its peers may refuse their work in another way, such as a redirect")},
+	{RuleErrorsDontCount, stayDespiteFailures(policy.ErrorsDontCount, "servers.failover.onErrors isn't set")},
+	{RuleJustReturned, stayDespiteFailures(policy.JustReturned, "it has just returned. Rollcall tries again later")},
+	{RuleTooLittleEvidence, (*podPlanner).stayWithoutEvidence},
 	{RuleWorks, (*podPlanner).stayIfWorking},
 	// Reasons why a failed pod stays.
 	{RuleNotAllowed, (*podPlanner).stayUnlessAllowed},
@@ -72,20 +90,28 @@ var podRules = [...]struct {
 
 // rule answers whether a pod should get clients, and why. A failed pod leaves unless a rule says otherwise.
 func (p *podPlanner) rule(s *PodState) Ruling {
+	r := Ruling{Rule: RuleFailed}
 	for _, rule := range &podRules {
-		if r, applies := rule.try(p, s); applies {
-			r.Rule = rule.name
-			if r.Returns && s.isHeld() { // it mustn't leave in the moment before its directive is deleted
-				r.GetsClients, r.HasNotLeft = true, true
-			}
-			return r
+		if found, applies := rule.try(p, s); applies {
+			r, r.Rule = found, rule.name
+			break
 		}
 	}
-	targets, _, _ := p.remainingReceivers.distribute(s.Sessions) // pods have no known capacity, so all clients fit
-	p.noteExperiment(s)
-	p.isPlannedToLeave[s.Name] = true
-	p.Moves = append(p.Moves, p.takeOut(p.policy, s, p.remainingReceivers, targets))
-	return Ruling{Rule: RuleFailed}
+	if r.Returns && s.isHeld() { // it mustn't leave in the moment before its directive is deleted
+		r.GetsClients, r.HasNotLeft = true, true
+	}
+	r.Allows = r.Rule.Means(s)
+	return r
+}
+
+// precedes reports whether podRules tries a rule before another.
+func (r Rule) precedes(other Rule) bool {
+	for _, rule := range &podRules {
+		if rule.name == r || rule.name == other {
+			return rule.name != other
+		}
+	}
+	return false
 }
 
 // stay returns the ruling that changes nothing.
@@ -93,9 +119,7 @@ func (p *podPlanner) stay(s *PodState) Ruling { return Ruling{GetsClients: p.isI
 
 // stayForCapacity returns the ruling for a failed pod that the Service can't do without.
 func (p *podPlanner) stayForCapacity(s *PodState, obstacle string) Ruling {
-	r := p.stay(s)
-	r.Obstacle, p.lacksCapacity = obstacle, true
-	return r
+	return Ruling{GetsClients: p.isInService(s), Obstacle: obstacle, NeedsOneMorePod: true}
 }
 
 // returnIfPutBack doesn't wait for a running Failover, which cancels itself.
@@ -116,11 +140,7 @@ func (p *podPlanner) returnAfterTrial(s *PodState) (Ruling, bool) {
 // returnAfterRecovery puts a recovered pod back, even while too many pods have failed, or too few are healthy. The pods
 // in service can't refuse clients, so they could fail without this one.
 func (p *podPlanner) returnAfterRecovery(s *PodState) (Ruling, bool) {
-	if !p.mayReturn(s) {
-		return Ruling{}, false
-	}
-	p.dependsOnBrake = true
-	return Ruling{Returns: true}, !p.brake.FailoverStopped || p.brake.IsStoppedByLimit()
+	return Ruling{Returns: true}, p.mayReturn(s) && (!p.brake.FailoverStopped || p.brake.IsStoppedByLimit())
 }
 
 // mayReturn doesn't wait for the whole proof of a recovery if the peers need the pod.
@@ -172,13 +192,19 @@ func (p *podPlanner) stayForReleaseGate(s *PodState) (Ruling, bool) {
 	return Ruling{GetsClients: true}, s.Verdict.HasBadRevision()
 }
 
-// tryWithoutSlowPod begins a trial for the slowest pod, unless other clients move now.
-func (p *podPlanner) tryWithoutSlowPod(s *PodState) (Ruling, bool) {
-	if s != p.slowest {
-		return Ruling{}, false
+// stayDespiteFailures returns the rule for a pod that fails requests, but doesn't count as failed.
+func stayDespiteFailures(o policy.Obstacle, cause string) ruleFunc {
+	return func(_ *podPlanner, s *PodState) (Ruling, bool) {
+		return Ruling{GetsClients: true, Cause: cause}, s.Verdict.Obstacle == o
 	}
-	p.ReliefObstacle = p.planTrial(s)
-	return Ruling{GetsClients: p.ReliefObstacle != "", Obstacle: p.ReliefObstacle}, true
+}
+
+func (p *podPlanner) stayWithoutEvidence(s *PodState) (Ruling, bool) {
+	cause := "it has only one client or its peers have too few requests, so a comparison proves nothing"
+	if p.History.HasTroubleStayed(p.now) {
+		cause = "a move didn't help these clients. Their requests, or a shared dependency, are probably the cause"
+	}
+	return Ruling{GetsClients: true, Cause: cause}, s.Verdict.Obstacle == policy.TooLittleEvidence
 }
 
 func (p *podPlanner) stayIfWorking(s *PodState) (Ruling, bool) {
@@ -201,7 +227,6 @@ func (p *podPlanner) stayForSharedDependency(s *PodState) (Ruling, bool) {
 
 // stayWhilePeersAreSuspect waits until the brake knows whether several failures have a common cause.
 func (p *podPlanner) stayWhilePeersAreSuspect(s *PodState) (Ruling, bool) {
-	p.dependsOnBrake = true
 	r, stopsAll := p.stay(s), p.brake.FailoverStopped && !p.brake.ExemptsUnresponsive
 	r.RecheckAt = p.brake.DelayFailoverUntil
 	return r, p.now.Before(r.RecheckAt) && !stopsAll
@@ -226,29 +251,37 @@ func (p *podPlanner) stayIfTooManyAreOut(s *PodState) (Ruling, bool) {
 	if why == "" {
 		return Ruling{}, false
 	}
-	r := p.stayForCapacity(s, why)
-	r.Fix = fix
+	r := p.stayForCapacity(s, s.Name+" stays in service: "+why)
+	r.Cause, r.Fix = why, fix
 	return r, true
 }
 
 func (p *podPlanner) stayWithoutReceiver(s *PodState) (Ruling, bool) {
-	if len(p.remainingReceivers) > 0 {
+	if p.receiverCount > 0 {
 		return Ruling{}, false
 	}
 	return p.stayForCapacity(s, s.Name+" keeps its clients: "+noReceiver), true
 }
 
 // stayIfPeersAreTooBusy holds a Dead pod only if it refuses connections. It sheds its share of the load that way.
+//
+// A pod that serves no client leaves anyway after the time that a request may run, because it is then unlikely to
+// recover. A Policy.MaxLoadPercent that a user has set has no such end.
 func (p *podPlanner) stayIfPeersAreTooBusy(s *PodState) (Ruling, bool) {
-	if s.Verdict.State == verdict.Dead && (s.Verdict.Reason != verdict.ReasonRefused || p.policy.MaxLoadPercent != 0) {
+	v, isDefault := &s.Verdict, p.policy.MaxLoadPercent == 0
+	if v.State == verdict.Dead && (v.Reason != verdict.ReasonRefused || !isDefault) || isDefault && !p.isInService(s) {
 		return Ruling{}, false
 	}
-	why := p.whyPeersAreTooBusy(s)
-	if why == "" {
-		return Ruling{}, false
+	var until time.Time
+	if isDefault && (v.HasStoppedAnswering() || v.FailsNearlyAll()) {
+		if until = v.FailedAt.Add(policy.DefaultRunningLimit); !p.now.Before(until) {
+			return Ruling{}, false
+		}
 	}
-	p.BlockedByCapacity = true
-	return p.stayForCapacity(s, s.Name+" stays in service: "+why), true
+	why := p.policy.whyNoRoom(p.roomFor(s), stillAnswers(v) && !v.FailsNearlyAll())
+	r := p.stayForCapacity(s, s.Name+" stays in service: "+why)
+	r.Cause, r.LacksRoom, r.RecheckAt = why, true, until
+	return r, why != ""
 }
 
 func (p *podPlanner) stayAfterUndo(s *PodState) (Ruling, bool) {
@@ -256,7 +289,6 @@ func (p *podPlanner) stayAfterUndo(s *PodState) (Ruling, bool) {
 	if !backoff.Lasts(p.now) || !stillAnswers(&s.Verdict) {
 		return Ruling{}, false
 	}
-	p.BlockedByCapacity = true
 	r := p.stayForCapacity(s, s.Name+" stays in service until "+formatClockTime(backoff.Until)+", because the last move made clients worse off")
 	r.RecheckAt = backoff.Until
 	return r, true

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"testing"
@@ -36,6 +37,12 @@ func isHung(f *slowFleet, pod *PodState) {
 
 func answersLate(_ *slowFleet, pod *PodState) {
 	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonAnswersLate, FailureProven: true}
+}
+
+func looksBroken(o policy.Obstacle) podChange {
+	return func(_ *slowFleet, pod *PodState) {
+		pod.Verdict = verdict.Verdict{State: verdict.Alive, Reason: verdict.ReasonRequestsFail, Obstacle: o}
+	}
 }
 
 func sharesDependency(_ *slowFleet, pod *PodState) { pod.IsDependencyShared = true }
@@ -139,6 +146,13 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"its whole revision is slow", changes{func(_ *slowFleet, s *PodState) { s.Verdict.BadRevision.Description = "of web-b" }}, RuleBadRevision, getsClients},
 		{"it is slow", nil, RuleSlow, leaves},
 		{"it is slow, and its peers are busy", changes{forPeers(hasLoad(0.8))}, RuleSlow, getsClients},
+		{"it fails requests alone", changes{looksBroken(policy.NoPeers)}, RuleNoPeers, getsClients},
+		{"its peers fail requests too", changes{looksBroken(policy.PeersFail)}, RulePeersFail, getsClients},
+		{"it limits a client", changes{looksBroken(policy.RateLimit)}, RuleRateLimit, getsClients},
+		{"its peers may redirect", changes{looksBroken(policy.PeersMayRefuse)}, RulePeersMayRefuse, getsClients},
+		{"its errors don't count", changes{looksBroken(policy.ErrorsDontCount)}, RuleErrorsDontCount, getsClients},
+		{"it fails requests right after its return", changes{looksBroken(policy.JustReturned)}, RuleJustReturned, getsClients},
+		{"it fails its only client", changes{looksBroken(policy.TooLittleEvidence)}, RuleTooLittleEvidence, getsClients},
 		{"it works", changes{isHealthy}, RuleWorks, getsClients},
 		{"the mode is Off", changes{isHung, func(f *slowFleet, _ *PodState) { f.policy.Mode = ModeOff }}, RuleNotAllowed, getsClients},
 		{"its reports are old", changes{isHung, func(_ *slowFleet, s *PodState) { s.Verdict.FailureProven = false }}, RuleUnproven, getsClients},
@@ -157,7 +171,7 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"it refuses connections, and they would overflow", changes{isDead(verdict.ReasonRefused), forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
 		{"it refuses connections, and they have room", changes{isDead(verdict.ReasonRefused)}, RuleFailed, leaves},
 		{"it is unreachable, and they would overflow", changes{isDead(verdict.ReasonUnreachable), forPeers(oftenQueues)}, RuleFailed, leaves},
-		{"it hangs while they give up their surplus", changes{isHung, forPeers(oftenQueues), forPeers(func(_ *slowFleet, s *PodState) { s.Move.Reason = ReasonSurplus })}, RulePeersAreTooBusy, getsClients},
+		{"it hangs while they give up their surplus", changes{isHung, forPeers(oftenQueues), forPeers(func(_ *slowFleet, s *PodState) { s.Move = Move{Reason: ReasonSurplus, Keep: 5} })}, RulePeersAreTooBusy, getsClients},
 		{"they rarely have a queue", changes{isHung, forPeers(hasLoad(0.45))}, RuleFailed, leaves},
 		{"the last move was undone", changes{answersLate, wereWorse}, RuleLastMoveWasUndone, getsClients},
 		{"a hang doesn't wait for that", changes{isHung, wereWorse, forPeers(hasQueue)}, RuleFailed, leaves},
@@ -167,6 +181,7 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		for _, change := range c.changes {
 			change(f, &f.pods[0])
 		}
+		checkThatRulesChangeNothing(t, f)
 		d := f.decideAfter(0)
 		r, isListed := d.Rulings["web-0"]
 		if !isListed {
@@ -188,6 +203,53 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 	}
 	if len(untested) > 0 {
 		t.Errorf("add a case for the rules %v", untested)
+	}
+}
+
+// checkThatRulesChangeNothing tries every rule on the first pod. Forecast relies on that.
+func checkThatRulesChangeNothing(t *testing.T, f *slowFleet) {
+	t.Helper()
+	newPlanner := func() *podPlanner {
+		p := &podPlanner{now: f.now, policy: f.policy.withDefaults(), brake: f.brake, active: f.active}
+		p.fleetState, p.History = newFleetState(p.policy, slices.Clone(f.pods), f.active), f.policy.History
+		p.slowest = p.pods[0]
+		return p
+	}
+	for _, rule := range &podRules {
+		p := newPlanner()
+		if rule.try(p, p.pods[0]); !reflect.DeepEqual(p, newPlanner()) {
+			t.Errorf("the rule %s has changed the planner", rule.name)
+		}
+	}
+}
+
+func TestARulingSaysHowClientsMayMove(t *testing.T) {
+	type changes = []podChange
+	isDrained := func(_ *slowFleet, s *PodState) { s.Drained = true }
+	isSuspect := func(_ *slowFleet, s *PodState) { s.Verdict = verdict.Verdict{State: verdict.Suspect} }
+	isOnTrial := func(f *slowFleet, s *PodState) {
+		s.Move.Reason, f.policy.History.Trials = ReasonSlow, map[string]Trial{s.Incarnation: {Backoff: policy.LongestBackoff(f.now)}}
+	}
+	for name, c := range map[string]struct {
+		changes changes
+		want    Means
+	}{
+		"it hangs":                         {changes{isHung, isOut}, Means{Handover: true, Drain: true, Reset: true}},
+		"it is dead":                       {changes{isDead(verdict.ReasonUnreachable), isOut}, Means{Reset: true}},
+		"it answers again":                 {changes{answersAgain, isOut}, Means{}},
+		"a request has blocked it":         {changes{isBlockedByRequest}, Means{Handover: true}},
+		"it is on trial":                   {changes{isOut, isOnTrial}, Means{Drain: true}},
+		"a user drains it":                 {changes{isHealthy, isOut, isDrained}, Means{Drain: true}},
+		"the same, and it may hang":        {changes{isSuspect, isOut, isDrained}, Means{}},
+		"the same, but it only shuts down": {changes{isSuspect, isOut, isDrained, func(_ *slowFleet, s *PodState) { s.IsWithdrawing = true }}, Means{Drain: true}},
+	} {
+		f := newSlowFleet(3)
+		for _, change := range c.changes {
+			change(f, &f.pods[0])
+		}
+		if r := f.decideAfter(0).Rulings["web-0"]; r.Allows != c.want {
+			t.Errorf("%s: got %+v, want %+v", name, r, c.want)
+		}
 	}
 }
 

@@ -25,6 +25,8 @@ type PodState struct {
 	HasAnswers bool
 	Move       Move
 	IsUnready  bool
+	// IsWithdrawing is true if the pod terminates or isn't ready, and doesn't hang. Such a pod may refuse its probes.
+	IsWithdrawing bool
 	// IsIndispensable is true if one of the pod's Services has no other ready pod in service.
 	IsIndispensable bool
 	// HungProcess is set if one process of a pod hangs, while the others work.

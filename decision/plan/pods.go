@@ -19,8 +19,16 @@ type Ruling struct {
 	HasNotLeft bool
 	// Returns is true if the pod's Failover ends, and its directive is deleted.
 	Returns bool
+	// Allows says what the Failover of the pod may do with its connections.
+	Allows Means
 	// Obstacle says why the rule holds back an action, and Fix how a user can allow it. Both can be empty.
 	Obstacle, Fix string
+	// Cause completes "It stays in service, because" for a pod that is slow or fails requests, and if a limit applies.
+	Cause string
+	// LacksRoom is true if the clients stay because the peers are too busy.
+	LacksRoom bool
+	// NeedsOneMorePod is true for a failed pod that could leave if another one worked.
+	NeedsOneMorePod bool
 	// RecheckAt is when time alone may change the ruling, or zero.
 	RecheckAt time.Time
 }
@@ -37,12 +45,10 @@ type podPlanner struct {
 	// firstSuppressed is the pod to put back if one that fails too often is needed, and slowest the pod for the next
 	// trial. Both can be nil.
 	firstSuppressed, slowest *PodState
-	// remainingReceivers have the capacity that the rulings so far have left.
+	// remainingReceivers have the clients of the moves so far.
 	remainingReceivers receiverList
 	// lacksCapacity is true once a failed pod has stayed in service that one more working pod could replace.
 	lacksCapacity bool
-	// dependsOnBrake is true once a pod has failed or recovered, so that a stop of failover matters.
-	dependsOnBrake bool
 }
 
 // DecideForPods returns what to do now about the pods of a Service. Their clients know nothing of Rollcall, so a pod can
@@ -103,7 +109,7 @@ func (p *podPlanner) splitByUrgency() (troubled, working []*PodState) {
 	return slices.Concat(failed, failedAndOut, out), working
 }
 
-// ruleOn adds the rulings on some pods to the decision.
+// ruleOn adds the rulings on some pods to the decision, with the moves that follow from them.
 func (p *podPlanner) ruleOn(pods []*PodState) {
 	for _, s := range pods {
 		r := p.rule(s)
@@ -118,12 +124,37 @@ func (p *podPlanner) ruleOn(pods []*PodState) {
 		if r.Returns && !p.leavingService[s.Name] { // a running Failover must end first
 			p.PodsToReadmit = append(p.PodsToReadmit, s.Name)
 		}
+		p.lacksCapacity, p.LacksRoom = p.lacksCapacity || r.NeedsOneMorePod, p.LacksRoom || r.LacksRoom
+		switch {
+		case r.Rule == RuleFailed:
+			p.beginFailover(s)
+		case r.Rule == RuleSlow && !r.GetsClients:
+			p.beginTrial(s)
+			p.ReliefObstacle = ""
+		case r.Rule == RuleSlow:
+			p.ReliefObstacle = r.Cause
+		case r.Rule == RulePeersAreTooBusy, r.Rule == RuleLastMoveWasUndone:
+			p.BlockedByCapacity = true
+		}
 	}
+}
+
+func (p *podPlanner) beginFailover(s *PodState) {
+	targets, _, _ := p.remainingReceivers.distribute(s.Sessions) // pods have no known capacity, so all clients fit
+	p.noteExperiment(s)
+	p.isPlannedToLeave[s.Name] = true
+	p.Moves = append(p.Moves, p.takeOut(p.policy, s, p.remainingReceivers, targets))
+}
+
+// dependsOnBrake reports whether a pod would leave or return, unless the brake or a later rule kept it from that.
+func (p *podPlanner) dependsOnBrake(s *PodState) bool {
+	rule := p.Rulings[s.Name].Rule
+	return !rule.precedes(RulePeersAreSuspect) || !rule.precedes(RuleRecovered) && p.mayReturn(s)
 }
 
 // explainObstacles sums up the obstacles of the pods' rulings. A stop of failover comes first.
 func (p *podPlanner) explainObstacles(pods []*PodState) {
-	if p.brake.FailoverStopped && p.dependsOnBrake {
+	if p.brake.FailoverStopped && slices.ContainsFunc(pods, p.dependsOnBrake) {
 		p.BlockedMessage = describeStop(p.brake)
 	}
 	for _, s := range pods {

@@ -2,9 +2,12 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
 const (
@@ -39,7 +42,7 @@ func (p *podPlanner) planRelief() {
 	for _, s := range p.pods {
 		switch at := s.Verdict.Slowness.StandsOutSince.Add(minSlowTimeBesideBusyPeers); {
 		case !s.Verdict.Slowness.IsSlow, s.Verdict.HasBadRevision(), s.IsIndispensable, p.isFailedOrRemoved(s):
-		case s.Verdict.Slowness.ArePeersBusy && p.now.Before(at):
+		case p.now.Before(at) && p.fitFor(s) != policy.Fits:
 			p.recheckAt(at)
 		default:
 			slow = append(slow, s)
@@ -57,21 +60,23 @@ func (p *podPlanner) planRelief() {
 
 // planRound moves the surplus of slow or overloaded pods, or returns why it doesn't.
 func (p *podPlanner) planRound(slow []*PodState) (obstacle string) {
-	moves, h := p.surplusMoves(slow), &p.History
+	moves, h := p.roundForBusyPods(slow).moves(), &p.History
 	switch {
 	case len(moves) == 0:
 		return ""
 	case slices.ContainsFunc(p.pods, p.mayFailNewClients):
 		return "they could reach a pod that fails its requests, or has recently done so"
 	}
-	if why := p.whyPeersAreTooBusy(slow[0]); why != "" {
+	if why := p.policy.whyNoRoom(p.roomForPart(p.podByName(moves[0].Pod), moves[0].ConnectionsToKeep), true); why != "" {
+		p.LacksRoom = true
 		return why
 	}
 	if p.now.Sub(h.LastRound.BeganAt) < roundMemory && !p.sumClients(p.isInService).IsQuickerThan(h.LastRound.Before) && !h.Backoffs.Surplus.Lasts(p.now) {
 		h.Backoffs.Surplus, h.LastRound = h.Backoffs.Surplus.Next(p.now), Move{}
 	}
 	if h.Backoffs.Surplus.Lasts(p.now) {
-		return p.waitForRelief(h.Backoffs.Surplus.Until)
+		p.recheckAt(h.Backoffs.Surplus.Until)
+		return describeBackoff(h.Backoffs.Surplus.Until)
 	}
 	p.beginRound(moves)
 	return ""
@@ -96,43 +101,66 @@ func (p *podPlanner) beginRelief(moves []ClientMove) {
 	p.divideRateAmongMoves(p.policy.Rate, MaxPodsRebalancedAtOnce)
 }
 
-func (d *Decision) waitForRelief(until time.Time) (obstacle string) {
-	d.recheckAt(until)
+func describeBackoff(until time.Time) string {
 	return "after the last attempt, the next one waits until " + formatClockTime(until)
 }
 
-// surplusMoves plans a move for each pod with more than its share of the load. A drained client may reconnect to the same
-// pod, so the severer may drain each connection once, until the pod has only its share.
-func (p *podPlanner) surplusMoves(busy []*PodState) (moves []ClientMove) {
-	if len(busy) == 0 {
+// roundForBusyPods gives a surplus to each of the pods that has more than its share of the load.
+func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
+	r, mean, fewest := &round{reason: ReasonSurplus}, p.meanConnections(), math.MaxInt
+	keep := connectionsToKeep(math.Ceil(mean))
+	for _, s := range busy {
+		one := surplus{s, keep, describeOverload(s, mean), p.now}
+		if slowness := &s.Verdict.Slowness; slowness.IsSlow {
+			one = surplus{s, connectionsToKeep(float64(s.Sessions) / max(1, slowness.Load)), s.Verdict.DescribeSlowness(), slowness.StandsOutSince}
+		}
+		if one.keep < s.Sessions {
+			r.surpluses, fewest = append(r.surpluses, one), min(fewest, s.Sessions)
+		}
+	}
+	r.peers = slices.DeleteFunc(slices.Clone(p.pods), func(s *PodState) bool {
+		return !p.isAvailable(s) || s.Verdict.Slowness.IsSlow || slices.Contains(busy, s)
+	})
+	// If the number of its connections has made a pod busy, a peer must not get nearly as many.
+	if len(r.surpluses) > 0 && fewest > keep {
+		r.addPeersAbove(float64(keep+fewest-1)/2, keep, func(s *PodState) string {
+			return fmt.Sprintf("It has %d connections, and may get too many of %s. The mean is %.0f", s.Sessions, r.surpluses[0].pod.Name, mean)
+		})
+	}
+	return r
+}
+
+// overloadedPods returns the pods that can't keep up, and have clearly more than their share of the connections. It covers
+// what the rule for slow pods can't compare: an unready pod, and an application's own messages with unknown waits.
+func (p *podPlanner) overloadedPods() (overloaded []*PodState) {
+	if !slices.ContainsFunc(p.pods, func(s *PodState) bool { return s.Verdict.Load.IsOverloaded() }) {
 		return nil
 	}
 	mean := p.meanConnections()
-	peers := slices.DeleteFunc(slices.Clone(p.pods), func(s *PodState) bool {
-		return !p.isAvailable(s) || s.Verdict.Slowness.IsSlow || slices.Contains(busy, s)
-	})
-	for _, s := range busy {
-		m := surplusMove(s, max(1, int(math.Round(float64(s.Sessions)/max(1, s.Verdict.Slowness.Load)))), peers)
-		if !s.Verdict.Slowness.IsSlow {
-			m = surplusMove(s, int(math.Ceil(mean)), peers)
-			m.Evidence, m.DetectedAt = describeOverload(s, mean), p.now
+	for _, s := range p.pods {
+		surplus := float64(s.Sessions) - mean
+		hasSurplus := !s.Clients.IsComparable() && surplus > max(mean/4, MinClientsAboveMean)
+		if s.IsUnready { // it gets no new clients, so a queue can't explain its connections
+			hasSurplus = surplus > max(mean/4, math.Sqrt(mean))
 		}
-		if m.ConnectionsToKeep < s.Sessions && len(peers) > 0 && len(moves) < MaxPodsRebalancedAtOnce {
-			moves = append(moves, m)
+		if hasSurplus && takesLoad(s) && s.Verdict.Load.IsOverloaded() && !s.Verdict.HasBadRevision() && !s.IsIndispensable && !p.isFailedOrRemoved(s) {
+			overloaded = append(overloaded, s)
 		}
 	}
-	return moves
+	return overloaded
 }
 
-func surplusMove(s *PodState, keep int, peers []*PodState) ClientMove {
-	m := reliefMove(s, ReasonSurplus)
-	m.ClientsToMove, m.ConnectionsToKeep, m.Targets = s.Sessions, keep, targetsUpTo(keep, peers)
-	return m
-}
-
-func reliefMove(s *PodState, reason string) ClientMove {
-	return ClientMove{
-		Pod: s.Name, Incarnation: s.Incarnation, Reason: reason, TotalClients: s.Sessions,
-		Evidence: s.Verdict.DescribeSlowness(), DetectedAt: s.Verdict.Slowness.StandsOutSince,
+// meanConnections includes the pods that are too busy to count as healthy.
+func (f *fleetState) meanConnections() float64 {
+	pods, connections := 0, 0
+	for _, s := range f.pods {
+		if takesLoad(s) {
+			pods, connections = pods+1, connections+s.Sessions
+		}
 	}
+	return float64(connections) / float64(max(1, pods))
+}
+
+func describeOverload(s *PodState, mean float64) string {
+	return fmt.Sprintf("It can't keep up with its %d connections, and the mean is %.0f", s.Sessions, mean)
 }

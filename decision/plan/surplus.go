@@ -51,18 +51,9 @@ const (
 )
 
 const (
-	// SurplusKeepRatio is the load that a busy pod keeps when Rollcall closes its surplus connections, as
-	// a multiple of the mean load.
-	SurplusKeepRatio = 1.07
-	// SurplusStdDevs is the number of standard deviations by which a pod's connections may exceed the
-	// mean. Some variation is normal, because a Service picks pods at random. With a mean of 100
-	// connections, a pod may have 130.
-	SurplusStdDevs = 3
 	// maxUnreportedShare is the fraction by which a pod can have more connections than its severer has reported. The
 	// severer reports a larger change within seconds.
 	maxUnreportedShare = 1.0 / wire.LargeCountChangeDivisor
-	// MaxPodsRebalancedAtOnce is how many pods lose surplus connections at the same time, at most.
-	MaxPodsRebalancedAtOnce = 100
 	// MaxImbalanceAfterRebalance is the largest fraction of the original imbalance that may remain for a
 	// rebalance to count as successful.
 	MaxImbalanceAfterRebalance = 0.8
@@ -215,42 +206,9 @@ func (f *fleetState) rebalanceBlocker(p Policy, brake verdict.Brake) BalanceStat
 	return p.ConnectionRebalance.TemporaryBlocker
 }
 
-// excessConnectionMoves plans a move for each pod that has more than SurplusKeepRatio times the mean load,
-// or will have once the disconnected clients reconnect.
-//
-// A disconnected client reconnects to any of the n pods. So if the k busiest pods close c connections
-// in total, every pod gains c/n. c is chosen so that those k pods end up at SurplusKeepRatio times the
-// mean.
-func excessConnectionMoves(available []*PodState, mean float64) (moves []ClientMove) {
-	keep := max(math.Ceil(SurplusKeepRatio*mean), mean+1)
-	available = slices.Clone(available)
-	slices.SortStableFunc(available, func(a, b *PodState) int { return b.Sessions - a.Sessions })
-	// excess is the total surplus of the k busiest pods. returning is how many clients reconnect to each pod.
-	k, excess, returning := 0, 0.0, 0.0
-	for ; k < len(available) && float64(available[k].Sessions)+returning > keep; k++ {
-		excess += float64(available[k].Sessions) - keep
-		returning = excess / float64(len(available)-k-1)
-	}
-	targets := targetsUpTo(int(keep), available[k:])
-	// A severer stops once its pod is down to keep, so count is only an upper limit and can be generous. It includes
-	// a margin for two random numbers: how many clients return to this pod, and how many must reconnect until the
-	// other pods are full.
-	stdDev := math.Sqrt(returning + returning/float64(len(available)-k))
-	for _, s := range available[:k] {
-		count := (1+maxUnreportedShare)*float64(s.Sessions) + returning - keep + SurplusStdDevs*stdDev
-		moves = append(moves, ClientMove{
-			Pod: s.Name, Incarnation: s.Incarnation, Reason: ReasonRebalance, TotalClients: s.Sessions,
-			ClientsToMove: min(s.Sessions, int(math.Ceil(count))), ConnectionsToKeep: int(keep), Targets: slices.Clone(targets),
-			Evidence: fmt.Sprintf("The connections have been uneven for %v: this server has %d, and the mean is %.0f", RebalanceDelay, s.Sessions, mean),
-		})
-	}
-	return moves
-}
-
-// targetsUpTo returns the targets of a surplus. The weight of each is how many connections it lacks to have keep.
-func targetsUpTo(keep int, pods []*PodState) (targets []MoveTarget) {
-	for _, s := range pods[:min(len(pods), MaxTargetsPerMove)] {
-		targets = append(targets, MoveTarget{Pod: s.Name, Address: s.Address, Weight: max(1, keep-s.Sessions)})
-	}
-	return targets
+// excessConnectionMoves plans a round for the pods that have more than their share.
+func excessConnectionMoves(available []*PodState, mean float64) []ClientMove {
+	return roundToMean(ReasonRebalance, available, mean, func(s *PodState) string {
+		return fmt.Sprintf("The connections have been uneven for %v: this server has %d, and the mean is %.0f", RebalanceDelay, s.Sessions, mean)
+	}).moves()
 }

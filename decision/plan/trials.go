@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -24,36 +23,52 @@ func (p *podPlanner) isOnTrial(s *PodState) bool {
 	return s.Move.Reason == ReasonSlow || lasts && s.OutOfService && s.Move.Reason != ""
 }
 
-// planTrial takes a slow pod out of service, or returns why it doesn't.
-func (p *podPlanner) planTrial(s *PodState) (obstacle string) {
-	peers := slices.DeleteFunc(p.receivers(), func(r receiver) bool { return r.Name == s.Name })
-	targets, blocked, _ := peers.distribute(s.Sessions)
-	blocked = cmp.Or(blocked, p.whyPeersAreTooBusy(s))
+// tryWithoutSlowPod lets the slowest pod leave for a trial, or says why it stays.
+func (p *podPlanner) tryWithoutSlowPod(s *PodState) (Ruling, bool) {
+	if s != p.slowest {
+		return Ruling{}, false
+	}
+	var r Ruling
+	noRoom := p.policy.whyNoRoom(p.roomFor(s), true)
 	switch allowedAt := timing.Latest(p.History.Backoffs.Trial.Until, p.History.Trials[s.Incarnation].Until); {
 	case s.ServiceLacksAcceptingLabel:
-		return "the pod can't leave its Services (see the condition Diverted)"
+		r.Cause = "the pod can't leave its Services (see the condition Diverted)"
 	case s.PinnedCallers.Exist:
-		return "the pod must stay in its Services without servers.interchangeable, because " + pinnedCallersCause
+		r.Cause = "the pod must stay in its Services without servers.interchangeable, because " + pinnedCallersCause
 	case !s.Verdict.Slowness.CanPeersTakeAll && s.Verdict.Slowness.NeedsExperiment:
-		return "only moving its clients could show whether their requests are the cause, and that isn't possible"
+		r.Cause = "only moving its clients could show whether their requests are the cause, and that isn't possible"
 	case !s.Verdict.Slowness.CanPeersTakeAll:
-		return "nothing shows that the other pods could serve all its clients"
+		r.Cause = "nothing shows that the other pods could serve all its clients"
 	case p.countLost() >= p.policy.maxOutOfService(len(p.pods)):
-		return "as many pods as servers.failover.maxServers allows have failed or are out of service"
-	case blocked != "":
-		return blocked
+		r.Cause = "as many pods as servers.failover.maxServers allows have failed or are out of service"
+	case len(p.receiversBesides(s)) == 0:
+		r.Cause = noReceiver
+	case noRoom != "":
+		r.Cause, r.LacksRoom = noRoom, true
 	case p.now.Before(allowedAt):
-		return p.waitForRelief(allowedAt)
+		r.Cause, r.RecheckAt = describeBackoff(allowedAt), allowedAt
 	}
+	r.GetsClients = r.Cause != ""
+	return r, true
+}
+
+func (f *fleetState) receiversBesides(s *PodState) receiverList {
+	return slices.DeleteFunc(f.receivers(), func(r receiver) bool { return r.Name == s.Name })
+}
+
+// beginTrial takes a slow pod out of service.
+func (p *podPlanner) beginTrial(s *PodState) {
+	targets, _, _ := p.receiversBesides(s).distribute(s.Sessions)
 	trials := map[string]Trial{}
 	maps.Copy(trials, p.History.Trials)
 	maps.DeleteFunc(trials, func(_ string, t Trial) bool { return t.IsForgotten(p.now) })
 	trials[s.Incarnation] = Trial{trials[s.Incarnation].Next(p.now), expectedWait(&s.Verdict.Slowness)}
 	p.noteExperiment(s)
-	m := reliefMove(s, ReasonSlow)
-	m.Targets, p.History.Trials = targets, trials
-	p.beginRelief([]ClientMove{m})
-	return ""
+	p.History.Trials = trials
+	p.beginRelief([]ClientMove{{
+		Pod: s.Name, Incarnation: s.Incarnation, Reason: ReasonSlow, TotalClients: s.Sessions, Targets: targets,
+		Evidence: s.Verdict.DescribeSlowness(), DetectedAt: s.Verdict.Slowness.StandsOutSince,
+	}})
 }
 
 // isTrialOver reports whether a pod on trial must return. After its time, it stays out while its remaining clients or

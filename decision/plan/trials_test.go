@@ -145,7 +145,8 @@ func TestOnlyAHangMakesAFailureOfATrial(t *testing.T) {
 
 func TestBusyPeersGetNoClientsOfAPodThatHasJustBecomeSlow(t *testing.T) {
 	f := newSlowFleet(3)
-	f.pods[0].Verdict.Slowness.ArePeersBusy, f.pods[0].Verdict.Slowness.StandsOutSince = true, f.now
+	f.pods[0].Verdict.Slowness.StandsOutSince = f.now
+	forPeers(hasLoad(0.3))(f, nil)
 	d := f.decideAfter(5 * time.Second)
 	if len(d.Moves) > 0 {
 		t.Errorf("got the moves %+v", d.Moves)

@@ -19,9 +19,8 @@ const (
 	NoObstacle Obstacle = iota
 	NoPeers
 	PeersFail
-	PeersAreFull
-	// RateLimit means that the pod answers 429, or 503 while its peers limit a client that way. Each pod may have its own
-	// limit, so fewer pods would refuse more.
+	// RateLimit means that the pod answers 429, or 503s that may be a client's own limit. That limit would follow the
+	// client. Each pod may also have its own, so fewer pods would refuse more.
 	RateLimit
 	// PeersMayRefuse means that the pod's rejections may be the usual ones, and its peers never get as far. HTTP peers can
 	// refuse with a redirect, which counts as a good answer. gRPC has no redirects, so there the peers must be much quicker.
@@ -49,9 +48,7 @@ func (s *Service) obstacleFor(p Pod, own wire.RequestCounts) Obstacle {
 		return NoObstacle
 	case peers.requests.wouldFailManyOf(tallyOf(p.Requests)):
 		return PeersFail
-	case 2*peers.full > peers.all:
-		return PeersAreFull
-	case peers.limiting > 0 && 2*own.Shed > own.Failed():
+	case 2*own.Shed > own.Failed() && peers.mayLimitExplainShedding(own):
 		return RateLimit
 	case 2*own.Rejections.Count > tallyOf(own).Failed,
 		2*own.EmptyCalls() > tallyOf(own).Failed && !tallyOf(own).HasNearlyOnlyFailures() &&
@@ -59,6 +56,14 @@ func (s *Service) obstacleFor(p Pod, own wire.RequestCounts) Obstacle {
 		return PeersMayRefuse
 	}
 	return NoObstacle
+}
+
+// mayLimitExplainShedding reports whether the 503s of a pod that also gives good answers may all be for one tenant. Behind
+// a proxy, that tenant has no address or connection of its own. Its excess then comes on top of the pod's usual work.
+func (c peerCounts) mayLimitExplainShedding(own wire.RequestCounts) bool {
+	good, goodOfPeers := own.Ended-own.Failed(), c.requests.Ended-c.requests.Failed
+	doesItsShare := surplusRatio*float64(good*c.all) >= float64(goodOfPeers)
+	return c.limiting > 0 || own.MayHideTenants || doesItsShare
 }
 
 // HeldBack describes a pod that looks broken, but hasn't failed. It is zero for other pods.

@@ -47,8 +47,10 @@ func TestWhichPodsStandOut(t *testing.T) {
 		{"errors count on request", ofManyClients(requests{Ended: 60, Errors: 60}), healthy, true, true},
 		{"so does 503", ofManyClients(requests{Ended: 60, Shed: 60}), healthy, true, true},
 		{"errors don't count by default", ofManyClients(requests{Ended: 60, Errors: 30, Shed: 30}), healthy, false, false},
-		{"the Service is full", ofManyClients(requests{Ended: 60, Shed: 60}), requests{Ended: 230, Shed: 3}, true, false},
-		{"a peer sheds a rare request", ofManyClients(requests{Ended: 60, Shed: 60}), requests{Ended: 230, Shed: 1}, true, true},
+		{"it sheds most of its share", ofManyClients(requests{Ended: 230, Shed: 150}), healthy, true, true},
+		{"it sheds only an excess", ofManyClients(requests{Ended: 400, Shed: 170}), healthy, true, false},
+		{"an ingress may hide one tenant", ofManyClients(requests{Ended: 230, Shed: 150, MayHideTenants: true}), healthy, true, false},
+		{"it sheds all behind an ingress", ofManyClients(requests{Ended: 230, Shed: 230, MayHideTenants: true, FailsNearlyAll: true}), healthy, true, true},
 		{"the peers limit one tenant", ofManyClients(requests{Ended: 60, Errors: 30}), requests{Ended: 230, Shed: 90, ShedOfOneClient: 90}, true, true},
 		{"the peers refuse more than the pod loses", ofManyClients(requests{Ended: 60, Abandoned: 20}), requests{Ended: 230, Rejections: wire.Rejections{Count: 200}}, false, false},
 		{"the pod limits a second tenant", ofManyClients(requests{Ended: 60, Shed: 30}), requests{Ended: 230, Shed: 90, ShedOfOneClient: 90}, true, false},
@@ -58,13 +60,7 @@ func TestWhichPodsStandOut(t *testing.T) {
 		{"4xx doesn't count by default", rejecting, healthy, false, false},
 		{"half of the gRPC calls get no message", emptyCalls(0), healthy, true, true},
 		{"only the pod gets as far as NOT_FOUND", emptyCalls(time.Second), healthy, true, false},
-		{"the peers are at their rate limit", ofManyClients(requests{Ended: 60, Errors: 30}), rateLimited(true), true, false},
-		{"the peers answer a few 429s beside their usual 404s", ofManyClients(requests{Ended: 60, Errors: 30}),
-			requests{Ended: 230, Rejections: wire.Rejections{Count: 60, RateLimited: 5, HitMostClients: true}}, true, true},
-		{"the peers answer one tenant with 429", ofManyClients(requests{Ended: 60, Errors: 30}), rateLimited(false), true, true},
 		{"a few clients get a 4xx", requests{Ended: 60, Rejections: wire.Rejections{Count: 50}}, healthy, true, false},
-		{"the peers' clients begin to time out", ofManyClients(requests{Ended: 60, Abandoned: 60}), requests{Ended: 230, Abandoned: 3}, false, false},
-		{"a rare client leaves a peer", ofManyClients(requests{Ended: 60, Abandoned: 60}), requests{Ended: 230, Abandoned: 2}, false, true},
 		{"four requests fail", ofManyClients(requests{Ended: 4, Abandoned: 4}), healthy, false, false},
 		{"a tenth fails", ofManyClients(requests{Ended: 1000, Abandoned: 100}), healthy, false, false},
 		{"the peers fail too", ofManyClients(requests{Ended: 600, Abandoned: 400}), requests{Ended: 2300, Errors: 400}, false, false},
@@ -77,6 +73,26 @@ func TestWhichPodsStandOut(t *testing.T) {
 	} {
 		if got := compareWith(c.own, c.peers, c.countsErrors).standsOut(); got != c.want {
 			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
+func TestWhichPodsAreFull(t *testing.T) {
+	for name, c := range map[string]struct {
+		requests requests
+		want     bool
+	}{
+		"it sheds one request in a hundred":           {requests{Ended: 230, Shed: 3}, true},
+		"it sheds a rare request":                     {requests{Ended: 230, Shed: 1}, false},
+		"it limits one tenant":                        {requests{Ended: 230, Shed: 90, ShedOfOneClient: 90}, false},
+		"it is at its rate limit":                     {rateLimited(true), true},
+		"it answers one tenant with 429":              {rateLimited(false), false},
+		"it answers a few 429s beside its usual 404s": {requests{Ended: 230, Rejections: wire.Rejections{Count: 60, RateLimited: 5, HitMostClients: true}}, false},
+		"its clients begin to time out":               {requests{Ended: 230, Abandoned: 3}, true},
+		"a rare client leaves":                        {requests{Ended: 230, Abandoned: 2}, false},
+	} {
+		if got := IsFull(c.requests); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
 }

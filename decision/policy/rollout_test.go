@@ -34,7 +34,7 @@ func TestAnIdlePodAfterARolloutMakesNoOtherSlow(t *testing.T) {
 		standsOut := false
 		for i, pods := range c.steps {
 			var s Service
-			for _, add := range []func(Pod){s.Add, s.AddRoom} {
+			for _, add := range []func(Pod){s.Add, s.AddShare} {
 				for _, kind := range pods {
 					add(kinds[kind])
 				}

@@ -56,8 +56,8 @@ type Pod struct {
 // every pod before any other method.
 type Service struct {
 	peers peerCounts
-	// traffic sums up the pods that share the load, and withRoom those of them with clearly less than their share.
-	traffic, withRoom Traffic
+	// traffic sums up the pods that share the load, and underused those of them with clearly less than their share.
+	traffic, underused Traffic
 	// These are the highest and the latest values of any pod, even if it isn't a peer.
 	usualSilence, usualWait, longestTypicalWait time.Duration
 	shortStallEndedAt                           time.Time
@@ -82,8 +82,8 @@ type peerCounts struct {
 	all, withoutSilence, answering, reachable, waiting int
 	// reading counts the measured peers that show no stall: none behind a proxy, and no unusual silence.
 	reading int
-	// full counts the peers that have no room for more clients, and limiting those that shed one client's requests.
-	full, limiting int
+	// limiting counts the peers that shed one client's requests.
+	limiting int
 	// requests has the certain failures and the rejections of all peers, even of broken ones.
 	requests                          Tally
 	withRejections, withoutRejections peerRequests
@@ -99,9 +99,6 @@ func (c peerCounts) plus(p Pod, sign int) peerCounts {
 	r := withoutLimitedClient(p.Requests)
 	c.requests = c.requests.plus(tallyOf(r), sign)
 	c.withRejections, c.withoutRejections = c.withRejections.plus(r, sign), c.withoutRejections.plus(withoutRejections(r), sign)
-	if IsFull(p.Requests) {
-		c.full += sign
-	}
 	if p.Requests.ShedOfOneClient > 0 {
 		c.limiting += sign
 	}

@@ -25,10 +25,6 @@ const (
 	maxWarmUp = 2 * time.Minute
 )
 
-// TrustsQuickAnswers switches the guards against quick refusals off. Only a test sets it, to show that the check after a
-// move protects the clients by itself.
-var TrustsQuickAnswers bool
-
 // Traffic sums up the answers and the connections of some pods.
 type Traffic struct {
 	pods, connections, waiting, answers, cpuPercent int
@@ -101,8 +97,6 @@ type WaitComparison struct {
 	Own          time.Duration
 	Peers        time.Duration
 	ArePeersIdle bool
-	// ArePeersBusy is true if their Room is doubtful.
-	ArePeersBusy bool
 	// Load is the pod's load as a multiple of the mean, if the pod has a surplus. Otherwise it is zero.
 	Load float64
 	// AnswersMost is true if the pod's number of answers alone shows the surplus. The pod then is no weaker than its peers.
@@ -120,7 +114,7 @@ func (c WaitComparison) confirmationTime() time.Duration {
 	return min(max(time.Duration(chanceQueueWaits*closeness)*c.Peers, minSlowTime), maxSlowTime)
 }
 
-// compareWaits compares a pod with its peers. A pod with a surplus also stands out if only the peers with room are
+// compareWaits compares a pod with its peers. A pod with a surplus also stands out if only the underused peers are
 // quicker, as after a scale-up of several overloaded pods.
 //
 // A quick answer isn't always a good one, and inside TLS no status shows that. So the pod must have become slower, while
@@ -128,9 +122,6 @@ func (c WaitComparison) confirmationTime() time.Duration {
 // no more than its surplus.
 func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitComparison {
 	a := p.Requests.Times
-	if TrustsQuickAnswers && peers.isQuickerThan(a) {
-		return WaitComparison{Own: a.Typical, Peers: peers.wait(), CanPeersTakeAll: true}
-	}
 	if p.Requests.HasOneClient {
 		a.OthersTypical = a.Typical
 	}
@@ -138,7 +129,7 @@ func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitCompa
 		s.peers.plus(*p, -1).requests.wouldFailManyOf(tallyOf(p.Requests)) {
 		return WaitComparison{}
 	}
-	c := WaitComparison{Own: a.Typical, Peers: s.withRoom.wait(), NeedsExperiment: p.Requests.HasOneClient}
+	c := WaitComparison{Own: a.Typical, Peers: s.underused.wait(), NeedsExperiment: p.Requests.HasOneClient}
 	if p.sharesLoad() {
 		c.Load, c.AnswersMost = s.traffic.surplusOf(p, peers)
 	}
@@ -151,15 +142,14 @@ func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitCompa
 	switch {
 	case peers.isQuickerThan(a) && (hasSlowedDown || isOverloaded(peers)):
 		c.Peers, c.CanPeersTakeAll = peers.wait(), hasSlowedDown && s.canPeersTakeAll(p, c.NeedsExperiment)
-		c.ArePeersBusy = 2*peers.waited >= time.Duration(peers.pods)*wire.RequestWindow
 		mayLoadExplain := peers.wouldBeBusyWith(a.Count) && (!p.Requests.HasOneClient || s.areUsedPeersEmptier(a, peers))
 		if hasSlowedDown && !mayLoadExplain && (c.CanPeersTakeAll || p.Requests.HasOneClient) {
 			c.Load, c.AnswersMost = 0, false
 		}
 	case peers.isUnused() && past.showsSlowdown(a, peers) && !past.traffic().wouldBeBusyWith(a.Count) && (p.AreClientsMovable || c.NeedsExperiment):
 		return WaitComparison{Own: a.Typical, ArePeersIdle: true, CanPeersTakeAll: s.canPeersTakeAll(p, true), NeedsExperiment: true}
-	case c.AnswersMost && s.withRoom.isQuickerThan(a) && (hasSlowedDown || isOverloaded(s.withRoom)):
-	case c.AnswersMost && s.withRoom.isIdleBeside(a) && a.Typical >= slowWaitFactor*s.waitBeforeRollout && mayPeersHaveRoom &&
+	case c.AnswersMost && s.underused.isQuickerThan(a) && (hasSlowedDown || isOverloaded(s.underused)):
+	case c.AnswersMost && s.underused.isIdleBeside(a) && a.Typical >= slowWaitFactor*s.waitBeforeRollout && mayPeersHaveRoom &&
 		!s.areEmptierPeersAsSlow(a, peers):
 		c.Peers, c.ArePeersIdle = 0, true
 	default:

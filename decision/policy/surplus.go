@@ -16,8 +16,9 @@ const (
 	minLoadRatio, minAnswerRatio = 1.15, 0.9
 )
 
-// AddRoom notes whether a pod could take another's clients. If MayHaveSlowPod, call it for every pod after FollowWaits.
-func (s *Service) AddRoom(p Pod) {
+// AddShare notes whether a pod gives fewer or far quicker answers than the others, so that a slow pod can be compared with
+// such pods alone. If MayHaveSlowPod, call it for every pod after FollowWaits.
+func (s *Service) AddShare(p Pod) {
 	if !p.sharesLoad() {
 		return
 	}
@@ -25,7 +26,7 @@ func (s *Service) AddRoom(p Pod) {
 		s.suddenlyQuick += p.Requests.Times.Count
 	}
 	if surplusRatio*float64(p.Requests.Times.Count*s.traffic.pods) < float64(s.traffic.answers) {
-		s.withRoom = s.withRoom.plus(&p, 1)
+		s.underused = s.underused.plus(&p, 1)
 	}
 }
 

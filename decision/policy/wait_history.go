@@ -76,7 +76,7 @@ type WaitHistory struct {
 	SlowerSince time.Time
 }
 
-// FollowWaits returns the history after new reports. Call it after all calls of Add, and before AddRoom.
+// FollowWaits returns the history after new reports. Call it after all calls of Add, and before AddShare.
 func (s *Service) FollowWaits(now time.Time, h WaitHistory) WaitHistory {
 	h.DivertedSince = timing.Earliest(h.DivertedSince, now)
 	if !s.hasDivertedPod {

@@ -43,8 +43,8 @@ func TestOnlyAPodThatHasBecomeSlowerIsSlow(t *testing.T) {
 			s.Add(own)
 			s.Add(peer)
 			history = s.FollowWaits(now, history)
-			s.AddRoom(own)
-			s.AddRoom(peer)
+			s.AddShare(own)
+			s.AddShare(peer)
 			standsOut = s.NextSlowness(now, Slowness{}, &own, false).Own > 0
 			now = now.Add(step.minutes * time.Minute)
 		}

@@ -40,7 +40,7 @@ func brokenPodProblem(group *assess.MemberGroup) (p problem.Problem) {
 		if s := &group.PlanPodStates[i]; s.Verdict.LooksBroken() && !s.OutOfService {
 			broken++
 			if broken == 1 {
-				p = problem.Newf(v1alpha1.ReasonRequestsFail, "The pod %s fails its clients. %s.", s.Name, s.Verdict.Message)
+				p = problem.Newf(v1alpha1.ReasonRequestsFail, "The pod %s fails its clients. %s.", s.Name, group.DescribeTrouble(s))
 			}
 		}
 	}

@@ -42,8 +42,6 @@ func (j *podJudge) blameRevision(v *Verdict, e *PodEvidence, last Verdict) {
 		}
 		v.Reason, v.LooksBrokenSinceMillis = ReasonRequestsFail, cmp.Or(last.LooksBrokenSinceMillis, j.controller.Now.UnixMilli())
 		v.Outlier.IsProven, v.Outlier.ReturnAt, v.Outlier.Delay = false, last.Outlier.ReturnAt, last.Outlier.Delay
-	case v.LooksBroken():
-		return // the message already says why it stays
 	}
 	v.State, v.FailureProven, v.EvidenceSources = Alive, false, nil
 	v.Message += ". It stays in service, because its revision is new, and no pod of that revision does better"

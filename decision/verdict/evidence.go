@@ -150,6 +150,8 @@ type PodEvidence struct {
 	HasProgressProbe bool
 	// IsUnready is true if the pod isn't Ready now.
 	IsUnready bool
+	// HasBeenAway is true if the API shows that the pod has been out of its Services before.
+	HasBeenAway bool
 	// IsOutOfService is true if a Failover or a missing label keeps new clients away from the pod.
 	IsOutOfService bool
 	// Callee is set if another pod explains this one's trouble.

@@ -40,17 +40,6 @@ func (j *podJudge) judgeByRequests(v *Verdict, e *PodEvidence, last Verdict) {
 	}
 }
 
-var obstacleTexts = [...]string{
-	policy.NoPeers:           "no other pod is ready and works",
-	policy.PeersFail:         "many requests fail on its peers too",
-	policy.PeersAreFull:      "most of its peers are full: they shed requests, or their clients time out",
-	policy.RateLimit:         "this looks like a rate limit, and fewer pods might refuse even more",
-	policy.PeersMayRefuse:    "it also gives good answers, and its peers may refuse their work in another way, such as a redirect",
-	policy.ErrorsDontCount:   "servers.failover.onErrors isn't set",
-	policy.JustReturned:      "it has just returned. Rollcall tries again later",
-	policy.TooLittleEvidence: "it has only one client or its peers have too few requests, so a comparison proves nothing",
-}
-
 // explainHoldingBack gives a pod that looks broken the reason why it hasn't failed. The pod keeps its state.
 func (j *podJudge) explainHoldingBack(v *Verdict, last Verdict) {
 	h := j.service.ExplainHoldingBack(last.LooksBrokenSinceMillis, v.Outlier, j.pod.Pod, j.policy.ActsOnErrors)
@@ -58,14 +47,10 @@ func (j *podJudge) explainHoldingBack(v *Verdict, last Verdict) {
 	if h.Obstacle == policy.NoObstacle || v.State != Alive {
 		return
 	}
-	why := obstacleTexts[h.Obstacle]
-	if h.Obstacle == policy.TooLittleEvidence && j.policy.HasExperimentFailed {
-		why = "a move didn't help these clients. Their requests, or a shared dependency, are probably the cause"
-	}
-	v.Reason, v.Message = ReasonRequestsFail, describeRequests(h.Evidence)+". It stays in service, because "+why
+	v.Reason, v.Message, v.Obstacle = ReasonRequestsFail, describeRequests(h.Evidence), h.Obstacle
 }
 
-// LooksBroken reports whether the pod fails its clients, although it hasn't failed. Message then says why.
+// LooksBroken reports whether the pod fails its clients, although it hasn't failed.
 func (v *Verdict) LooksBroken() bool { return v.State == Alive && v.Reason == ReasonRequestsFail }
 
 // describeIgnoredErrors describes the errors that would fail the pod with PodPolicy.ActsOnErrors. It returns

@@ -21,7 +21,7 @@ func JudgeServicePods(controller ControllerState, p PodPolicy, all []PodEvidence
 	}
 	waits := j.service.FollowWaits(controller.Now, last.WaitHistory)
 	for i := 0; j.service.MayHaveSlowPod() && i < len(all); i++ {
-		j.service.AddRoom(podOf(&all[i], last.Verdicts[all[i].Name]))
+		j.service.AddShare(podOf(&all[i], last.Verdicts[all[i].Name]))
 	}
 	rollout := j.service.FollowRollout(controller.Now, last.Rollout)
 	result := judgeGroup(&j.voteJudge, j.judge, all, last)
@@ -93,10 +93,11 @@ func (j *podJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	return v
 }
 
-// trackAbsence notes when a pod returns to its Services, whether Rollcall or Kubernetes has taken it out.
+// trackAbsence notes when a pod returns to its Services, whether Rollcall or Kubernetes has taken it out. For a controller
+// that has just started, each pod that has ever been away returns now.
 func (j *podJudge) trackAbsence(v *Verdict, e *PodEvidence, last Verdict) {
 	if v.Incarnation != last.Incarnation {
-		last = Verdict{}
+		last = Verdict{HasBeenRouted: !e.Starting, IsAway: e.HasBeenAway}
 	}
 	isRouted := !e.IsOutOfService && !e.IsUnready
 	v.HasBeenRouted, v.IsAway, v.ReturnedAt = last.HasBeenRouted || isRouted, last.HasBeenRouted && !isRouted, last.ReturnedAt

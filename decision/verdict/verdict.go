@@ -103,6 +103,8 @@ type Verdict struct {
 	BadRevision BadRevision
 	// IgnoredErrors describes the errors that would fail the pod with PodPolicy.ActsOnErrors.
 	IgnoredErrors string
+	// Obstacle says why a pod that looks broken hasn't failed.
+	Obstacle policy.Obstacle
 	// LooksBrokenSinceMillis is policy.HeldBack.SinceMillis.
 	LooksBrokenSinceMillis int64
 	// DoubtfulStall is set while only gauges that may be stale show a stall.

@@ -21,6 +21,9 @@ type RequestCounts struct {
 	// ShedOfOneClient counts those of Shed that have hit one client clearly more often than all others, as a tenant's
 	// rate limit does. Several addresses can count as that client. It needs failover.onErrors.
 	ShedOfOneClient int `json:"shedOfOneClient,omitempty"`
+	// MayHideTenants is true if some requests were shed, and so few addresses have sent requests that these may be the
+	// replicas of a proxy. One tenant's requests then come from all of them.
+	MayHideTenants bool `json:"mayHideTenants,omitempty"`
 	// Rejections describes the answers with a 4xx status. Failed doesn't include them.
 	Rejections Rejections `json:"rejections,omitzero"`
 	// FailsNearlyAll is true if nine of ten of the latest requests were dropped, or got an error or a 4xx. That must also

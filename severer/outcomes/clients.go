@@ -8,6 +8,9 @@ import "github.com/rollcall-dev/rollcall/decision/policy"
 // a proxy for many clients. Each connection then counts as a client.
 const minOtherRequests = 5
 
+// maxProxyReplicas is how many replicas an ingress usually has at most.
+const maxProxyReplicas = 3
+
 // A failureCounter chooses which requests of a group count as failed.
 type failureCounter func(Tally) policy.Tally
 
@@ -30,6 +33,16 @@ func (c *Counts) hasOneClient() bool {
 		all, most = all+c.ByConn[i].Ended, max(most, c.ByConn[i].Ended)
 	}
 	return most >= minOtherRequests && all-most < minOtherRequests
+}
+
+// countAddresses counts the groups of addresses that have sent requests.
+func (c *Counts) countAddresses() (n int) {
+	for _, g := range &c.ByAddress {
+		if g.Ended > 0 {
+			n++
+		}
+	}
+	return n
 }
 
 // splitWorstClient returns the requests of the client with the most failures, and those of all others.

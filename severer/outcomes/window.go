@@ -95,6 +95,7 @@ func (w *Window) Sum() wire.RequestCounts {
 		worst, others = tenant, rest
 	}
 	c.OthersEnded, c.OthersFailed = others.Ended, others.Failed
+	c.MayHideTenants = c.Shed > 0 && s.countAddresses() <= maxProxyReplicas
 	if worst.IsSingledOutFrom(others) {
 		// The tallies don't show how a request has failed. Assume that this client has had all failures that weren't shed.
 		c.ShedOfOneClient = min(c.Shed, max(0, worst.Failed-(c.Failed()-c.Shed)))

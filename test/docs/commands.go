@@ -73,6 +73,7 @@ var CommandPages = []CommandPage{
 	{Path: "docs/runbooks/RollcallNobodyLeads.md", Placeholders: map[string]string{"POD -c controller --previous": "deploy/rollcall-controller -c controller"}},
 	{Path: "docs/runbooks/RollcallActed.md"},
 	{Path: "docs/runbooks/RollcallMoveUndone.md"},
+	{Path: "docs/runbooks/RollcallNoRoom.md"},
 	{Path: "docs/runbooks/RollcallPaused.md"},
 	{Path: "docs/runbooks/RollcallFailoverAdvised.md", Placeholders: map[string]string{"NAME": "servers", "SERVER": "rollcall-server-0"}},
 	{Path: "docs/runbooks/RollcallFailoversFail.md", Placeholders: map[string]string{"NAME": "drained"}},

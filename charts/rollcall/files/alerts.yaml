@@ -32,7 +32,7 @@
         runbook_url: RUNBOOKS/RollcallClientsRefused.md
         summary: '{{ $labels.pod }} refuses {{ $value | humanize }} clients per second ({{ $labels.reason }}).'
         description: If the server has no capacity, this ends by itself. If credentials are wrong, correct them.
-    # The next five alerts get the workload's namespace, because an AlertmanagerConfig routes by that label.
+    # The next six alerts get the workload's namespace, because an AlertmanagerConfig routes by that label.
     # max_over_time keeps an alert firing while the controllers restart, or if the Failover is deleted.
     - alert: RollcallFailoversFail
       expr: time() - max by (workload_namespace, presence) (max_over_time(rollcall_last_failover_timestamp_seconds{POD_SELECTOR,result="TimedOut"}[15m])) < 15 * 60
@@ -61,6 +61,14 @@
         runbook_url: RUNBOOKS/RollcallMoveUndone.md
         summary: A pod of {{ $labels.workload_namespace }}/{{ $labels.presence }} is slow or fails requests. Moving its clients didn't help, so Rollcall has undone the move.
         description: 'The other pods may lack capacity. `kubectl get failovers -n {{ $labels.workload_namespace }}` names the pod, and `kubectl presence why POD -n {{ $labels.workload_namespace }}` has the figures.'
+    - alert: RollcallNoRoom
+      expr: max by (workload_namespace, presence) (rollcall_peers_lack_room{POD_SELECTOR}) > 0
+      for: 30s
+      labels: {severity: warning, namespace: '{{ $labels.workload_namespace }}'}
+      annotations:
+        runbook_url: RUNBOOKS/RollcallNoRoom.md
+        summary: A pod of {{ $labels.workload_namespace }}/{{ $labels.presence }} serves its clients badly, and the other pods are too busy to take them.
+        description: 'Add pods. `kubectl presence why -n {{ $labels.workload_namespace }}` names the pod.'
     - alert: RollcallFailoverAdvised
       expr: time() - max by (workload_namespace, presence) (max_over_time(rollcall_last_failover_timestamp_seconds{POD_SELECTOR,result="Advised"}[15m])) < 15 * 60
       labels: {severity: warning, namespace: '{{ $labels.workload_namespace }}'}

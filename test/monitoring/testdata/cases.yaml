@@ -66,6 +66,19 @@ tests:
           - {value: 10, labels: '{alertname="RollcallActed",severity="warning",namespace="shop",presence="db"}'}
           - {value: 15, labels: '{alertname="RollcallMoveUndone",severity="warning",namespace="shop",presence="db"}'}
 
+  - name: a lack of room alerts the Service's owner, unless it is brief
+    interval: 1m
+    input_series:
+      - series: rollcall_peers_lack_room{namespace="rollcall-system",pod="rollcall-a",workload_namespace="shop",presence="web"}
+        values: 1+0x3
+      - series: rollcall_peers_lack_room{namespace="rollcall-system",pod="rollcall-a",workload_namespace="shop",presence="db"}
+        values: _ _ _ 1
+    promql_expr_test:
+      - expr: count by (alertname, namespace, presence) (ALERTS{alertstate="firing",presence!=""})
+        eval_time: 3m
+        exp_samples:
+          - {value: 1, labels: '{alertname="RollcallNoRoom",namespace="shop",presence="web"}'}
+
   - name: a stop is critical, unless the Presence wouldn't act anyway
     interval: 1m
     input_series:

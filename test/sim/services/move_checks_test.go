@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
 // runUntilRouted runs the world until the Service routes to a pod, or no longer does. It returns how long that took.
@@ -40,26 +39,6 @@ func checkUndone(t *testing.T, fo *v1alpha1.Failover) {
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSucceeded)
 	if c.Status != "False" || c.Reason != v1alpha1.ReasonUndone || !strings.Contains(c.Message, "worse off") {
 		t.Errorf("got the condition %+v", c)
-	}
-}
-
-// This test changes a global variable, so it doesn't run in parallel.
-func TestTheCheckAloneBringsBackTheOnlyPodThatWorks(t *testing.T) {
-	policy.TrustsQuickAnswers = true
-	defer func() { policy.TrustsQuickAnswers = false }()
-	for _, kind := range []ClientKind{Fresh, Pool} {
-		w := slowPodWorld(1)
-		w.Pods, w.Fault, w.Clients[0].Kind, w.Clients[0].Compute = 2, Fault{Kind: NoFault}, kind, 200*time.Millisecond
-		s := withRollcall(t, w)
-		s.runUntil(slowFrom)
-		refuseShare(http.StatusUnauthorized, 100, s.victim())
-		healthy := s.pods[1]
-		s.runUntilRouted(t, healthy, false)
-		if out := s.runUntilRouted(t, healthy, true); out > 15*time.Second {
-			t.Errorf("%s clients: the healthy pod was out of service for %v", kind, out)
-		}
-		s.runUntil(s.now + 5*time.Minute)
-		checkUndone(t, s.onlyFailover(t))
 	}
 }
 

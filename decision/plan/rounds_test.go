@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -23,8 +24,8 @@ func TestBusyPeersGiveARecoveredPodItsClientsBackOnce(t *testing.T) {
 		t.Fatalf("got %+v, want a move for each peer", moves)
 	}
 	for _, m := range moves {
-		if m.Reason != ReasonSurplus || m.ConnectionsToKeep != 10 || len(m.Targets) != 1 || m.Targets[0].Pod != "web-0" {
-			t.Errorf("got %+v, want that the pod keeps its share, and that web-0 gets the rest", m)
+		if m.Reason != ReasonSurplus || m.ConnectionsToKeep != 11 || len(m.Targets) != 1 || m.Targets[0].Pod != "web-0" {
+			t.Errorf("got %+v, want that the pod keeps about its share, and that web-0 gets the rest", m)
 		}
 	}
 	if moves := f.decideAfter(time.Second).Moves; len(moves) > 0 {
@@ -81,8 +82,8 @@ func TestAnOverloadedPodGivesUpItsSurplusWithoutKnownWaits(t *testing.T) {
 		change   func(*slowFleet)
 		wantKeep int
 	}{
-		"its peers have room":           {func(*slowFleet) {}, 40},
-		"it is too busy for its probes": {func(f *slowFleet) { f.pods[0].Verdict.State = verdict.Suspect }, 40},
+		"its peers have room":           {func(*slowFleet) {}, 43},
+		"it is too busy for its probes": {func(f *slowFleet) { f.pods[0].Verdict.State = verdict.Suspect }, 43},
 		"it keeps up":                   {func(f *slowFleet) { f.pods[0].Verdict.Load.IsSaturated = false }, 0},
 		"it has only its share":         {func(f *slowFleet) { f.pods[1].Sessions, f.pods[2].Sessions = 90, 90 }, 0},
 		"its peers are busy too":        {func(f *slowFleet) { forPeers(hasLoad(0.8))(f, nil) }, 0},
@@ -96,6 +97,42 @@ func TestAnOverloadedPodGivesUpItsSurplusWithoutKnownWaits(t *testing.T) {
 		}
 		if keep != c.wantKeep {
 			t.Errorf("%s: the pod keeps %d connections, want %d. Zero means no move", name, keep, c.wantKeep)
+		}
+	}
+}
+
+func TestAPeerJoinsARoundIfItCouldBecomeAsFullAsTheBusyPod(t *testing.T) {
+	for name, c := range map[string]struct {
+		connections []int // the first pod is slow
+		want        []string
+	}{
+		"two peers are nearly as full": {[]int{11, 9, 9, 3}, []string{"web-0", "web-1", "web-2"}},
+		"all peers are far emptier":    {[]int{60, 15, 15, 15}, []string{"web-0"}},
+		"a peer is as full":            {[]int{16, 16, 0, 0}, []string{"web-0", "web-1"}},
+		"its clients are only busier":  {[]int{10, 10, 10, 10}, []string{"web-0"}},
+	} {
+		f := newSlowFleet(len(c.connections))
+		for i, n := range c.connections {
+			f.pods[i].Sessions = n
+		}
+		f.pods[0].Verdict.Slowness.Load = 1.4
+		var got []string
+		for _, m := range f.decideAfter(time.Minute).Moves {
+			got = append(got, m.Pod)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: the pods %v give up a surplus, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestASmallSurplusFitsWhereAWholePodWouldNot(t *testing.T) {
+	for connections, fits := range map[int]bool{12: true, 40: false} {
+		f := newSlowFleet(4)
+		forPeers(hasLoad(0.7))(f, nil)
+		f.pods[0].Sessions, f.pods[0].Verdict.Slowness.Load = connections, float64(connections)/10
+		if d := f.decideAfter(time.Minute); (len(d.Moves) > 0) != fits || d.LacksRoom == fits {
+			t.Errorf("with %d connections, got the moves %+v, and LacksRoom is %t", connections, d.Moves, d.LacksRoom)
 		}
 	}
 }
