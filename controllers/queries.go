@@ -1,6 +1,8 @@
 package controllers
 
 import (
+	"cmp"
+
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
@@ -20,7 +22,7 @@ func (c *Controllers) Explain(podName string) (explain.Explanation, bool) {
 			return explain.Explanation{
 				Presence: key.String(), Mode: string(p.Presence.Spec.Servers.Failover.Mode),
 				World: world, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[podName],
-				Brake: p.FailoverBrake(r), Obstacle: ruling.Obstacle, ObstacleFix: ruling.Fix,
+				Brake: p.FailoverBrake(r), Obstacle: cmp.Or(ruling.Obstacle, ruling.Cause), ObstacleFix: ruling.Fix,
 			}, true
 		}
 	}

@@ -46,7 +46,7 @@ type FailoverPolicy struct {
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
 	// How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
 	// Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
-	// that serves no client leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
+	// that hangs leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
 	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
 	// +optional
 	MaxLoad int32 `json:"maxLoad,omitempty"`

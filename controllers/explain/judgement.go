@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"math"
 	"strings"
 	"time"
 
@@ -79,6 +80,8 @@ type Evidence struct {
 	Node      string `json:"node,omitempty"`
 	NodeState string `json:"nodeState,omitempty"`
 	Zone      string `json:"zone,omitempty"`
+	// Load is the estimate of how busy an application's pod is. It is zero if nothing shows any load.
+	Load Load `json:"load,omitzero"`
 	// QueueDelay is how long work waits in the server's queue, as the server itself reports.
 	// It is zero if the server doesn't report it.
 	QueueDelay metav1.Duration `json:"queueDelay"`
@@ -94,6 +97,14 @@ type Evidence struct {
 	AnswerTime metav1.Duration `json:"answerTime"`
 	Recovery   metav1.Duration `json:"recovery"`
 }
+
+// Load has the bounds of a pod's load, in percent of what it can serve.
+type Load struct {
+	AtLeast int `json:"atLeast"`
+	AtMost  int `json:"atMost"`
+}
+
+func percentOf(load float64) int { return int(math.Round(100 * min(1, load))) }
 
 // Observer is one observer and its latest report about the pod.
 type Observer struct {
@@ -160,6 +171,7 @@ func Of(x Explanation) Judgement {
 		Evidence: Evidence{
 			Observers: make([]Observer, 0, len(e.AssignedObservers)), IsApplication: e.IsServicePod, Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
+			Load: Load{percentOf(v.Load.AtLeast), percentOf(v.Load.AtMost)},
 			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
 			LeftLate:   e.TimedOutClients, LeftLateLimit: leavingClientsThreshold(&e), Sessions: e.SessionsWhenLastHealthy,
 			AnswerTime: metav1.Duration{Duration: x.Policy.MaxAnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.RecoveryPeriod},

@@ -82,14 +82,25 @@ func (p *podPlanner) findFits() {
 		if s.Sessions == 0 || s.Move.Reason == "" && (!s.IsUnready || !isRunning(s)) {
 			continue
 		}
-		if fit := p.fitFor(s); fit != policy.Fits {
-			if p.Fits == nil {
-				p.Fits = map[string]policy.Fit{}
-			}
-			p.Fits[s.Name] = fit
-			p.LacksRoom = p.LacksRoom || fit == policy.DoesNotFit && s.Move.Reason == ""
+		fit, isUnready := p.fitFor(s), s.Move.Reason == ""
+		switch {
+		case fit == policy.Fits:
+			continue
+		case isUnready && servesWell(s): // its clients have nothing to gain from a risk
+			fit = policy.DoesNotFit
+		case isUnready && fit == policy.DoesNotFit:
+			p.LacksRoom = true
 		}
+		if p.Fits == nil {
+			p.Fits = map[string]policy.Fit{}
+		}
+		p.Fits[s.Name] = fit
 	}
+}
+
+// servesWell reports whether a pod gives its clients good answers, and makes none wait.
+func servesWell(s *PodState) bool {
+	return s.Clients.IsComparable() && !s.Clients.Requests.HasManyFailures() && s.Clients.Waiting == 0 && !s.Verdict.Load.IsSaturated
 }
 
 // whyNoRoom explains why some peers can't take more clients, or returns "". They would fail their own clients too, and

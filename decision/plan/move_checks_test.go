@@ -196,3 +196,24 @@ func TestAnUndoneTrialDelaysNoLaterReturn(t *testing.T) {
 		t.Errorf("got %+v", r)
 	}
 }
+
+func TestInDoubtOnlyTheSufferingClientsOfAnUnreadyPodMove(t *testing.T) {
+	for name, c := range map[string]struct {
+		waiting   int
+		peersLoad float64
+		want      policy.Fit
+		lacksRoom bool
+	}{
+		"they are served":                   {0, 0.3, policy.DoesNotFit, false},
+		"they wait":                         {5, 0.3, policy.MayFit, false},
+		"they wait, and the peers are full": {5, 0.8, policy.DoesNotFit, true},
+	} {
+		f := newSlowFleet(3)
+		isHealthy(f, &f.pods[0])
+		forPeers(hasLoad(c.peersLoad))(f, nil)
+		f.pods[0].IsUnready, f.pods[0].Clients.Waiting = true, c.waiting
+		if d := f.decideAfter(0); d.Fits["web-0"] != c.want || d.LacksRoom != c.lacksRoom {
+			t.Errorf("%s: got the fit %v, and LacksRoom is %t", name, d.Fits["web-0"], d.LacksRoom)
+		}
+	}
+}

@@ -53,7 +53,7 @@ type Policy struct {
 	// Relief says what to do for the clients of slow pods.
 	Relief ReliefPolicy
 	// MaxLoadPercent is the highest load, in percent, that the other pods may reach with the clients of a pod. Zero:
-	// policy.FullLoadPercent, and a pod that serves no client leaves after a minute anyway.
+	// policy.FullLoadPercent, and a pod that hangs leaves after a minute anyway.
 	MaxLoadPercent int
 	// RestartOverloadedAfter is how long a pod must have been Overloaded until its process is restarted.
 	// Zero: never.

@@ -152,7 +152,7 @@ func (p *podPlanner) mayReturn(s *PodState) bool {
 // isNeeded reports whether the peers lack room. If the pod had stopped answering, a doubt is enough, because no check has
 // watched its move.
 func (p *podPlanner) isNeeded(s *PodState) bool {
-	return p.roomFor(s).IsUsedUp() || s.Verdict.IsUnresponsive && p.fitFor(s) != policy.Fits
+	return p.roomFor(s).IsUsedUp() || s.Verdict.HasStalled && p.fitFor(s) != policy.Fits
 }
 
 // returnForSharedDependency puts back a pod that has left before its dependency was known to be shared. A running
@@ -265,20 +265,24 @@ func (p *podPlanner) stayWithoutReceiver(s *PodState) (Ruling, bool) {
 
 // stayIfPeersAreTooBusy holds a Dead pod only if it refuses connections. It sheds its share of the load that way.
 //
-// A pod that serves no client leaves anyway after the time that a request may run, because it is then unlikely to
-// recover. A Policy.MaxLoadPercent that a user has set has no such end.
+// A pod that serves no client is unlikely to recover after the time that a request may run. If it hangs, it then leaves
+// anyway. If it fails its requests, its clients can try a peer themselves, so the peers only have to stay within their
+// capacity. A Policy.MaxLoadPercent that a user has set has no such end.
 func (p *podPlanner) stayIfPeersAreTooBusy(s *PodState) (Ruling, bool) {
-	v, isDefault := &s.Verdict, p.policy.MaxLoadPercent == 0
-	if v.State == verdict.Dead && (v.Reason != verdict.ReasonRefused || !isDefault) || isDefault && !p.isInService(s) {
+	v, limits := &s.Verdict, p.policy
+	isDefault, until := limits.MaxLoadPercent == 0, v.FailedAt.Add(policy.DefaultRunningLimit)
+	switch {
+	case v.State == verdict.Dead && (v.Reason != verdict.ReasonRefused || !isDefault), isDefault && !p.isInService(s):
 		return Ruling{}, false
+	case !isDefault || !v.HasStoppedAnswering() && !v.FailsNearlyAll():
+		until = time.Time{}
+	case p.now.Before(until):
+	case v.HasStoppedAnswering():
+		return Ruling{}, false
+	default:
+		limits.MaxLoadPercent, until = 100, time.Time{}
 	}
-	var until time.Time
-	if isDefault && (v.HasStoppedAnswering() || v.FailsNearlyAll()) {
-		if until = v.FailedAt.Add(policy.DefaultRunningLimit); !p.now.Before(until) {
-			return Ruling{}, false
-		}
-	}
-	why := p.policy.whyNoRoom(p.roomFor(s), stillAnswers(v) && !v.FailsNearlyAll())
+	why := limits.whyNoRoom(p.roomFor(s), stillAnswers(v) && !v.FailsNearlyAll())
 	r := p.stayForCapacity(s, s.Name+" stays in service: "+why)
 	r.Cause, r.LacksRoom, r.RecheckAt = why, true, until
 	return r, why != ""

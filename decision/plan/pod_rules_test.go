@@ -45,6 +45,11 @@ func looksBroken(o policy.Obstacle) podChange {
 	}
 }
 
+func hasFailedAllForAMinute(f *slowFleet, pod *PodState) {
+	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonRequestsFail, FailureProven: true, FailedAt: f.now.Add(-time.Minute)}
+	pod.Verdict.Outlier.Proof.Own.FailsNearlyAll = true
+}
+
 func sharesDependency(_ *slowFleet, pod *PodState) { pod.IsDependencyShared = true }
 
 func failsTooOften(f *slowFleet, pod *PodState) {
@@ -167,7 +172,9 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"its peers would overflow", changes{answersLate, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
 		{"it hangs, and they would overflow", changes{isHung, forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
 		{"the same for a minute", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, s *PodState) { s.Verdict.FailedAt = f.now.Add(-time.Minute) }}, RuleFailed, leaves},
-		{"the same with maxLoad", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, _ *PodState) { f.policy.MaxLoadPercent = 1000 }}, RuleFailed, leaves},
+		{"it has failed all requests for a minute, and they could just take them", changes{hasFailedAllForAMinute, forPeers(oftenQueues)}, RuleFailed, leaves},
+		{"the same, but they couldn't", changes{hasFailedAllForAMinute, forPeers(hasLoad(0.8))}, RulePeersAreTooBusy, getsClients},
+		{"it hangs, and maxLoad allows any load", changes{isHung, forPeers(oftenQueues), func(f *slowFleet, _ *PodState) { f.policy.MaxLoadPercent = 1000 }}, RuleFailed, leaves},
 		{"it refuses connections, and they would overflow", changes{isDead(verdict.ReasonRefused), forPeers(oftenQueues)}, RulePeersAreTooBusy, getsClients},
 		{"it refuses connections, and they have room", changes{isDead(verdict.ReasonRefused)}, RuleFailed, leaves},
 		{"it is unreachable, and they would overflow", changes{isDead(verdict.ReasonUnreachable), forPeers(oftenQueues)}, RuleFailed, leaves},
@@ -292,7 +299,7 @@ func TestTheManualListsTheRulesInTheirOrder(t *testing.T) {
 func TestAfterAHangAPodReturnsAtOnceToBusyPeers(t *testing.T) {
 	for wait, want := range map[time.Duration]Rule{30 * time.Millisecond: RuleOutOfService, 100 * time.Millisecond: RuleRecovered} {
 		f := newFleetAfterFailure(3, verdict.ReasonRecovering)
-		f.pods[0].Verdict.IsUnresponsive = true
+		f.pods[0].Verdict.HasStalled = true
 		f.setPeersWait(wait)
 		if r := f.decideAfter(0).Rulings["web-0"]; r.Rule != want {
 			t.Errorf("if the peers take %v, got %+v, want the rule %s", wait, r, want)

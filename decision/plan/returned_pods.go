@@ -42,5 +42,7 @@ func (p *podPlanner) hasJustReturned(s *PodState) bool {
 	}
 	_, wasOnTrial := p.History.Trials[s.Incarnation]
 	isProven := v.Outlier.Delay == 0 && !wasOnTrial || s.Clients.IsComparable() && !s.Clients.Requests.HasManyFailures()
-	return isProven && p.isAvailable(s) && !s.IsUnready && !v.Load.IsSaturated && v.Slowness.StandsOutSince.IsZero() && !v.Slowness.IsCold
+	looksWell := p.isAvailable(s) && !s.IsUnready && !v.Load.IsSaturated && v.Slowness.StandsOutSince.IsZero() && !v.Slowness.IsCold
+	// Until the proxies route to the pod, a drained client would reach a busy one again.
+	return isProven && looksWell && p.isDueElseRecheck(p.now, v.ReturnedAt.Add(FailbackDelay))
 }

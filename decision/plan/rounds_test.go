@@ -12,7 +12,7 @@ import (
 // newFleetAfterStall returns three busy pods. The first has just returned, and the others have its ten clients.
 func newFleetAfterStall() *slowFleet {
 	f := newSlowFleet(3)
-	f.pods[0].Verdict, f.pods[0].Clients = verdict.Verdict{State: verdict.Alive, ReturnedAt: f.now}, policy.Experience{}
+	f.pods[0].Verdict, f.pods[0].Clients = verdict.Verdict{State: verdict.Alive, ReturnedAt: f.now.Add(-FailbackDelay)}, policy.Experience{}
 	f.pods[0].Sessions, f.pods[1].Sessions, f.pods[2].Sessions = 0, 15, 15
 	return f
 }
@@ -35,20 +35,21 @@ func TestBusyPeersGiveARecoveredPodItsClientsBackOnce(t *testing.T) {
 
 func TestARecoveredPodGetsNoClientsBack(t *testing.T) {
 	for name, change := range map[string]func(*slowFleet){
-		"the peers have room":         func(f *slowFleet) { f.setPeersWait(30 * time.Millisecond) },
-		"it has enough clients":       func(f *slowFleet) { f.pods[0].Sessions = 8 },
-		"it has recovered long ago":   func(f *slowFleet) { f.now = f.now.Add(returnMemory) },
-		"it has failed requests":      func(f *slowFleet) { f.pods[0].Verdict.Outlier.Delay = time.Minute },
-		"it still looks slow":         func(f *slowFleet) { f.pods[0].Verdict.Slowness.StandsOutSince = f.now },
-		"it has been on trial":        func(f *slowFleet) { f.policy.History.Trials = map[string]Trial{"web-0": {}} },
-		"it warms up":                 func(f *slowFleet) { f.pods[0].Verdict.Slowness.IsCold = true },
-		"it has a queue":              func(f *slowFleet) { f.pods[0].Verdict.Load.IsSaturated = true },
-		"it is one of many pods":      func(f *slowFleet) { f.pods = append(f.pods, newSlowFleet(20).pods[3:]...) },
-		"it is unready":               func(f *slowFleet) { f.pods[0].IsUnready = true },
-		"a peer looks broken":         func(f *slowFleet) { f.pods[1].Verdict.LooksBrokenSinceMillis = 1 },
-		"the last round was undone":   func(f *slowFleet) { f.policy.History.Backoffs.Surplus = policy.LongestBackoff(f.now) },
-		"connections can't be moved":  func(f *slowFleet) { f.policy.Relief.CanMoveSurplus = false },
-		"onSlowAnswers isn't enabled": func(f *slowFleet) { f.policy.Relief.IsEnabled = false },
+		"the peers have room":           func(f *slowFleet) { f.setPeersWait(30 * time.Millisecond) },
+		"the proxies don't know it yet": func(f *slowFleet) { f.pods[0].Verdict.ReturnedAt = f.now },
+		"it has enough clients":         func(f *slowFleet) { f.pods[0].Sessions = 8 },
+		"it has recovered long ago":     func(f *slowFleet) { f.now = f.now.Add(returnMemory) },
+		"it has failed requests":        func(f *slowFleet) { f.pods[0].Verdict.Outlier.Delay = time.Minute },
+		"it still looks slow":           func(f *slowFleet) { f.pods[0].Verdict.Slowness.StandsOutSince = f.now },
+		"it has been on trial":          func(f *slowFleet) { f.policy.History.Trials = map[string]Trial{"web-0": {}} },
+		"it warms up":                   func(f *slowFleet) { f.pods[0].Verdict.Slowness.IsCold = true },
+		"it has a queue":                func(f *slowFleet) { f.pods[0].Verdict.Load.IsSaturated = true },
+		"it is one of many pods":        func(f *slowFleet) { f.pods = append(f.pods, newSlowFleet(20).pods[3:]...) },
+		"it is unready":                 func(f *slowFleet) { f.pods[0].IsUnready = true },
+		"a peer looks broken":           func(f *slowFleet) { f.pods[1].Verdict.LooksBrokenSinceMillis = 1 },
+		"the last round was undone":     func(f *slowFleet) { f.policy.History.Backoffs.Surplus = policy.LongestBackoff(f.now) },
+		"connections can't be moved":    func(f *slowFleet) { f.policy.Relief.CanMoveSurplus = false },
+		"onSlowAnswers isn't enabled":   func(f *slowFleet) { f.policy.Relief.IsEnabled = false },
 	} {
 		f := newFleetAfterStall()
 		change(f)

@@ -14,13 +14,14 @@ import (
 
 // podChange sets the reports on a pod.
 type podChange struct {
-	probes, kernel wire.ProbeResult
-	isIdle, isOut  bool
-	hasNodeStalled bool
-	isMovable      bool
-	waiting        int
-	waits          wire.ClientWaits
-	requests       wire.RequestCounts
+	probes, kernel      wire.ProbeResult
+	isIdle, isOut       bool
+	hasNodeStalled      bool
+	isMovable           bool
+	waiting, cpuPercent int
+	hasBeenAway         bool
+	waits               wire.ClientWaits
+	requests            wire.RequestCounts
 }
 
 // measuredService has three pods with a severer.
@@ -41,10 +42,10 @@ func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verd
 		c.waits.HasTraffic = !c.isIdle
 		pod.setResults(c.probes, c.probes, c.probes)
 		pod.evidence.Name, pod.evidence.NodeState = fmt.Sprint("shop/web-", i), verdict.Alive
-		pod.evidence.IsOutOfService = c.isOut
+		pod.evidence.IsOutOfService, pod.evidence.HasBeenAway = c.isOut, c.hasBeenAway
 		pod.evidence.Kernel = verdict.KernelObservation{
 			Result: string(cmp.Or(c.kernel, wire.ProbeOK)), FirstSeenAt: s.now, ObserverOnline: true, ObserverHealthy: !c.hasNodeStalled, WaitingConnections: c.waiting, Waits: c.waits,
-			Requests: c.requests, AreClientsMovable: c.isMovable,
+			Requests: c.requests, AreClientsMovable: c.isMovable, CPULoadPercent: c.cpuPercent,
 		}
 		s.pods = append(s.pods, pod.evidence)
 	}

@@ -17,7 +17,9 @@ func JudgeServicePods(controller ControllerState, p PodPolicy, all []PodEvidence
 		j.service.AllowExperiments()
 	}
 	for i := range all {
-		j.service.Add(podOf(&all[i], last.Verdicts[all[i].Name]))
+		v := last.Verdicts[all[i].Name]
+		j.service.Add(podOf(&all[i], v))
+		j.isLoadHeldUp = j.isLoadHeldUp || v.HasStalled && !all[i].IsOutOfService && controller.Now.Sub(v.FailedAt) < policy.DefaultRunningLimit
 	}
 	waits := j.service.FollowWaits(controller.Now, last.WaitHistory)
 	for i := 0; j.service.MayHaveSlowPod() && i < len(all); i++ {
@@ -35,6 +37,10 @@ type podJudge struct {
 	voteJudge
 	service policy.Service
 	pod     policy.Evidence // the current pod
+
+	// isLoadHeldUp is true in the first minute in which a stalled pod stays in service. Clients that wait for it send its
+	// peers fewer requests, and would make up for that after a move.
+	isLoadHeldUp bool
 
 	all          []PodEvidence
 	lastVerdicts map[string]Verdict
@@ -86,6 +92,7 @@ func (j *podJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	j.trackStall(&v, last)
 	j.blameRevision(&v, e, last) // only now is it known whether the pod hangs
 	v.IsUnresponsive = j.isUnresponsive(&v, e, last)
+	v.HasStalled = v.IsUnresponsive || v.State.IsFailed() && last.HasStalled
 	j.trackRestartEvidence(&v, e, last)
 	j.updateFlapPenalty(&v, e, last)
 	j.setTimes(&v, e, last, isKnown)

@@ -12,6 +12,9 @@ import (
 func (j *podJudge) judgeByWaits(v *Verdict, e *PodEvidence, last Verdict) {
 	v.CalmAnswers = policy.CalmAnswers(last.CalmAnswers, j.pod.Requests.Times)
 	v.Load = policy.EstimateLoad(&j.pod.Pod, e.Kernel.ShowsBacklog(), v.CalmAnswers)
+	if j.isLoadHeldUp && !last.State.IsFailed() {
+		v.Load.AtLeast, v.Load.AtMost = max(v.Load.AtLeast, last.Load.AtLeast), max(v.Load.AtMost, last.Load.AtMost)
+	}
 	isNew := e.Starting || v.Incarnation != last.Incarnation && j.controller.WarmedUp
 	v.Slowness = j.service.NextSlowness(j.controller.Now, last.Slowness, &j.pod.Pod, isNew)
 	j.recheckAt = timing.Earliest(j.recheckAt, v.Slowness.RecheckAt())

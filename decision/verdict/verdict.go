@@ -87,6 +87,8 @@ type Verdict struct {
 	StalledSince time.Time
 	// IsUnresponsive is true if a Service's pod answered no client when its failure was last proven.
 	IsUnresponsive bool
+	// HasStalled is true if that has been so at any time during the present failure.
+	HasStalled bool
 	// ShortStallEndedAt is when the pod last began to answer again after a failure that was only a short stall, or zero.
 	ShortStallEndedAt time.Time
 	// IsAway is true while the Services of a pod don't route to it any more. ReturnedAt is when that last ended, or zero.

@@ -90,14 +90,18 @@ func writeEvidence(b *strings.Builder, j *explain.Judgement) {
 	b.WriteString(output.Table(sectionIndent, otherEvidenceRows(&e)...))
 }
 
-// otherEvidenceRows returns the evidence that doesn't come from observers. Only heartbeat servers have more than a node.
+// otherEvidenceRows returns the evidence that doesn't come from observers.
 func otherEvidenceRows(e *explain.Evidence) [][]string {
 	node := output.DashIfEmpty(e.Node)
 	if e.NodeState != "" {
 		node += ", which is " + e.NodeState
 	}
 	if e.IsApplication {
-		return [][]string{{"node", node}}
+		rows := [][]string{{"node", node}}
+		if e.Load.AtMost > 0 {
+			rows = append(rows, []string{"estimated load", fmt.Sprintf("%d to %d %%", e.Load.AtLeast, e.Load.AtMost)})
+		}
+		return rows
 	}
 	left := fmt.Sprintf("%d in the last seconds (%d or more are evidence)", e.LeftLate, e.LeftLateLimit)
 	if e.LeftLate == 0 {

@@ -191,3 +191,17 @@ func TestAPodThatShedsAFloodStillAddsCapacity(t *testing.T) {
 		}
 	}
 }
+
+func TestFewAddressesMayHideATenant(t *testing.T) {
+	for addresses, want := range map[int]bool{1: true, maxProxyReplicas: true, maxProxyReplicas + 1: false} {
+		total := Counts{Shed: 10}
+		for address := range addresses {
+			total.ByAddress[address] = Tally{Ended: 10, Failed: 3}
+		}
+		var w Window
+		w.Add(start, &total, false)
+		if got := w.Sum().MayHideTenants; got != want {
+			t.Errorf("with %d addresses, got %t", addresses, got)
+		}
+	}
+}

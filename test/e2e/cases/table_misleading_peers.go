@@ -34,6 +34,11 @@ func misleadingPeerCases() []testCase {
 			fault: refuses("429"), want: []expectation{noFailover, failsInTwin, says(v1alpha1.ReasonRequestsFail)},
 		},
 		{
+			name: "limited-behind-proxy", server: shop, presence: likeLabel, clients: []clients{users.through(throughNginx, "nginx")},
+			fault: ofPod("one pod answers a third of a proxy's requests with 503, as for one tenant", toVictim(plant("shed 33"))),
+			want:  []expectation{noFailover, failsInTwin, says(v1alpha1.ReasonRequestsFail)},
+		},
+		{
 			name: "limited-and-broken", server: shop, presence: likeLabel, clients: []clients{users}, prelude: toAllOf("web", plant("shed 3")),
 			fault: ofPod("all pods shed a few requests, and one answers all work with 502", toVictim(plant("refuse 502"))),
 			want:  []expectation{leavesWithin(20 * time.Second), leavesService, fewerFailures},
