@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
@@ -23,6 +24,9 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 	"github.com/rollcall-dev/rollcall/severer/sweep"
 )
+
+// severerHeapShare is the share of its memory limit near which the severer collects garbage more often.
+const severerHeapShare = 0.5
 
 func severCommand() *cobra.Command {
 	var o struct {
@@ -91,6 +95,10 @@ func severCommand() *cobra.Command {
 				log.Warn("The severer can't find the kubelet's address, and may take its probes for clients", "error", err)
 			}
 			limitToOneProcessor()
+			// The rest of the container's memory is for socket buffers and eBPF maps, which count toward the same limit.
+			if _, err := memlimit.Set(memlimit.WithRatio(severerHeapShare)); err != nil {
+				log.Debug("Could not read the memory limit of the container", "error", err)
+			}
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				if err := httpServer.reviewTokens(config, log); err != nil {

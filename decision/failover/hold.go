@@ -33,7 +33,8 @@ func (s Step) orderHandoverInService(fo *v1alpha1.Failover, in StepInput, rate f
 	if rate <= 0 || !in.allowsOrder(fo) || !in.Sever.Allows.Handover || !s.isSameInstance(in) {
 		return s.withdrawSeverOrder()
 	}
-	order := v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Handover: in.Sever.handoverOrder(in.newSeverOrder(rate).ClientsPerSecond)}
+	rateOfHandovers := in.gentleRate(fo, in.newSeverOrder(rate).ClientsPerSecond)
+	order := v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Handover: in.Sever.handoverOrder(rateOfHandovers)}
 	if order.Handover.ReceiverUID == "" {
 		return s.withdrawSeverOrder()
 	}

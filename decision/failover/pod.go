@@ -81,11 +81,12 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	if !pod.LosesAllConns(in.Now) {
 		order.After, order.StuckAfter = &metav1.Duration{Duration: in.Sever.SeverAfter}, &metav1.Duration{Duration: in.Sever.SeverAfter}
 	}
+	gentleRate := in.gentleRate(fo, order.ClientsPerSecond)
 	if in.Sever.Allows.Handover {
-		order.Handover = in.Sever.handoverOrder(order.ClientsPerSecond)
+		order.Handover = in.Sever.handoverOrder(gentleRate)
 	}
 	if in.Sever.Allows.Drain && in.Sever.DrainsConnections {
-		order.Drain.ConnectionsPerSecond = order.ClientsPerSecond
+		order.Drain.ConnectionsPerSecond = gentleRate
 		order.Drain.ToAnyPod = in.Sever.AnswersWithErrors && (in.Sever.FailsNearlyAll || order.Handover.ReceiverUID != "")
 	}
 	if in.Sever.HasHungProcess {
@@ -112,6 +113,15 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	}
 	s.setState(fo, in, v1alpha1.ReasonMoving, message)
 	return s.setSeverOrder(in, order)
+}
+
+// gentleRate returns the rate of handovers and drains. All clients of a stalled pod may move within a second, because they
+// only bring the requests that the Service would have served anyway. The severer limits how many of these run at once.
+func (in StepInput) gentleRate(fo *v1alpha1.Failover, usual int32) int32 {
+	if in.Sever.StalledSince.IsZero() || in.Sever.Policy.ClientsPerSecond != nil {
+		return usual
+	}
+	return max(usual, fo.Spec.Clients)
 }
 
 // keepsConnectionsOpen reports whether Rollcall leaves the pod's connections open on purpose. The Failover must

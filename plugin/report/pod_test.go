@@ -251,6 +251,15 @@ func TestWhyOmitsHeartbeatRowsForApplications(t *testing.T) {
 	}
 }
 
+func TestWhyShowsTheLoadOfAnApplication(t *testing.T) {
+	x := explain.Explanation{Evidence: verdict.PodEvidence{Name: "shop/web-0", IsServicePod: true}}
+	x.Verdict.Load.AtLeast, x.Verdict.Load.AtMost = 0.57, 4
+	j := explain.Of(x)
+	if rows := otherEvidenceRows(&j.Evidence); !slices.Equal(rows[len(rows)-1], []string{"estimated load", "57 to 100 %"}) {
+		t.Errorf("got %q", rows)
+	}
+}
+
 func TestWhyShowsSlowPodsAndFailedHandoversWithoutAController(t *testing.T) {
 	p := plugintest.NewPresence("web", nil)
 	p.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionHealthy, Reason: v1alpha1.ReasonSlowAnswers, Message: "The pod im/web-0 is slow."}}

@@ -48,8 +48,9 @@ type tap struct {
 	// interfaceIndex is 0 if the pod has its addresses on several interfaces.
 	interfaceIndex int
 	flows          *httpflow.Table
-	// recordings get the data of the connections with a filter of takeover.SocketFilters.
-	recordings map[httpflow.Key]*httpflow.Recording
+	// filtered has the connections with a filter of takeover.SocketFilters, which record their clients' data. withData
+	// has those that have got some since filtersToCheck last looked.
+	filtered, withData map[httpflow.Key]*filteredConn
 	// releaseFilter releases the eBPF filter of package outcomes. It is nil if the socket has the filter of
 	// attachFilter.
 	releaseFilter func()
@@ -118,7 +119,7 @@ func (c *capture) addTap(t *tap, target Target) error {
 		return fmt.Errorf("capture the pod's packets: %w", err)
 	}
 	t.flows = httpflow.NewTable(&c.budget)
-	t.recordings = map[httpflow.Key]*httpflow.Recording{}
+	t.filtered, t.withData = map[httpflow.Key]*filteredConn{}, map[httpflow.Key]*filteredConn{}
 	c.taps[int32(t.fd)] = t
 	return nil
 }
@@ -171,13 +172,23 @@ func (c *capture) readPackets(t *tap, limit int) (read int) {
 		for i := range n {
 			if s, ok := httpflow.ParseSegment(b.packets[i][:b.headers[i].size], b.sources[i].Pkttype == unix.PACKET_OUTGOING); ok {
 				t.flows.Add(s, now)
-				if r := t.recordings[s.Key]; r != nil && b.isIntact(i) {
-					r.Add(s)
-				}
+				t.record(s, b.isIntact(i))
 			}
 		}
 	}
 	return read
+}
+
+// record notes a client's data if its connection has a socket filter.
+func (t *tap) record(s httpflow.Segment, isIntact bool) {
+	c := t.filtered[s.Key]
+	if c == nil || s.IsOutgoing || len(s.Data) == 0 {
+		return
+	}
+	t.withData[s.Key] = c
+	if isIntact {
+		c.recording.Add(s)
+	}
 }
 
 // packetBatch has the arguments of recvmmsg(2).

@@ -61,7 +61,8 @@ func (p *pod) protocolOf(s sockets.Socket) Protocol {
 // On o.ProxiedPorts, an idle one is held if there is a receiver, and the others are spliced.
 //
 // Drain tries the connections in order, and returns the cookies of those that it has drained. A later call may succeed
-// with the others. Connections that are too busy for a splice get a socket filter, and fill the rest of o.Limit.
+// with the others. Connections that are too busy for a splice get a socket filter, and fill the rest of o.Limit. So do the
+// idle ones of a crowd.
 //
 // Only a held connection leaves the application at once. If another one fails to leave, a later call may return it
 // again.
@@ -80,6 +81,7 @@ func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drai
 	}
 	// A connection that the severer has made ends with its first answer anyway.
 	conns = slices.DeleteFunc(slices.Clone(conns), func(s sockets.Socket) bool { return p.router.Find(s.Local, s.Remote) != nil || p.continueDrain(o, s) })
+	p.filtering.isCrowded = len(conns)+len(p.filtering.conns) > MaxHeld && p.node.counter.Problem() == nil
 	var goAways []goAway
 	var busy []sockets.Socket
 	for len(conns) > 0 && len(drained)+len(goAways) < o.Limit {
@@ -128,23 +130,11 @@ func (p *pod) shouldHold(o Order, s sockets.Socket) bool {
 	return prospect == Idle && o.Receivers[port].IsValid()
 }
 
-func (p *pod) drainHTTP1(o Order, s sockets.Socket) error {
-	return p.withHeldSlot(func() error {
-		if p.shouldHold(o, s) {
-			return p.holdIdle(o, s)
-		}
-		return p.beginSplice(o, s, nil)
-	})
-}
-
-// withHeldSlot calls use if one of the node's heldSlots is free. Unless it fails, use keeps that slot.
-func (p *pod) withHeldSlot(use func() error) error {
-	if !p.node.heldSlots.TryAcquire(1) {
-		return errNotNow
-	}
-	err := use()
-	if err != nil {
-		p.node.heldSlots.Release(1)
+func (p *pod) drainHTTP1(o Order, s sockets.Socket) (err error) {
+	if p.shouldHold(o, s) {
+		err = p.holdIdle(o, s)
+	} else {
+		err = p.beginSplice(o, s, nil)
 	}
 	if errors.Is(err, takeover.ErrChanged) {
 		return errNotNow

@@ -36,7 +36,14 @@ import (
 
 // The limits are for the whole node. docs/handover.md and README.md list them.
 const (
+	// MaxRelays limits the handovers, their last hops, and the connections that the severer holds or returns.
 	MaxRelays = 512
+	// MaxSplices limits the HTTP/1.x connections whose last request passes through the severer in a drain.
+	MaxSplices = 768
+	// maxFiltered limits those that wait for that request with a socket filter. It is as many as the severer follows.
+	maxFiltered = 32768
+	// maxWindowBytes is the buffers.Budget.
+	maxWindowBytes = 16 << 20
 	// maxUnreadBytes limits what the severer has taken from sockets, and not passed on yet.
 	maxUnreadBytes = 16 << 20
 	// maxProofBytes limits the memory of all httpflow tables. It is enough for 32,768 connections.

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// MaxHeld limits the connections that the severer holds, splices, or has put a socket filter on. It leaves half of
-	// the node's slots to the requests of hung pods.
+	// MaxHeld limits the idle connections that the severer holds or splices. It leaves half of the node's slots to the
+	// requests of hung pods.
 	MaxHeld = MaxRelays / 2
 	// An idle connection is held for up to MaxOrderAge after the last call of Drain that had receivers. The
 	// connection's goroutine checks that limit every HoldCheckInterval.
@@ -119,11 +119,11 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	return p.hold(o, r)
 }
 
-// hold takes a connection from the application. It starts a goroutine that waits for the next request, hands it over,
-// and then releases the caller's slot of heldSlots. The caller holds roundMu.
+// hold takes a connection from the application. It starts a goroutine that waits for the next request, and hands it over.
+// The caller holds roundMu.
 func (p *pod) hold(o Order, r request) error {
 	s, at := r.Socket, r.point(0)
-	slot := p.takeSlot(s.Cookie, 0)
+	slot := p.reserve(&slot{pod: p, cookie: s.Cookie, keepsNetwork: true, isIdle: true})
 	if slot == nil {
 		return errNotNow
 	}
@@ -135,10 +135,9 @@ func (p *pod) hold(o Order, r request) error {
 	p.node.counter.Ignore(s.Local, s.Remote)
 	o.OnTaken()
 	go func() {
-		defer p.node.heldSlots.Release(1)
 		defer slot.release()
-		defer func() { _ = client.Close() }() // a relay has closed it already
-		t := &taken{exchange: newExchange(o, client), pod: p, slot: slot, lifetimes: lifetime, caller: callerAt(s)}
+		t := &taken{exchange: p.newExchange(o, client), pod: p, slot: slot, lifetimes: lifetime, caller: callerAt(s)}
+		defer func() { _ = t.client.Close() }() // a relay has closed it already
 		if !p.awaitRequest(lifetime, t.exchange, o.MaxHold) {
 			closeGently(client)
 			o.OnEnd(ErrNoHandover)
@@ -179,7 +178,7 @@ func (p *pod) awaitRequest(lifetime lifetimes, x *exchange, maxHold time.Duratio
 	}
 }
 
-func readWithin(c *net.TCPConn, b []byte, d time.Duration) (int, error) {
+func readWithin(c net.Conn, b []byte, d time.Duration) (int, error) {
 	if err := c.SetReadDeadline(time.Now().Add(d)); err != nil {
 		return 0, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/severer/lasthop"
 )
@@ -23,7 +24,7 @@ var (
 
 // Hop is a connection to a pod of this node, from a client's address. Call either Serve or Close.
 type Hop struct {
-	conn *net.TCPConn
+	conn *buffers.Conn
 	path *lasthop.Path
 	slot *slot
 	key  httpflow.Key
@@ -60,7 +61,7 @@ func (n *Node) Receive(ctx context.Context, uid types.UID, client netip.Addr, po
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(h.lifetime, cancel)()
-	if h.conn, err = h.path.Connect(attempt); err != nil {
+	if h.conn, err = p.connect(attempt, h.path); err != nil {
 		h.release()
 		return nil, fmt.Errorf("connect to the receiver: %w", err)
 	}
@@ -77,7 +78,7 @@ func (h *Hop) Serve(from *net.TCPConn) {
 	h.show(httpflow.Segment{IsOutgoing: true, Flags: httpflow.FlagSYN | httpflow.FlagACK, Ack: 1})
 	defer h.show(httpflow.Segment{Flags: httpflow.FlagRST})
 	clientSeq, appSeq := uint32(1), uint32(1)
-	lasthop.Join(h.lifetime, from, h.conn, func(data []byte, isFromApp bool) {
+	lasthop.Join(h.lifetime, h.slot.pod.node.windows.Limit(from, buffers.Near), h.conn, func(data []byte, isFromApp bool) {
 		seq := &clientSeq
 		if isFromApp {
 			seq = &appSeq
@@ -115,4 +116,13 @@ func (p *pod) newPath(client netip.Addr, app netip.AddrPort, slot *slot) *lastho
 		}
 		return fd, err
 	})
+}
+
+// connect connects to the application through a path.
+func (p *pod) connect(ctx context.Context, path *lasthop.Path) (*buffers.Conn, error) {
+	conn, err := path.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return p.node.windows.Limit(conn, buffers.Near), nil
 }

@@ -170,7 +170,7 @@ func TestAHopThatIsNotMadeOrNotServedLeavesNothing(t *testing.T) {
 	}
 	h, err := s.node.Receive(t.Context(), podUID, client, 80)
 	s.must(err)
-	if s.node.Conceal(&sockets.Socket{Cookie: cookieOf(h.conn)}) {
+	if s.node.Conceal(&sockets.Socket{Cookie: cookieOf(h.conn.TCPConn)}) {
 		t.Error("The hop's socket counts as the application's")
 	}
 	h.Close()

@@ -10,8 +10,10 @@ import (
 
 	"golang.org/x/sync/semaphore"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/severer/takeover"
@@ -42,8 +44,11 @@ type Node struct {
 	capture  *capture
 	counter  *outcomes.Counter
 	watchdog *takeover.Watchdog
-	// The three semaphores enforce MaxRelays, MaxHeld and maxUnreadBytes.
-	slots, heldSlots, unreadBytes *semaphore.Weighted
+	// The semaphores enforce MaxRelays, MaxSplices, MaxHeld and maxUnreadBytes.
+	slots, spliceSlots, heldSlots, unreadBytes *semaphore.Weighted
+	windows                                    *buffers.Budget
+	// limitedAt is the result of LimitedAt, or nil.
+	limitedAt atomic.Pointer[time.Time]
 	// returnedCount counts the connections that are returned to their pods: see MaxReturned.
 	returnedCount  atomic.Int32
 	targetsChanged chan struct{}
@@ -68,12 +73,25 @@ func New(namespacesDir, procDir string, counter *outcomes.Counter) (*Node, error
 	if err := errors.Join(watchdogErr, err); err != nil {
 		return nil, fmt.Errorf("handover: %w", err)
 	}
-	return &Node{
+	n := &Node{
 		namespacesDir: namespacesDir, procDir: procDir, problem: takeover.Check(procDir), capture: c, counter: counter, watchdog: w,
-		slots: semaphore.NewWeighted(MaxRelays), heldSlots: semaphore.NewWeighted(MaxHeld), unreadBytes: semaphore.NewWeighted(maxUnreadBytes),
+		slots: semaphore.NewWeighted(MaxRelays), spliceSlots: semaphore.NewWeighted(MaxSplices),
+		heldSlots: semaphore.NewWeighted(MaxHeld), unreadBytes: semaphore.NewWeighted(maxUnreadBytes),
 		targetsChanged: make(chan struct{}, 1), pods: map[types.UID]*pod{}, problems: map[types.UID]error{},
-	}, nil
+	}
+	n.windows = buffers.NewBudget(maxWindowBytes, n.noteLimit)
+	return n, nil
 }
+
+// LimitedAt returns when a request last had to wait or to slow down, because the node was at one of its limits.
+func (n *Node) LimitedAt() time.Time {
+	if n == nil {
+		return time.Time{}
+	}
+	return ptr.Deref(n.limitedAt.Load(), time.Time{})
+}
+
+func (n *Node) noteLimit() { n.limitedAt.Store(new(time.Now())) }
 
 // Run follows the connections of the targets until ctx ends.
 func (n *Node) Run(ctx context.Context) error {
@@ -95,7 +113,7 @@ func (n *Node) Run(ctx context.Context) error {
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace)
 	defer cancel()
 	// Getting all slots means that all relays have ended. Relays that outlast the grace get a reset below.
-	_ = n.slots.Acquire(grace, MaxRelays)
+	_, _ = n.slots.Acquire(grace, MaxRelays), n.spliceSlots.Acquire(grace, MaxSplices)
 	for uid := range n.pods {
 		n.setPod(uid, nil, nil)
 	}

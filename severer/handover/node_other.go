@@ -28,6 +28,7 @@ func (*Node) AllowResets(*sockets.DiagConn)               {}
 func (*Node) Watch(map[types.UID]Target)                  {}
 func (*Node) Problem(types.UID) error                     { return ErrNotGranted }
 func (*Node) Conceal(*sockets.Socket) bool                { return true }
+func (*Node) LimitedAt() time.Time                        { return time.Time{} }
 func (*Node) HasSuspects(types.UID) bool                  { return false }
 func (*Node) SuspendedAt(types.UID) time.Time             { return time.Time{} }
 func (*Node) DequeuedAt(types.UID) time.Time              { return time.Time{} }

@@ -85,7 +85,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 		return nil, errors.Join(err, ns.Close())
 	}
 	p.holding.dialResults = map[netip.AddrPort]dialResult{}
-	p.filtering = filtering{conns: map[uint64]*filteredConn{}, failedAt: map[uint64]time.Time{}}
+	p.filtering = filtering{conns: map[uint64]*filteredConn{}, waiting: map[uint64]*filteredConn{}, failedAt: map[uint64]time.Time{}}
 	p.diag.SetFilter(func(s *sockets.Socket) bool { return !n.owns(s.Cookie) })
 	inode, err := p.diag.NamespaceInode()
 	if err == nil {

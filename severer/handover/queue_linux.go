@@ -1,8 +1,7 @@
 package handover
 
 import (
-	"net"
-
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 	"github.com/rollcall-dev/rollcall/severer/takeover"
@@ -106,7 +105,7 @@ type dequeuer struct {
 	// left is how many more requests the dequeuer may hand over.
 	left int
 	// receiver is the connection from the address of queue.oldest, until a request uses it.
-	receiver *net.TCPConn
+	receiver *buffers.Conn
 	// hidden has the connections that pod.survey found in the queue, and that the dequeuer hasn't accepted yet. Conceal
 	// already hides all of them.
 	hidden map[uint64]bool
@@ -177,13 +176,13 @@ func (d *dequeuer) acceptNext(listener appSocket) error {
 		slot.release()
 		return conn.Close()
 	}
-	var receiver *net.TCPConn
+	var receiver *buffers.Conn
 	if isMovable && r.caller.Remote.Addr() == d.queue.oldest.Remote.Addr() {
 		receiver, d.receiver = d.receiver, nil
 	}
 	caller := Caller{Local: addressOf(conn.LocalAddr()), Remote: addressOf(conn.RemoteAddr()), Cookie: cookie}
 	if back := d.findReturned(caller.key()); back == nil {
-		go d.route(&taken{exchange: newExchange(d.order, conn), lifetimes: listener.lifetimes, pod: d.pod, slot: slot, caller: caller}, cookie, receiver)
+		go d.route(&taken{exchange: d.newExchange(d.order, conn), lifetimes: listener.lifetimes, pod: d.pod, slot: slot, caller: caller}, cookie, receiver)
 	} else {
 		back.withdraw(conn, move{isMovable, d.order, receiver})
 		slot.release()
@@ -197,7 +196,7 @@ func (d *dequeuer) acceptNext(listener appSocket) error {
 }
 
 // route finds a pod for an accepted connection, and releases its slot in the end. receiver may be nil.
-func (d *dequeuer) route(t *taken, cookie uint64, receiver *net.TCPConn) {
+func (d *dequeuer) route(t *taken, cookie uint64, receiver *buffers.Conn) {
 	defer t.slot.release()
 	defer func() { _ = t.client.Close() }() // a relay has closed it already
 	if receiver != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/severer/lasthop"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
@@ -49,7 +50,7 @@ type returned struct {
 	writeMu sync.Mutex
 	stateMu sync.Mutex
 	// conn is nil while there is no connection. attempt grows with each withdrawal.
-	conn    *net.TCPConn
+	conn    *buffers.Conn
 	attempt int
 	next    move
 	// sent has all that was written, until isSettled. hasFIN is true after CloseWrite.
@@ -61,7 +62,7 @@ type returned struct {
 type move struct {
 	isWanted bool
 	order    Order
-	receiver *net.TCPConn
+	receiver *buffers.Conn
 }
 
 func (m move) abandon() {
@@ -167,7 +168,7 @@ func (r *returned) closeConn() {
 	r.conn = nil
 }
 
-func (r *returned) current() *net.TCPConn {
+func (r *returned) current() *buffers.Conn {
 	r.stateMu.Lock()
 	defer r.stateMu.Unlock()
 	return r.conn
@@ -202,7 +203,7 @@ func (r *returned) connect() (err error) {
 	isHandedOver := conn != nil
 	if isHandedOver {
 		r.beginHandover(next.order)
-	} else if conn, err = r.path.Connect(r.lifetime); err != nil {
+	} else if conn, err = r.pod.connect(r.lifetime, r.path); err != nil {
 		r.stateMu.Lock()
 		defer r.stateMu.Unlock()
 		if r.attempt != attempt { // a dequeuer has withdrawn the connection before Connect could return it

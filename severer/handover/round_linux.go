@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
@@ -244,13 +244,13 @@ func (p *pod) takeRequest(o Order, r request, old appConnection, slot *slot) (*e
 	if err != nil {
 		return nil, errors.Join(err, receiver.Close())
 	}
-	x := newExchange(o, client)
+	x := p.newExchange(o, client)
 	x.app, x.unread = receiver, unread
 	return x, nil
 }
 
 // dialReceiver connects to the receiver from a caller's address. Closing the connection resets it.
-func (p *pod) dialReceiver(o Order, c Caller, timeout time.Duration) (*net.TCPConn, error) {
+func (p *pod) dialReceiver(o Order, c Caller, timeout time.Duration) (*buffers.Conn, error) {
 	ctx, cancel := context.WithTimeout(p.lifetime, timeout)
 	defer cancel()
 	conn, err := o.Dial(ctx, c.Remote.Addr(), c.Local.Port())
@@ -258,5 +258,5 @@ func (p *pod) dialReceiver(o Order, c Caller, timeout time.Duration) (*net.TCPCo
 		return nil, fmt.Errorf("the severer can't reach the receiver, so it hands nothing over: %w", err)
 	}
 	_ = conn.SetLinger(0) // the relay notices a closed connection
-	return conn, nil
+	return p.node.windows.Limit(conn, buffers.Near), nil
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/rollcall-dev/rollcall/severer/takeover"
 )
 
@@ -16,7 +18,7 @@ const MaxStandstill = 2 * time.Second
 
 var errStandstill = fmt.Errorf("the severer can't take the connections, or already relays %d requests", MaxRelays)
 
-// slot reserves a share of the node's limits (MaxRelays and maxUnreadBytes) for relaying one connection. It also
+// slot reserves a share of the node's limits for relaying one connection. It also
 // keeps the node's watchdog armed.
 type slot struct {
 	pod *pod
@@ -28,6 +30,8 @@ type slot struct {
 	owned []uint64
 	// keepsNetwork is true if the connection to the client passes through the pod's network: see lingering.
 	keepsNetwork bool
+	// isSplice is true if the slot counts toward MaxSplices instead of MaxRelays. If isIdle, it also counts toward MaxHeld.
+	isSplice, isIdle bool
 }
 
 // takeSlot returns the slot for a connection of one of the pod's clients. It returns nil if the node is at a limit, or the
@@ -39,11 +43,7 @@ func (p *pod) takeSlot(cookie uint64, bytes int) *slot {
 func (p *pod) reserve(s *slot) *slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.busy[s.cookie] || !p.node.slots.TryAcquire(1) {
-		return nil
-	}
-	if !p.node.unreadBytes.TryAcquire(int64(s.bytes)) {
-		p.node.slots.Release(1)
+	if p.busy[s.cookie] || !s.acquireShares() {
 		return nil
 	}
 	p.node.watchdog.Hold()
@@ -53,6 +53,45 @@ func (p *pod) reserve(s *slot) *slot {
 	p.relays++
 	p.busy[s.cookie] = s.cookie != 0
 	return s
+}
+
+// share is a slot's part of one limit.
+type share struct {
+	of    *semaphore.Weighted
+	count int64
+}
+
+func (s *slot) shares() []share {
+	n := s.pod.node
+	all := []share{{n.slots, 1}, {n.unreadBytes, int64(s.bytes)}}
+	if s.isSplice {
+		all[0].of = n.spliceSlots
+	}
+	if s.isIdle {
+		all = append(all, share{n.heldSlots, 1})
+	}
+	return all
+}
+
+// acquireShares takes all shares or none.
+func (s *slot) acquireShares() bool {
+	all := s.shares()
+	for i, one := range all {
+		if !one.of.TryAcquire(one.count) {
+			releaseShares(all[:i])
+			if one.of != s.pod.node.heldSlots { // no request waits for that
+				s.pod.node.noteLimit()
+			}
+			return false
+		}
+	}
+	return true
+}
+
+func releaseShares(all []share) {
+	for _, one := range all {
+		one.of.Release(one.count)
+	}
 }
 
 // concealSockets makes Conceal hide some sockets, until maxListAge after the slot is released.
@@ -73,8 +112,7 @@ func (s *slot) release() {
 	}
 	p.node.watchdog.Release()
 	delete(p.busy, s.cookie)
-	p.node.slots.Release(1)
-	p.node.unreadBytes.Release(int64(s.bytes))
+	releaseShares(s.shares())
 	// Keep hiding the sockets for a while, because a list that was made before now may still have them.
 	time.AfterFunc(maxListAge, func() {
 		for _, cookie := range s.owned {

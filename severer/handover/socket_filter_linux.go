@@ -14,29 +14,32 @@ import (
 
 const (
 	// Every discardCheckInterval, the severer looks for socket filters that have discarded data, because a request
-	// waits at each. It looks at the sockets of the other filters every IdleCheckInterval, which costs more.
+	// waits at each. Every IdleCheckInterval, it looks at the sockets of up to MaxHeld other filters, which costs more.
 	discardCheckInterval, IdleCheckInterval = 5 * time.Millisecond, 100 * time.Millisecond
 	// filterRetryDelay is how long a connection gets no socket filter after one has delayed its data in vain.
 	filterRetryDelay = 10 * time.Second
 )
 
-// filtering has the busy HTTP/1.x connections that the severer splices at the end of their running answers. roundMu
-// guards it.
+// filtering has the HTTP/1.x connections that the severer splices when their next request arrives. roundMu guards it.
 //
-// No quick reaction to the end of an answer could splice them. The client must first acknowledge the answer, and a busy
+// Idle connections wait that way if there are many, because a filter needs no socket and no goroutine.
+//
+// Busy ones always do. No quick reaction to the end of an answer could splice them. The client must first acknowledge the answer, and a busy
 // client does that only with its next request. So a socket filter keeps that request from the application: see
 // takeover.SocketFilters. The severer gets the request from the capture, or else when the client's kernel sends it again.
 type filtering struct {
 	// filters is nil unless watchSocketFilters runs.
 	filters *takeover.SocketFilters
-	// The keys of both maps are socket cookies.
-	conns    map[uint64]*filteredConn
-	failedAt map[uint64]time.Time
+	// The keys of the maps are socket cookies. waiting has those of conns whose filters have discarded data.
+	conns, waiting map[uint64]*filteredConn
+	failedAt       map[uint64]time.Time
+	// isCrowded is true if the last Drain had too many connections to splice the idle ones.
+	isCrowded bool
 	// failure is why watchSocketFilters couldn't splice a connection. The next Drain returns it.
 	failure error
 }
 
-// filteredConn is a connection with a socket filter. It has one of the node's heldSlots.
+// filteredConn is a connection with a socket filter.
 type filteredConn struct {
 	sockets.Socket
 	holder takeover.Socket
@@ -65,9 +68,9 @@ func (p *pod) filterBusy(o Order, conns []sockets.Socket, limit int) (filtered [
 		if p.shouldHold(o, s) || !p.mayFilter(s) {
 			continue
 		}
-		if filterErr := p.withHeldSlot(func() error { return p.attachSocketFilter(o, s) }); filterErr == nil {
+		if filterErr := p.attachSocketFilter(o, s); filterErr == nil {
 			filtered = append(filtered, s.Cookie)
-		} else if !errors.Is(filterErr, errNotNow) {
+		} else if !errors.Is(filterErr, takeover.ErrChanged) {
 			err = filterErr
 		}
 	}
@@ -84,7 +87,7 @@ func (p *pod) mayFilter(s sockets.Socket) bool {
 func (p *pod) attachSocketFilter(o Order, s sockets.Socket) (err error) {
 	f := &p.filtering
 	if f.filters == nil {
-		if f.filters, err = takeover.NewSocketFilters(MaxHeld); err != nil {
+		if f.filters, err = takeover.NewSocketFilters(maxFiltered); err != nil {
 			return err
 		}
 		go p.watchSocketFilters()
@@ -96,7 +99,7 @@ func (p *pod) attachSocketFilter(o Order, s sockets.Socket) (err error) {
 	// The capture must not read the discarded data before the recording has begun.
 	p.withFlows(func(*httpflow.Table) {
 		if err = f.filters.Attach(c.holder, s.Cookie); err == nil {
-			f.conns[s.Cookie], p.tap.recordings[keyOf(s)] = c, &c.recording
+			f.conns[s.Cookie], p.tap.filtered[keyOf(s)] = c, c
 		}
 	})
 	return err
@@ -120,12 +123,13 @@ func (p *pod) watchSocketFilters() {
 // checkSocketFilters splices each filtered connection as soon as it can. It also detaches unneeded filters.
 func (p *pod) checkSocketFilters(includesIdle bool) {
 	f, now := &p.filtering, time.Now()
+	isOver := !p.holding.hasOrder() || p.lifetime.Err() != nil
 	var due []sockets.Socket
-	for _, c := range f.conns {
+	for _, c := range p.filtersToCheck(includesIdle, isOver) {
 		if !c.hasDiscarded && f.filters.HasDiscarded(c.Cookie) {
-			c.hasDiscarded, c.giveUpAt = true, now.Add(takeover.DiscardTime)
+			c.hasDiscarded, c.giveUpAt, f.waiting[c.Cookie] = true, now.Add(takeover.DiscardTime), c
 		}
-		if !p.holding.hasOrder() || now.After(c.giveUpAt) || p.lifetime.Err() != nil {
+		if isOver || now.After(c.giveUpAt) {
 			p.detachSocketFilter(c)
 		} else if c.hasDiscarded || includesIdle {
 			due = append(due, c.Socket)
@@ -147,6 +151,30 @@ func (p *pod) checkSocketFilters(includesIdle bool) {
 	}
 }
 
+// filtersToCheck returns the connections whose clients have sent data. With includesIdle, it adds a random sample of the
+// others, which finds closed connections and data that the capture has missed.
+func (p *pod) filtersToCheck(includesIdle, needsAll bool) map[uint64]*filteredConn {
+	f := &p.filtering
+	if needsAll {
+		return f.conns
+	}
+	chosen := maps.Clone(f.waiting)
+	p.withFlows(func(*httpflow.Table) {
+		for key, c := range p.tap.withData {
+			chosen[c.Cookie] = c
+			delete(p.tap.withData, key)
+		}
+	})
+	limit := len(chosen) + MaxHeld
+	for cookie, c := range f.conns {
+		if !includesIdle || len(chosen) == limit {
+			break
+		}
+		chosen[cookie] = c
+	}
+	return chosen
+}
+
 // detachSocketFilter leaves a connection to the application.
 func (p *pod) detachSocketFilter(c *filteredConn) {
 	p.filtering.filters.Detach(c.holder, c.Cookie)
@@ -154,10 +182,13 @@ func (p *pod) detachSocketFilter(c *filteredConn) {
 		p.filtering.failedAt[c.Cookie] = time.Now()
 	}
 	p.forgetSocketFilter(c)
-	p.node.heldSlots.Release(1)
 }
 
 func (p *pod) forgetSocketFilter(c *filteredConn) {
 	delete(p.filtering.conns, c.Cookie)
-	p.withFlows(func(*httpflow.Table) { delete(p.tap.recordings, keyOf(c.Socket)) })
+	delete(p.filtering.waiting, c.Cookie)
+	p.withFlows(func(*httpflow.Table) {
+		delete(p.tap.filtered, keyOf(c.Socket))
+		delete(p.tap.withData, keyOf(c.Socket))
+	})
 }

@@ -48,8 +48,11 @@ func (s *script) whileSevererHangs(f func()) {
 }
 
 func (s *script) awaitNoSocketFilters() {
-	s.await("the end of all socket filters", func() bool { return s.node.heldSlots.TryAcquire(MaxHeld) })
-	s.node.heldSlots.Release(MaxHeld)
+	p, _ := s.node.findPod(podUID)
+	s.await("the end of all socket filters and splices", func() (isDone bool) {
+		s.whileSevererHangs(func() { isDone = len(p.filtering.conns) == 0 && p.isUnused() })
+		return isDone
+	})
 }
 
 func (s *script) expectDrained(want int) {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/severer/podconns"
 	"github.com/rollcall-dev/rollcall/severer/sockets"
@@ -85,8 +86,7 @@ func splicePoint(o Order, r request) (takeover.Point, error) {
 	return at, nil
 }
 
-// beginSplice splices a connection, and starts a goroutine that releases the caller's slot of heldSlots in the end.
-// filtered is nil unless the connection has a socket filter. The caller holds roundMu.
+// beginSplice splices a connection. filtered is nil unless the connection has a socket filter. The caller holds roundMu.
 func (p *pod) beginSplice(o Order, s sockets.Socket, filtered *filteredConn) (err error) {
 	r := request{Socket: s}
 	var at takeover.Point
@@ -97,16 +97,20 @@ func (p *pod) beginSplice(o Order, s sockets.Socket, filtered *filteredConn) (er
 			discarded = filtered.recording.From(at.ReadSeq)
 		}
 	})
-	if err != nil {
+	isIdle := at.Read == r.Read && (filtered == nil || !filtered.hasDiscarded)
+	switch {
+	case err != nil:
 		return err
-	} else if time.Since(p.splicing.failedAt) < spliceRetryDelay {
+	case time.Since(p.splicing.failedAt) < spliceRetryDelay:
 		return p.splicing.failure
+	case isIdle && p.filtering.isCrowded:
+		return errNotNow
 	}
 	old, err := p.findSocket(s.Inode)
 	if err != nil {
 		return err
 	}
-	slot := p.takeSlot(s.Cookie, len(discarded))
+	slot := p.reserve(&slot{pod: p, cookie: s.Cookie, bytes: len(discarded), keepsNetwork: true, isSplice: true, isIdle: isIdle})
 	if slot == nil {
 		return errNotNow
 	}
@@ -121,13 +125,13 @@ func (p *pod) beginSplice(o Order, s sockets.Socket, filtered *filteredConn) (er
 		p.filtering.filters.Detach(filtered.holder, s.Cookie)
 	}
 	x := &splice{
-		client: link.Client, app: link.App, unread: discarded, maxSilence: maxRelayTime,
+		client: p.node.windows.Limit(link.Client, buffers.Far), app: p.node.windows.Limit(link.App, buffers.Near),
+		unread: discarded, maxSilence: maxRelayTime,
 		pod: p, order: o, link: link, key: keyOf(s), began: r.Boundary, received: at.Read,
 	}
 	p.splicing.byCookie.Store(s.Cookie, x)
 	o.OnTaken()
 	go func() {
-		defer p.node.heldSlots.Release(1)
 		defer slot.release()
 		defer p.splicing.byCookie.Delete(s.Cookie)
 		x.run(old.relays)
@@ -197,9 +201,9 @@ func (x *splice) run(relays context.Context) {
 		x.close()
 		return
 	}
+	x.passEnd(nil)
 	x.finishClient()
 	// The application gets the time to close its end, because it would otherwise see a reset.
-	x.passEnd(nil)
 	_ = copyAll(io.Discard, x.app) // the client has its answer
 }
 
@@ -208,12 +212,13 @@ type writerFunc func([]byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func (x *splice) passRequests() {
-	x.passEnd(copyAll(writerFunc(func(data []byte) (int, error) {
+	_, err := x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client)).WriteTo(writerFunc(func(data []byte) (int, error) {
 		if x.admit(len(data)) {
 			_, _ = x.app.Write(data) // the application may have answered before it closed, so passAnswers decides
 		}
 		return len(data), nil
-	}), x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client))))
+	}))
+	x.passEnd(err)
 	// The client has probably left, and a hung application would keep the slot.
 	x.restartSilenceTimer(max(x.order.MaxHold, CloseGrace))
 }
@@ -287,7 +292,8 @@ func (x *splice) closeIfIdle() {
 	defer x.stateMu.Unlock()
 	if x.state == awaitingAnswer && x.received == x.began.Read && len(x.unread) == 0 {
 		x.state = closing
-		x.finishClient()
+		x.sendFIN()
+		x.restartSilenceTimer(CloseGrace)
 		x.passEnd(nil)
 	}
 }

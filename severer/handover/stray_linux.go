@@ -48,7 +48,7 @@ func (t *taken) routeStray(o Order) {
 	t.unread = first[:n]
 	switch {
 	case n == 0 && (isClient || !errors.Is(err, os.ErrDeadlineExceeded)):
-		closeGently(t.client)
+		closeGently(t.client.TCPConn)
 	case !t.readRequest(wait):
 	case isClient && t.mayMove(o):
 		t.handOver(o)

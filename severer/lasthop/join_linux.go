@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 )
 
 const (
@@ -24,11 +25,11 @@ const (
 
 // Join copies bytes, FINs and resets between a client's connection and that of a Path, and closes both in the end. Both
 // get a reset when ctx ends. observe sees all bytes before they are passed on, from one goroutine for each direction.
-func Join(ctx context.Context, client, app *net.TCPConn, observe func(data []byte, isFromApp bool)) {
+func Join(ctx context.Context, client, app *buffers.Conn, observe func(data []byte, isFromApp bool)) {
 	ctx, abort := context.WithCancel(ctx)
 	defer abort()
 	_ = client.SetLinger(0) // it fails only if the connection is closed
-	from, to := &side{TCPConn: client}, &side{TCPConn: app}
+	from, to := &side{Conn: client}, &side{Conn: app}
 	var copies sync.WaitGroup
 	copies.Go(func() {
 		// After a failed write, the application's answer may still wait to be read.
@@ -58,7 +59,7 @@ func Join(ctx context.Context, client, app *net.TCPConn, observe func(data []byt
 
 // side is one of the two connections of Join.
 type side struct {
-	*net.TCPConn
+	*buffers.Conn
 	// isFinished is true once Join has nothing more to write to the connection, and sends its FIN.
 	isFinished atomic.Bool
 }
@@ -90,19 +91,12 @@ func (s *side) passTo(other *side, observe func([]byte)) error {
 func (s *side) flush(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, maxFlushTime)
 	defer cancel()
-	for wait := time.Millisecond; s.hasUnacknowledgedData() && !s.isClosed() && timing.Sleep(ctx, wait) == nil; {
+	for wait := time.Millisecond; s.Unacknowledged() > 0 && !s.isClosed() && timing.Sleep(ctx, wait) == nil; {
 		wait *= 2
 	}
 }
 
 func (s *side) isClosed() bool { return IsOver(s.TCPConn) }
-
-func (s *side) hasUnacknowledgedData() bool {
-	return holds(s.TCPConn, func(fd int) bool {
-		count, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
-		return err == nil && count > 0
-	})
-}
 
 // hasError reports whether the connection was reset. Unlike a read, it sees that behind unread data, and after a FIN.
 func (s *side) hasError() bool { return s.isClosed() && (!s.isFinished.Load() || s.hasPendingError()) }

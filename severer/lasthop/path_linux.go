@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 	"github.com/rollcall-dev/rollcall/severer/takeover"
 )
 
@@ -79,7 +80,8 @@ func (p *Path) dial(ctx context.Context) (*net.TCPConn, error) {
 		level, transparent = unix.SOL_IPV6, unix.IPV6_TRANSPARENT
 	}
 	err = errors.Join(unix.SetsockoptInt(inPod, level, transparent, 1), unix.SetsockoptInt(inPod, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
-		unix.SetsockoptLinger(inPod, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}))
+		unix.SetsockoptLinger(inPod, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}),
+		unix.SetsockoptInt(inPod, unix.IPPROTO_TCP, unix.TCP_MAXSEG, buffers.MaxSegment))
 	if err != nil {
 		return nil, os.NewSyscallError("setsockopt", err)
 	}

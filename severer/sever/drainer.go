@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-// maxIdleTime is how recently an HTTP/1.x client must have used its connection for the severer to drain it. The
-// severer keeps a slot for a drained connection until the client's next request, and has only a limited number.
+// maxIdleTime is how recently an HTTP/1.x client must have used its connection for the severer to drain it. A
+// drain ends only with the client's next request, and may close the connection if none comes.
 const maxIdleTime = 10 * time.Second
 
 // drainer moves the clients of one pod without failing a request. It works the same whether Rollcall or Kubernetes has
@@ -129,6 +129,11 @@ func (d *drainer) drainSome(ctx context.Context, t drainTerms, conns []sockets.S
 // endRelay records the end of a relay. Any goroutine may call it.
 func (d *drainer) endRelay(err error) {
 	d.relays.Add(-1)
+	if s := d.severer; time.Since(s.cfg.Handover.LimitedAt()) < s.limitWarnings.Interval {
+		s.limitWarnings.Do(func() {
+			s.cfg.Logger.Warn("The severer is at a limit of its connections or its memory, so clients move more slowly")
+		})
+	}
 	if !errors.Is(err, handover.ErrNoHandover) {
 		d.severer.metrics.countHandover(err)
 	}

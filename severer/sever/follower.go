@@ -54,6 +54,8 @@ type podFollower struct {
 	staying      stayingState
 	// mostClients is the highest number that a scan of this departure has found.
 	mostClients int
+	// undrained is how many connections the last scan has found that still had to be drained.
+	undrained int
 	// departedAt is when the pod last left a Service.
 	departedAt   time.Time
 	drainBeganAt time.Time
@@ -169,7 +171,16 @@ func (f *podFollower) mayAct() bool {
 	return p.Status.FollowsEndpoints && settings.Mode == v1alpha1.ModeAutomatic && settings.Sever.Severs() && !isPaused
 }
 
-// clientsPerSecond returns the rate for drains and resets.
+// drainsPerSecond lets all connections of a terminating pod begin their drain at once. Each leaves only with its next
+// request, and the pod's end would be worse for it than any pace.
+func (f *podFollower) drainsPerSecond() int32 {
+	if f.Pod.DeletionTimestamp == nil || f.Presence.Spec.Servers.Failover.Sever.ClientsPerSecond != nil {
+		return f.clientsPerSecond()
+	}
+	return max(f.clientsPerSecond(), int32(float64(f.mostClients)/initialBurstShare))
+}
+
+// clientsPerSecond returns the usual rate for drains and resets.
 func (f *podFollower) clientsPerSecond() int32 {
 	settings := &f.Presence.Spec.Servers.Failover
 	rate := min(settings.ClientsPerSecond, ptr.Deref(settings.Sever.ClientsPerSecond, math.MaxInt32))
@@ -186,6 +197,8 @@ type leavingClients struct {
 	// sessions has those that leave an unready pod. They aren't in toClose.
 	sessions []podconns.Conn
 	staying  map[stayReason]int
+	// isListening is true if the application has any of its ports open.
+	isListening bool
 }
 
 // add files a connection whose pod has left its Service.
@@ -212,10 +225,14 @@ func (l *leavingClients) add(c podconns.Conn, fate routes.Fate, isDrainable, isL
 func (f *podFollower) moveClients(ctx context.Context, now time.Time) error {
 	isTakenOut := f.severer.isTakenOutByFailover(f.Pod, now)
 	found, err := f.scan(ctx, f.mayAct() && !isTakenOut, now)
+	if !found.isListening && f.Pod.DeletionTimestamp != nil {
+		f.reportUndrained()
+	}
 	if err != nil {
 		f.rest()
 		return err
 	}
+	f.undrained = len(found.toDrain)
 	f.countDrained(f.drain.forgetDeparted(found.toDrain))
 	if !isTakenOut {
 		if err := f.drainClients(ctx, found.toDrain, now); err != nil && ctx.Err() == nil {
@@ -237,7 +254,7 @@ func (f *podFollower) drainClients(ctx context.Context, clients []podconns.Conn,
 		f.drainBeganAt = now
 		f.log.Info("Draining a pod that has left a Service", "connections", len(clients))
 	}
-	return f.drain.moveClients(ctx, drainTerms{order: order, perSecond: f.clientsPerSecond()}, clients, now)
+	return f.drain.moveClients(ctx, drainTerms{order: order, perSecond: f.drainsPerSecond()}, clients, now)
 }
 
 func (f *podFollower) scan(ctx context.Context, mayAct bool, now time.Time) (found leavingClients, err error) {
@@ -249,7 +266,7 @@ func (f *podFollower) scan(ctx context.Context, mayAct bool, now time.Time) (fou
 	// An application that has closed its port is shutting down, and ends its connections itself.
 	isListening := map[uint16]bool{}
 	err = f.podSockets.List(ctx, f.Conns.Narrow(sockets.Query{States: []sockets.State{sockets.Listen}}), func(s sockets.Socket) error {
-		isListening[s.Local.Port()] = true
+		isListening[s.Local.Port()], found.isListening = true, true
 		return nil
 	})
 	if err != nil {
@@ -318,6 +335,6 @@ func (f *podFollower) rest() {
 	}
 	f.countDrained(f.drain.forgetDeparted(nil))
 	f.reportStaying(nil)
-	f.mostClients = 0
+	f.mostClients, f.undrained = 0, 0
 	f.podSockets, f.connLister, f.closing, f.staying = nil, podconns.Lister{}, newClosingState(f.severer), stayingState{}
 }

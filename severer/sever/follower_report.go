@@ -60,6 +60,23 @@ func (f *podFollower) reportStaying(staying map[stayReason]int) {
 	}
 }
 
+// reportUndrained records an Event if the application has stopped before its clients had left. These don't count as drained.
+func (f *podFollower) reportUndrained() {
+	if f.undrained == 0 {
+		return
+	}
+	why := "They sent no request during the drain, or their last answers took too long."
+	if f.severer.cfg.Handover.LimitedAt().After(f.drainBeganAt) {
+		why = "The severer of its node was at a limit, so that some had to wait."
+	}
+	f.log.Info("A pod has stopped before all its connections were drained", "connections", f.undrained)
+	f.severer.kube.recorder.Eventf(f.Presence, f.Pod, corev1.EventTypeNormal, v1alpha1.EventClientsStay, "Keep/undrained",
+		"Pod %s has stopped while it still had %d of its %d connections. %s If requests have failed, give the pod a longer preStop hook.",
+		f.Pod.Name, f.undrained, f.mostClients, why)
+	f.undrained = 0
+	clear(f.drain.leaving)
+}
+
 // explain returns "" for connections that only closeAfter could move. The user expects them to stay.
 func (r stayReason) explain() string {
 	switch service := "Service " + r.detail; r.obstacle {

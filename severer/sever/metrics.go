@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/severer/handover"
 	"github.com/rollcall-dev/rollcall/severer/routes"
 )
 
@@ -22,7 +23,7 @@ type severMetrics struct {
 	activeJobs                                             prometheus.Gauge
 }
 
-func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
+func newMetrics(r prometheus.Registerer, node *handover.Node) (*severMetrics, error) {
 	m := &severMetrics{
 		closedConnsTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_sever_connections_total", Help: "Client connections that this severer has closed.",
@@ -70,6 +71,10 @@ func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
 	for _, c := range []prometheus.Collector{
 		m.handoversTotal, m.closedConnsTotal, m.drainedConnsTotal, m.refusedConnsTotal, m.refusalsTotal, m.activeJobs,
 		m.departuresTotal, m.followedConnsTotal, m.stayingConns,
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "rollcall_sever_last_limit_timestamp_seconds",
+			Help: "When a handover or a drain last had to wait or to slow down, because this severer was at a limit. 0: never.",
+		}, func() float64 { return float64(max(0, node.LimitedAt().Unix())) }),
 	} {
 		if err := r.Register(c); err != nil {
 			return nil, err

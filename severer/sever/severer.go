@@ -26,6 +26,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -164,6 +166,7 @@ type Severer struct {
 	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
 	findProcesses func(namespaceInode uint64) hungprocess.Processes
 	taker         requestTaker
+	limitWarnings rate.Sometimes
 	metrics       *severMetrics
 	// Only the simulator changes source and startJob.
 	source   *timing.Source
@@ -205,7 +208,7 @@ func New(cfg Config) (*Severer, error) {
 }
 
 func newSeverer(cfg Config, c clusterAPI, openNamespace func(context.Context, []netip.Addr) (podSockets, error)) (*Severer, error) {
-	m, err := newMetrics(cfg.Registerer)
+	m, err := newMetrics(cfg.Registerer, cfg.Handover)
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
@@ -214,6 +217,7 @@ func newSeverer(cfg Config, c clusterAPI, openNamespace func(context.Context, []
 		cfg.History = noHistory{}
 	}
 	s := &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, taker: cfg.Handover, metrics: m, jobs: map[types.NamespacedName]*severJob{}}
+	s.limitWarnings.Interval = time.Minute
 	s.startJob = func(ctx context.Context, j *severJob) {
 		m.activeJobs.Inc()
 		context.AfterFunc(ctx, m.activeJobs.Dec)

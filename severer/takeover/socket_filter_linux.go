@@ -36,7 +36,7 @@ type SocketFilters struct {
 
 // NewSocketFilters loads an eBPF program for up to limit filters at a time. It needs Linux 5.8.
 func NewSocketFilters(limit uint32) (*SocketFilters, error) {
-	expiresAt, err := ebpf.NewMap(&ebpf.MapSpec{Name: "rollcall_expiry", Type: ebpf.Hash, KeySize: 8, ValueSize: 8, MaxEntries: limit})
+	expiresAt, err := ebpf.NewMap(&ebpf.MapSpec{Name: "rollcall_expiry", Type: ebpf.Hash, KeySize: 8, ValueSize: 8, MaxEntries: limit, Flags: unix.BPF_F_NO_PREALLOC})
 	if err != nil {
 		return nil, fmt.Errorf("create the eBPF map for busy connections: %w", err)
 	}

@@ -53,7 +53,7 @@ func (n *nodeHandover) Drain(_ context.Context, o handover.Order, conns []socket
 			h.suspendedAt = epoch.Add(n.sim.now)
 			h.sendGoAway(c)
 			drained = append(drained, s.Cookie)
-		case !isSilent && h.held < handover.MaxHeld && h.relays < handover.MaxRelays:
+		case !isSilent:
 			h.beginSplice(c, o)
 			drained = append(drained, s.Cookie)
 		case isSilent && h.canHold(c) && n.sim.now-c.lastSendAt >= ackDelay:
@@ -105,8 +105,6 @@ type splice struct {
 
 func (h *podHandover) beginSplice(c *conn, o handover.Order) {
 	h.sim.note("severer: splices a connection of %s", c.pod)
-	h.held++
-	h.relays++
 	o.OnTaken()
 	c.splice = &splice{handover: h, conn: c, order: o, giveUpAt: h.sim.now + o.MaxHold}
 	h.sim.after(handover.IdleCheckInterval, c.splice.supervise)
@@ -141,8 +139,6 @@ func (x *splice) end() {
 		return
 	}
 	x.conn.splice = nil
-	x.handover.held--
-	x.handover.relays--
 	x.order.OnEnd(handover.ErrNoHandover)
 }
 

@@ -6,13 +6,16 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"net"
 	"net/http/httputil"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/severer/buffers"
 	"github.com/rollcall-dev/rollcall/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/severer/lasthop"
 )
 
 const (
@@ -21,6 +24,8 @@ const (
 	// could lose its answer.
 	CloseGrace     = time.Second
 	copyBufferSize = 8 << 10
+	// The time between two checks whether a client has its whole answer doubles within these limits.
+	minDeliveryCheck, maxDeliveryCheck = 2 * time.Millisecond, 100 * time.Millisecond
 )
 
 // errUnfinished replaces the errors of a relay, because those of net/http quote the message.
@@ -32,7 +37,7 @@ type lifetimes struct {
 	container, relays context.Context
 }
 
-// appConn leads to the application of an exchange. It is a *net.TCPConn, unless the client is returned to its own pod.
+// appConn leads to the application of an exchange. It is a *buffers.Conn, unless the client is returned to its own pod.
 type appConn interface {
 	io.ReadWriteCloser
 	CloseWrite() error
@@ -41,8 +46,8 @@ type appConn interface {
 
 // exchange joins a client's connection that the severer has taken with a connection to an application.
 type exchange struct {
-	// Closing client resets its connection, unless finishClient or closeGently has run.
-	client *net.TCPConn
+	// Closing client resets its connection, unless sendFIN or closeGently has run.
+	client *buffers.Conn
 	app    appConn
 	// unread has the client's bytes that the severer has already read. The application gets them first.
 	unread       []byte
@@ -56,8 +61,8 @@ type exchange struct {
 }
 
 // newExchange returns the exchange for a connection that the severer has taken for an order.
-func newExchange(o Order, client *net.TCPConn) *exchange {
-	return &exchange{client: client, maxSilence: o.MaxSilence, sparesWrites: o.SparesWrites, onEnd: o.OnEnd}
+func (p *pod) newExchange(o Order, client *net.TCPConn) *exchange {
+	return &exchange{client: p.node.windows.Limit(client, buffers.Far), maxSilence: o.MaxSilence, sparesWrites: o.SparesWrites, onEnd: o.OnEnd}
 }
 
 // relay passes one request on, returns its answer, and closes both connections. The client gets a reset unless it has
@@ -141,11 +146,26 @@ func (x *exchange) enforceLimits(ctx context.Context) (end func()) {
 
 func (x *exchange) close() { _, _ = x.client.Close(), x.app.Close() } // they may be closed already
 
-// finishClient ends the client's connection with a FIN. It turns the reset on close off, so that the kernel still
-// delivers the rest of the answer.
+// finishClient ends the client's connection with a FIN, and waits until the client has got all data, or has gone. The
+// pod's network may end with the exchange, and the kernel could then no longer deliver the rest.
 func (x *exchange) finishClient() {
-	_, _ = x.client.SetLinger(-1), x.client.CloseWrite() // they fail only if the client has gone
+	x.sendFIN()
+	const fin = 1
+	last := math.MaxInt
+	// The kernel has no event for an acknowledgement.
+	for wait := minDeliveryCheck; x.client.Unacknowledged() > fin && !lasthop.IsOver(x.client.TCPConn); wait = min(2*wait, maxDeliveryCheck) {
+		if left := x.client.Unacknowledged(); left < last {
+			last = left
+			x.restartSilenceTimer(maxRelayTime)
+		}
+		time.Sleep(wait)
+	}
 	x.restartSilenceTimer(CloseGrace)
+}
+
+// sendFIN also turns the reset on close off.
+func (x *exchange) sendFIN() {
+	_, _ = x.client.SetLinger(-1), x.client.CloseWrite() // they fail only if the client has gone
 }
 
 // restartSilenceTimer starts the allowed silence again. If limit is shorter than x.maxSilence, it replaces x.maxSilence
