@@ -135,6 +135,8 @@ func (s *StepInputs) For(fo *v1alpha1.Failover) (in failover.StepInput, known bo
 		in.CancelReason = "A user's drain has taken over: Failover " + replacement.Name + "."
 	case failover.IsForHang(fo) && group.Hangs[podKey].IsDependencyShared:
 		in.CancelReason = group.sharedDependencyProblem(podKey).Message()
+	case fo.Trims() && pod.Terminating:
+		in.CancelReason = "The pod is terminating, so all its clients leave."
 	case fo.Trims() && !group.hasServicePods():
 		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.ClosesStuckConnections() && !group.hasServicePods():

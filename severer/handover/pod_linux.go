@@ -54,6 +54,7 @@ type pod struct {
 	// lifetimes has the lifetimes of each container, by its first process.
 	lifetimes map[int]lifetimes
 	suspender suspender
+	backlog   backlog
 	holding   holding
 	splicing  splicing
 	filtering filtering

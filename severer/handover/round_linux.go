@@ -88,8 +88,8 @@ func assessHandover(flows *httpflow.Table, s sockets.Socket) (request, Prospect)
 	return r, None
 }
 
-// Round begins to hand over the requests that wait, and returns how many it has begun. It doesn't wait for their
-// answers. An error means that handovers don't work, so the caller should close the pod's connections as usual.
+// Round begins to hand over the requests that wait, and returns how many have begun since the previous round. It doesn't
+// wait for their answers. An error means that handovers don't work, so the caller should close the pod's connections as usual.
 func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 	p, err := n.beginRound(o)
 	if err != nil {
@@ -110,12 +110,26 @@ func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 		return x != nil
 	})
 	begun = p.startDequeuer(o, queues)
+	begun += p.replaceBacklog(o, p.findDue(requests, min(o.Limit-begun, maxBacklog)))
+	return begun, p.checkStandstill(len(requests)+len(queues) > 0)
+}
+
+// findDue returns up to limit of the requests, with their sockets. A later round tries those whose socket it can't find.
+func (p *pod) findDue(requests []request, limit int) (due []dueRequest) {
 	for _, r := range requests {
-		if begun < o.Limit && p.beginRequest(o, r) {
-			begun++
+		if len(due) >= limit {
+			break
+		}
+		if p.isBusy(r.Cookie) {
+			continue
+		}
+		if old, err := p.findConnection(r.Socket); err != nil {
+			p.noteResult(err)
+		} else {
+			due = append(due, dueRequest{r, old})
 		}
 	}
-	return begun, p.checkStandstill(len(requests)+len(queues) > 0)
+	return due
 }
 
 // survey lists the pod's sockets. It returns the requests to hand over on accepted connections, the oldest first. It
@@ -198,26 +212,20 @@ func (p *pod) listWaiting(ctx context.Context, o Order) (waiting []request, byPo
 	return waiting, byPort, err
 }
 
-// beginRequest starts the handover of a connection that the application has accepted. It returns false if it gets no
-// slot, or can't find the socket. A later round then tries again.
-func (p *pod) beginRequest(o Order, r request) bool {
+// beginRequest starts the handover of a connection that the application has accepted. It returns false if it gets no slot.
+func (p *pod) beginRequest(o Order, r dueRequest) bool {
 	slot := p.takeSlot(r.Cookie, int(r.ReadQueue)+uploadSlack)
 	if slot == nil {
 		return false
 	}
-	old, err := p.findConnection(r.Socket)
-	if err != nil {
-		p.noteResult(err)
-		slot.release()
-		return false
-	}
 	go func() {
+		defer p.continueBacklog()
 		defer slot.release()
-		x, err := p.takeRequest(o, r, old, slot)
+		x, err := p.takeRequest(o, r.request, r.old, slot)
 		p.noteResult(err)
 		if err == nil {
 			p.reportTaken(o, keyOf(r.Socket))
-			x.relay(old.lifetimes, r.Next)
+			x.relay(r.old.lifetimes, r.Next)
 		} else if errors.Is(err, takeover.ErrTorn) {
 			o.OnTaken()
 			o.OnEnd(err)

@@ -121,6 +121,12 @@ func (s *slot) release() {
 	})
 }
 
+func (p *pod) isBusy(cookie uint64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.busy[cookie]
+}
+
 func (p *pod) isUnused() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

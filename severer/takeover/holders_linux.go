@@ -5,9 +5,13 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/prometheus/procfs"
 )
+
+// maxSharingAge is how long Sharing may miss a process that has inherited a socket.
+const maxSharingAge = 2 * time.Second
 
 // Holders finds the processes that hold the sockets of one network namespace. A scan of all processes is expensive, so
 // Holders scans at most once between two calls of Expire.
@@ -16,8 +20,9 @@ type Holders struct {
 	namespace uint64
 	byInode   map[uint32]Socket
 	// sharing lists all processes that hold a socket, by the socket's inode.
-	sharing map[uint32][]int
-	isFresh bool
+	sharing   map[uint32][]int
+	isFresh   bool
+	scannedAt time.Time
 }
 
 // NewHolders returns the Holders of the network namespace with the given inode. procDir is the node's /proc.
@@ -43,7 +48,9 @@ func (h *Holders) Find(inode uint32) (Socket, error) {
 
 // Sharing returns all processes that hold a socket.
 func (h *Holders) Sharing(inode uint32) []int {
-	h.scan()
+	if h.sharing[inode] == nil || time.Since(h.scannedAt) > maxSharingAge {
+		h.scan()
+	}
 	return h.sharing[inode]
 }
 
@@ -52,6 +59,7 @@ func (h *Holders) scan() {
 		return
 	}
 	h.byInode, h.sharing, h.isFresh = map[uint32]Socket{}, map[uint32][]int{}, true
+	h.scannedAt = time.Now()
 	isInside := func(id int) bool { return inodeOf(fmt.Sprint(h.procDir, "/", id, "/ns/net"), "net") == h.namespace }
 	for _, id := range numbersIn(h.procDir) {
 		if !isInside(id) {
