@@ -25,7 +25,7 @@ const (
 	// message says how many it has closed.
 	EventClientsSevered = "ClientsSevered"
 	// EventClientsStay (Normal on a Presence): a pod has left a Service, and the severer leaves some of its connections
-	// alone despite servers.followEndpoints. The message says why.
+	// alone despite servers.followEndpoints, or the pod has stopped before they were drained. The message says why.
 	EventClientsStay = "ClientsStay"
 	// EventServerStays (Warning on a Presence): a failed pod stays in service, because one of its Services or
 	// EndpointSlices has no other ready pod.

@@ -30,7 +30,8 @@ type FailoverPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxFailed must be a number from 1 to 1000, or a share from 1% to 100%, such as 15%"
 	// +optional
 	MaxFailed intstr.IntOrString `json:"maxFailed,omitempty,omitzero"`
-	// How many clients move per second at first.
+	// How many clients move per second at first. Unless you lower this or set sever.clientsPerSecond, it doesn't limit the
+	// handovers and drains of a pod that has stalled or terminates.
 	// +kubebuilder:default=500
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100000

@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -118,7 +119,7 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 // gentleRate returns the rate of handovers and drains. All clients of a stalled pod may move within a second, because they
 // only bring the requests that the Service would have served anyway. The severer limits how many of these run at once.
 func (in StepInput) gentleRate(fo *v1alpha1.Failover, usual int32) int32 {
-	if in.Sever.StalledSince.IsZero() || in.Sever.Policy.ClientsPerSecond != nil {
+	if in.Sever.StalledSince.IsZero() || policy.IsPacedByUser(int32(in.ClientsPerSecond), in.Sever.Policy.ClientsPerSecond) {
 		return usual
 	}
 	return max(usual, fo.Spec.Clients)

@@ -138,3 +138,14 @@ func TestADrainDoesNotWaitForTheDeadline(t *testing.T) {
 		}
 	}
 }
+
+func TestACrowdIsHandedOverAtOnceUnlessAUserHasSetAPace(t *testing.T) {
+	for setting, want := range map[float64]int32{500: 5000, 400: 400} {
+		fo, m, f := stalledServiceFailover()
+		fo.Spec.Clients, f.ClientsPerSecond = 5000, setting
+		f.Sever.Handover = v1alpha1.HandoverStatus{Receiver: "web-1", ReceiverUID: "pod-2"}
+		if o := stepWithRuling(fo, m, f).Status.Sever; o == nil || o.Handover.RequestsPerSecond != want {
+			t.Errorf("with clientsPerSecond %v, got %+v, want %d handovers per second", setting, o, want)
+		}
+	}
+}

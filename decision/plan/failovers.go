@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
 // The values of ClientMove.Reason. The API's FailoverReason has the same values. The move of a failed pod has
@@ -20,7 +22,7 @@ const (
 // Limits on how many clients move between pods, and how fast.
 const (
 	// DefaultMoveRate is the default of Policy.Rate, in clients per second.
-	DefaultMoveRate = 500
+	DefaultMoveRate = policy.DefaultMoveRate
 	// FirstWavePercent is the percentage of a pod's clients that move together at the start of a failover,
 	// to test how the receiving pods cope.
 	FirstWavePercent = 5

@@ -6,9 +6,8 @@
 // Failover. Each kind of pod has its own planner:
 //
 //   - DecideForPods plans for the pods of a Service. One ordered list of rules decides whether a pod gets clients:
-//     podRules. A pod can also lose some connections and keep its place. That happens if it has too many (surplus.go),
-//     is slow because of a surplus (relief.go), is overloaded or has the clients of a pod that has returned
-//     (even_shares.go), or has a hung process (hung_processes.go).
+//     podRules. A pod can also lose some connections and keep its place. That happens in a round that evens the load
+//     (rounds.go), or if it has a hung process (hung_processes.go).
 //   - DecideForHeartbeatServers plans for Rollcall's own servers. It also gives a server that is new or back in service
 //     its share of the clients, and evens the load (rebalance.go).
 //

@@ -80,6 +80,13 @@ const (
 	DoesNotFit
 )
 
+// DefaultMoveRate is the default of failover.clientsPerSecond.
+const DefaultMoveRate = 500
+
+// IsPacedByUser reports whether a Presence asks for slower moves than usual. The arguments are its two settings
+// clientsPerSecond, of failover and of failover.sever.
+func IsPacedByUser(moves int32, closes *int32) bool { return moves < DefaultMoveRate || closes != nil }
+
 // cautiousMoveSeconds is how long a move takes with MayFit. Moved clients don't return with their pod, so the check after
 // the move can only protect the peers if these get a few at a time.
 const cautiousMoveSeconds = 10

@@ -63,7 +63,7 @@ var measurements = []measurement{
 	{"sweep", "one sweep on a node with 100 pods. Needs root", goBench + "./severer/sweep -bench Sweep", goBenchmarks},
 	{"parsers", "our own parsers, and the libraries", goBench + "./agent/progress ./severer/sweep -bench 'Read10MB|ListConntrack'", goBenchmarks},
 	{"page", "the web page with 1,000 servers and 5,000 nodes. Needs Chromium", withAPIServer + goBench + "./test/page -bench . -benchtime 5x", goBenchmarks},
-	{"sim-services", "3,000 simulated Services with the label, each beside a twin", "go run ./hack/sim -write -worlds 3000 -seed 200001", ownResult},
+	{"sim-services", "3,000 simulated Services with the label, each beside a twin", "go run ./hack/sim -write -worlds 3000 -seed 300001", ownResult},
 	{"sim-slow-pods", "simulated Services with a slow pod, a hot pod or no fault, with and without drains", "go run ./hack/sim -write -slow-pods -worlds 300 -seed 100001", ownResult},
 	{"sim-heartbeats", "the simulated scenarios with heartbeat servers", "go run ./hack/sim -write", ownResult},
 	{"sim-rebalance", "simulated connections after a scale-up or a rollout", "go run ./hack/sim -write -rebalance", ownResult},

@@ -5,8 +5,13 @@ import (
 	"time"
 )
 
-// maxBacklog is about how many handovers a node finishes between two rounds for a crowd.
-const maxBacklog = 4 * MaxRelays
+const (
+	// maxBacklog is about how many handovers a node finishes between two rounds for a crowd.
+	maxBacklog = 4 * MaxRelays
+	// maxStarting limits the handovers of a pod that are connecting to their receiver. More would only compete for the two
+	// severers' processors, until their attempts time out.
+	maxStarting = 128
+)
 
 // dueRequest is a request that a round has chosen for a handover.
 type dueRequest struct {
@@ -25,6 +30,8 @@ type backlog struct {
 	listedAt time.Time
 	// begun counts the requests that have begun since the last round.
 	begun int
+	// starting counts those that haven't taken their connections yet.
+	starting int
 }
 
 // replaceBacklog begins as many of the requests as it can. It returns how many have begun since the previous round.
@@ -48,13 +55,21 @@ func (p *pod) continueBacklog() {
 	if time.Since(b.listedAt) > MaxStandstill { // the order may have ended
 		b.requests = nil
 	}
-	for ; len(b.requests) > 0; b.requests = b.requests[1:] {
+	for ; len(b.requests) > 0 && b.starting < maxStarting; b.requests = b.requests[1:] {
 		if p.isBusy(b.requests[0].Cookie) {
 			continue
 		}
 		if !p.beginRequest(b.order, b.requests[0]) {
 			return
 		}
-		b.begun++
+		b.begun, b.starting = b.begun+1, b.starting+1
 	}
+}
+
+// endStart follows each successful beginRequest.
+func (p *pod) endStart() {
+	p.backlog.mu.Lock()
+	p.backlog.starting--
+	p.backlog.mu.Unlock()
+	p.continueBacklog()
 }

@@ -31,28 +31,33 @@ func (p *pod) protocolOf(s sockets.Socket) Protocol {
 	if r := p.findReturned(keyOf(s)); r != nil && r.request.Kind == httpflow.ForService {
 		return HTTP1
 	}
-	switch h, isHTTP2 := p.node.counter.HTTP2(s.Local, s.Remote); {
-	case isHTTP2 && h.IsDraining:
-		return DrainingHTTP2
-	case isHTTP2 && h.IsProven:
-		return HTTP2
-	case isHTTP2:
-		return UnprovenHTTP2
-	}
 	var b httpflow.Boundary
 	var isFollowed bool
 	p.withFlows(func(flows *httpflow.Table) { b, isFollowed = flows.Boundary(keyOf(s)) })
 	switch {
 	case !isFollowed:
-		return Other
+		return p.http2Or(Other, s)
 	case b.IsAnswering && time.Since(b.Since) >= MinStreamTime:
 		return Streaming
 	case cmp.Or(b.Next.Kind, b.Last) == 0:
-		return Undecided
+		return p.http2Or(Undecided, s)
 	case cmp.Or(b.Next.Kind, b.Last) == httpflow.ForService:
 		return HTTP1
 	}
 	return Other
+}
+
+// http2Or returns the protocol of a connection with HTTP/2, and otherwise the fallback.
+func (p *pod) http2Or(fallback Protocol, s sockets.Socket) Protocol {
+	switch h, isHTTP2 := p.node.counter.HTTP2(s.Local, s.Remote); {
+	case !isHTTP2:
+		return fallback
+	case h.IsDraining:
+		return DrainingHTTP2
+	case h.IsProven:
+		return HTTP2
+	}
+	return UnprovenHTTP2
 }
 
 // Drain moves the clients of up to o.Limit connections to other pods, without failing any of their requests. An HTTP/2

@@ -92,7 +92,8 @@ type Order struct {
 	// last hop stands: see Node.Receive. FINs and resets pass through in both directions. The context limits only the
 	// attempt, not the connection. Any goroutine may call it, also after the orders have ended.
 	Dial func(ctx context.Context, client netip.Addr, port uint16) (*net.TCPConn, error)
-	// IsReceiverLast is true if the receiver is the last ready pod of a Service: see httpflow.Suspects.Include.
+	// IsReceiverLast is true if the receiver is the last ready pod of a Service, and a request may have caused the hang: see
+	// httpflow.Suspects.Include.
 	IsReceiverLast bool
 	// Limit is how many handovers or drains the round may begin.
 	Limit int

@@ -222,6 +222,7 @@ func (p *pod) beginRequest(o Order, r dueRequest) bool {
 		defer p.continueBacklog()
 		defer slot.release()
 		x, err := p.takeRequest(o, r.request, r.old, slot)
+		p.endStart()
 		p.noteResult(err)
 		if err == nil {
 			p.reportTaken(o, keyOf(r.Socket))

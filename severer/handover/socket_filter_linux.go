@@ -47,6 +47,8 @@ type filteredConn struct {
 	// The capture's lock guards recording.
 	recording    httpflow.Recording
 	hasDiscarded bool
+	// wasRefused is true if the discarded data has allowed no splice, and not only because the severer was late.
+	wasRefused bool
 	// giveUpAt is when the severer leaves the connection to the application.
 	giveUpAt time.Time
 }
@@ -129,7 +131,7 @@ func (p *pod) checkSocketFilters(includesIdle bool) {
 		if !c.hasDiscarded && f.filters.HasDiscarded(c.Cookie) {
 			c.hasDiscarded, c.giveUpAt, f.waiting[c.Cookie] = true, now.Add(takeover.DiscardTime), c
 		}
-		if isOver || now.After(c.giveUpAt) {
+		if isOver {
 			p.detachSocketFilter(c)
 		} else if c.hasDiscarded || includesIdle {
 			due = append(due, c.Socket)
@@ -140,15 +142,25 @@ func (p *pod) checkSocketFilters(includesIdle bool) {
 	_ = p.diag.Refresh(p.lifetime, due, func(s sockets.Socket) { current[s.Cookie] = s })
 	for _, old := range due {
 		c := f.conns[old.Cookie]
-		if s, isOpen := current[c.Cookie]; !isOpen {
-			p.detachSocketFilter(c)
-		} else if err := p.beginSplice(c.order, s, c); err == nil {
-			p.forgetSocketFilter(c)
-		} else if !errors.Is(err, errNotNow) && !errors.Is(err, takeover.ErrChanged) {
-			f.failure = err
+		if s, isOpen := current[c.Cookie]; !isOpen || !p.trySplice(c, s, now) {
 			p.detachSocketFilter(c)
 		}
 	}
+}
+
+// trySplice returns false if the filter is of no more use.
+func (p *pod) trySplice(c *filteredConn, s sockets.Socket, now time.Time) bool {
+	switch err := p.beginSplice(c.order, s, c); {
+	case err == nil:
+		p.forgetSocketFilter(c)
+		return true
+	case errors.Is(err, errNotNow):
+		c.wasRefused = c.wasRefused || c.hasDiscarded && now.Before(c.giveUpAt)
+	case !errors.Is(err, takeover.ErrChanged):
+		p.filtering.failure = err
+		return false
+	}
+	return now.Before(c.giveUpAt)
 }
 
 // filtersToCheck returns the connections whose clients have sent data. With includesIdle, it adds a random sample of the
@@ -178,7 +190,7 @@ func (p *pod) filtersToCheck(includesIdle, needsAll bool) map[uint64]*filteredCo
 // detachSocketFilter leaves a connection to the application.
 func (p *pod) detachSocketFilter(c *filteredConn) {
 	p.filtering.filters.Detach(c.holder, c.Cookie)
-	if c.hasDiscarded {
+	if c.wasRefused {
 		p.filtering.failedAt[c.Cookie] = time.Now()
 	}
 	p.forgetSocketFilter(c)

@@ -58,6 +58,8 @@ type splice struct {
 	state   spliceState
 	// received counts the client's bytes since the handshake that the application has got, or is about to get.
 	received uint64
+	// answered counts the application's bytes up to the end of the last final answer that has passed.
+	answered uint64
 }
 
 type spliceState uint8
@@ -127,7 +129,7 @@ func (p *pod) beginSplice(o Order, s sockets.Socket, filtered *filteredConn) (er
 	x := &splice{
 		client: p.node.windows.Limit(link.Client, buffers.Far), app: p.node.windows.Limit(link.App, buffers.Near),
 		unread: discarded, maxSilence: maxRelayTime,
-		pod: p, order: o, link: link, key: keyOf(s), began: r.Boundary, received: at.Read,
+		pod: p, order: o, link: link, key: keyOf(s), began: r.Boundary, received: at.Read, answered: r.Written,
 	}
 	p.splicing.byCookie.Store(s.Cookie, x)
 	o.OnTaken()
@@ -235,11 +237,20 @@ func (x *splice) admit(count int) bool {
 
 // passAnswers returns after the last answer, or when the application has closed the connection.
 func (x *splice) passAnswers() error {
-	for in := x.reader(x.app); ; {
+	for in, written := x.reader(x.app), x.began.Written; ; {
 		head, readErr := readHead(in)
-		answer, isLast := x.judgeAnswer(head)
-		if isLast {
+		written += uint64(len(head))
+		answer, role := x.judgeAnswer(head, written)
+		switch role {
+		case lastAnswer:
 			return copyMessage(x.client, withConnectionClose(head), in, answer.BodyLength)
+		case earlierAnswer:
+			if err := copyMessage(x.client, head, in, answer.BodyLength); err != nil {
+				return err
+			}
+			written += uint64(answer.BodyLength)
+			continue
+		case otherData:
 		}
 		switch _, err := x.client.Write(head); {
 		case err != nil:
@@ -252,22 +263,40 @@ func (x *splice) passAnswers() error {
 	}
 }
 
+// answerRole says what a splice does with a message of the application.
+type answerRole uint8
+
+const (
+	// otherData passes unchanged. Unless it is an interim answer, so does all that follows.
+	otherData answerRole = iota
+	// earlierAnswer passes unchanged, because the client has pipelined another request.
+	earlierAnswer
+	lastAnswer
+)
+
 // judgeAnswer decides whether the connection can end with an answer. The capture must prove that the application has
-// got exactly one whole request. A second one would run, and its answer would be lost.
-func (x *splice) judgeAnswer(head []byte) (_ httpflow.Response, isLast bool) {
+// exactly one whole request left. A second one would run, and its answer would be lost. written counts the application's
+// bytes up to the end of the head.
+func (x *splice) judgeAnswer(head []byte, written uint64) (httpflow.Response, answerRole) {
 	x.stateMu.Lock()
 	defer x.stateMu.Unlock()
 	var b httpflow.Boundary
 	x.pod.withFlows(func(flows *httpflow.Table) { b, _ = flows.Boundary(x.key) })
 	answer, err := b.Next.ParseResponse(head)
-	if x.state != awaitingAnswer || answer.IsInterim {
-		return answer, false
-	}
-	x.state = steppingOut
-	if err == nil && !answer.NeedsConnection && b.Next.Kind != 0 && !b.IsClientSending && b.Received == x.received {
+	// Until the capture has seen the earlier answers leave, b.Next is another answer's request.
+	isKnown := err == nil && b.Next.Kind != 0 && b.Written == x.answered && !answer.NeedsConnection
+	switch {
+	case x.state != awaitingAnswer || answer.IsInterim:
+	case isKnown && b.IsPipelining && answer.BodyLength >= 0:
+		x.answered = written + uint64(answer.BodyLength)
+		return answer, earlierAnswer
+	case isKnown && !b.IsClientSending && b.Received == x.received:
 		x.state = closing
+		return answer, lastAnswer
+	default:
+		x.state = steppingOut
 	}
-	return answer, x.state == closing
+	return answer, otherData
 }
 
 // supervise ends a splice that has waited for too long, or is no longer wanted.

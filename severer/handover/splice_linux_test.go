@@ -134,9 +134,14 @@ func TestASplicedConnection(t *testing.T) {
 			app.tell(client, restOfAnswer)
 			app.expectEnd(io.EOF)
 		},
-		"stays if its client pipelines": func(s *script, client, app peer) {
+		"ends with the last answer to pipelined requests": func(s *script, client, app peer) {
+			client.tell(app, post+"HEAD / HTTP/1.1\r\nHost: shop\r\n\r\n"+post)
+			app.tell(client, answer+strings.TrimSuffix(answer, restOfAnswer))
+			s.finish(client, app)
+		},
+		"stays if an earlier one of them has no length": func(s *script, client, app peer) {
 			client.tell(app, post+post)
-			app.tell(client, answer+answer)
+			app.tell(client, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"+answer)
 			s.expectDirect(client, app)
 		},
 		"ends after an early answer, once the request is complete": func(s *script, client, app peer) {

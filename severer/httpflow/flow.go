@@ -49,6 +49,8 @@ type Boundary struct {
 	// IsClientSending is true if more data may arrive before the next answer ends, because a request is incomplete, or
 	// the client pipelines.
 	IsClientSending bool
+	// IsPipelining is true if the head of another request has arrived behind Next.
+	IsPipelining bool
 	// IsForwarded is that of the latest request, with or without a response.
 	IsForwarded bool
 	// HasLogin is true once the application has answered a login with NTLM or Negotiate. Another pod wouldn't know the
@@ -89,6 +91,7 @@ func (f *flow) boundary() Boundary {
 	b.MayWrite = slices.ContainsFunc(f.unanswered, func(r Request) bool { return r.MayWrite })
 	b.IsAnswering = len(f.unanswered) == 0 && f.out.next > b.Written
 	b.IsClientSending = f.in.isWithinMessage() || len(f.in.ends) > 1
+	b.IsPipelining = len(f.unanswered) > 1
 	return b
 }
 

@@ -32,6 +32,9 @@ const (
 	// quickScanInterval is the time between two quick scans. While input waits for the pod, full scans run every
 	// minConnCountInterval. They run every backlogFullScanInterval if the next scan may change a decision.
 	quickScanInterval, backlogFullScanInterval = time.Second, 500 * time.Millisecond
+	// With over manySockets, the scans of a pod in known trouble would take the processor from its handovers. They then
+	// run every quickScanInterval.
+	manySockets = 2000
 	// The sampler counts a pod's connections with full scans. The interval between them starts at
 	// minConnCountInterval and doubles up to maxConnCountInterval. If the quick scan's sample shows no work
 	// and has lost connections, the next full scan runs after shortConnRecountDelay.
@@ -278,6 +281,7 @@ func (w *podWatcher) scanSockets(ctx context.Context, now time.Time) time.Durati
 	switch {
 	case len(w.listeners.Inodes) == 0 && now.Sub(w.namespaceOpenedAt) >= namespaceReopenDelay:
 		w.closeNamespace()
+	case w.lastSocketCount > manySockets && (w.waits.IsNotReading || w.waits.IsBacklogged):
 	case w.waits.IsUrgent, w.doesControllerNeedScans():
 		return backlogFullScanInterval
 	}

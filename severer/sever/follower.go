@@ -174,7 +174,8 @@ func (f *podFollower) mayAct() bool {
 // drainsPerSecond lets all connections of a terminating pod begin their drain at once. Each leaves only with its next
 // request, and the pod's end would be worse for it than any pace.
 func (f *podFollower) drainsPerSecond() int32 {
-	if f.Pod.DeletionTimestamp == nil || f.Presence.Spec.Servers.Failover.Sever.ClientsPerSecond != nil {
+	settings := &f.Presence.Spec.Servers.Failover
+	if f.Pod.DeletionTimestamp == nil || policy.IsPacedByUser(settings.ClientsPerSecond, settings.Sever.ClientsPerSecond) {
 		return f.clientsPerSecond()
 	}
 	return max(f.clientsPerSecond(), int32(float64(f.mostClients)/initialBurstShare))

@@ -287,15 +287,18 @@ func TestAnUnreadyPodIsDrainedAsFarAsItsPeersHaveRoom(t *testing.T) {
 
 func TestATerminatingPodIsDrainedAtOnceAndAnEventCountsTheRest(t *testing.T) {
 	f := newFollowFixture(t, handover.HTTP1)
-	f.Presence.Spec.Servers.Failover.ClientsPerSecond, f.Pod.DeletionTimestamp = 2, new(metav1.Now())
+	f.Presence.Spec.Servers.Failover.ClientsPerSecond, f.Pod.DeletionTimestamp = 500, new(metav1.Now())
 	f.Presence.Spec.Servers.FollowEndpoints.CloseAfter = nil
 	f.leave()
-	f.expect(2, 12, 0)
+	f.follower.mostClients = 5000
+	if f.expect(2, 12, 0); f.taker.order.Limit < 5000 {
+		t.Errorf("the first round may drain only %d of 5,000 connections", f.taker.order.Limit)
+	}
 	f.taker.remove(f.taker.drained[:9]...)
 	f.pass(1)
 	f.clients = nil // the server exits
 	f.pass(2)
-	f.expectOneEvent("still had 3 of its 12 connections")
+	f.expectOneEvent("still had 3 of its 5000 connections")
 	if got := testutil.ToFloat64(f.severer.metrics.followedConnsTotal.WithLabelValues(wayDrained)); got != 9 {
 		t.Errorf("%v connections count as drained, want 9", got)
 	}

@@ -52,6 +52,8 @@ type handoverState struct {
 	limiter tokenBucket
 	// minWait is how long a request had to be unread in the last round to be handed over.
 	minWait time.Duration
+	// restsUntil is when the next round may begin.
+	restsUntil time.Time
 	// works is true if the last round had no error.
 	works bool
 	// firstKeptOpenAt is when the severer first kept a connection open only for its handover.
@@ -96,7 +98,7 @@ func (j *severJob) orderWithReceiver(order *v1alpha1.SeverOrder) handover.Order 
 	s, target, failover := j.severer, j.target, j.failoverName
 	return handover.Order{
 		UID: order.PodUID, Pod: target.Pod, PodEndsAt: target.endsAt, SparesWrites: !limitsOf(order).ResetsWrites,
-		Receivers: target.receivers.byPort, IsReceiverLast: target.receivers.isLast,
+		Receivers: target.receivers.byPort, IsReceiverLast: target.receivers.isLast && !j.stall.beganStopped,
 		MayMove: func(ctx context.Context, callers []handover.Caller) []bool {
 			mayMove := make([]bool, len(callers))
 			for i, c := range s.traceRequests(ctx, callers) {

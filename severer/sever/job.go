@@ -33,6 +33,8 @@ const (
 	// of the listing. While active connections must stay open, it lists them every progressCheckInterval,
 	// or every maxConnListAge if the order is only to watch.
 	sleepToListTimeRatio, progressCheckInterval = 2, 200 * time.Millisecond
+	// Handovers go on between two listings, and need the processor more. maxHandoverRest is below handover.MaxStandstill.
+	handoverToListTimeRatio, maxHandoverRest = 5, 1200 * time.Millisecond
 	// podCheckInterval is how often the severer verifies that the target pod hasn't been replaced, and that
 	// no Service routes to it. While a Service still routes to the pod, the check repeats every
 	// serviceRoutingCheckInterval.
@@ -255,6 +257,9 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 // closeConnsOfFailedPod closes one batch of connections of a pod that is out of service, and returns the
 // shortest wait until the next.
 func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (time.Duration, error) {
+	if wait := j.handover.restsUntil.Sub(now); wait > 0 && order.Handover.ReceiverUID == j.target.receivers.uid {
+		return wait, nil // each change of the Failover's status wakes the job
+	}
 	isHandingOver := j.handOver(ctx, order, meter.PromptTime, now)
 	if err := j.listClients(ctx, order, now); err != nil {
 		return 0, err
@@ -270,7 +275,9 @@ func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.Se
 	j.recordConnectionCounts(closed, max(0, j.keptConns.total()-closed), now)
 	switch mayHandOver := j.handover.works && j.keptConns.byFate[policy.Served] == 0; {
 	case isHandingOver:
-		return delay, nil
+		rest := min(handoverToListTimeRatio*j.severer.source.Since(now), maxHandoverRest)
+		j.handover.restsUntil = j.severer.source.Now().Add(rest)
+		return max(delay, rest), nil
 	case order.ClientsPerSecond == 0 && !mayHandOver && !j.drain.hasWork && j.sessions.open == 0:
 		// The order is only to watch, which can last for hours, so list less often. A new order wakes the job at once.
 		return max(delay, maxConnListAge), nil

@@ -21,6 +21,8 @@ import (
 type stallState struct {
 	metersByPort map[uint16]*meter.Meter
 	stopCheck    hungprocess.StopCheck
+	// beganStopped is true if a signal had stopped the application at the first scan. No request has blocked it then.
+	beganStopped bool
 	// noStallBefore is the earliest time at which the stall can have begun. The controller orders connections closed as
 	// soon as a stall has lasted for the deadline. So the stall began one deadline before that order arrived. While the
 	// order is only to watch (ClientsPerSecond is 0), each scan sets noStallBefore to one deadline ago.
@@ -64,6 +66,9 @@ func (j *severJob) measureStall(ctx context.Context, order *v1alpha1.SeverOrder,
 	if err != nil {
 		clear(s.metersByPort)
 		return err
+	}
+	if s.byPort == nil {
+		s.beganStopped = ports[pod.Port].IsStopped
 	}
 	if !s.wasOrderedToClose {
 		s.noStallBefore = now.Add(-limitsOf(order).Deadline)

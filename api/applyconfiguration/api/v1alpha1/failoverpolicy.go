@@ -25,7 +25,8 @@ type FailoverPolicyApplyConfiguration struct {
 	// or less if its clients have moved.
 	// Absent: 15%, and an application's pods don't count if they hang, or fail nearly all requests.
 	MaxFailed *intstr.IntOrString `json:"maxFailed,omitempty"`
-	// How many clients move per second at first.
+	// How many clients move per second at first. Unless you lower this or set sever.clientsPerSecond, it doesn't limit the
+	// handovers and drains of a pod that has stalled or terminates.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
 	// moves no clients. Servers that refuse the probe count as healthy.
@@ -34,7 +35,7 @@ type FailoverPolicyApplyConfiguration struct {
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
 	// How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
 	// Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
-	// that serves no client leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
+	// that hangs leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
 	MaxLoad *int32 `json:"maxLoad,omitempty"`
 	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
 	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not

@@ -386,7 +386,9 @@ spec:
                     properties:
                       clientsPerSecond:
                         default: 500
-                        description: How many clients move per second at first.
+                        description: |-
+                          How many clients move per second at first. Unless you lower this or set sever.clientsPerSecond, it doesn't limit the
+                          handovers and drains of a pod that has stalled or terminates.
                         format: int32
                         maximum: 100000
                         minimum: 1
@@ -438,7 +440,7 @@ spec:
                         description: |-
                           How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
                           Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
-                          that serves no client leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
+                          that hangs leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
                         format: int32
                         type: integer
                         x-kubernetes-validations:
