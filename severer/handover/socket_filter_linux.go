@@ -16,7 +16,8 @@ const (
 	// Every discardCheckInterval, the severer looks for socket filters that have discarded data, because a request
 	// waits at each. Every IdleCheckInterval, it looks at the sockets of up to MaxHeld other filters, which costs more.
 	discardCheckInterval, IdleCheckInterval = 5 * time.Millisecond, 100 * time.Millisecond
-	// filterRetryDelay is how long a connection gets no socket filter after one has delayed its data in vain.
+	// filterRetryDelay is how long a connection gets no socket filter after one has delayed its data in vain. A
+	// terminating pod gets no such rest, because its requests would otherwise fail.
 	filterRetryDelay = 10 * time.Second
 )
 
@@ -190,7 +191,7 @@ func (p *pod) filtersToCheck(includesIdle, needsAll bool) map[uint64]*filteredCo
 // detachSocketFilter leaves a connection to the application.
 func (p *pod) detachSocketFilter(c *filteredConn) {
 	p.filtering.filters.Detach(c.holder, c.Cookie)
-	if c.wasRefused {
+	if c.wasRefused && c.order.PodEndsAt.IsZero() {
 		p.filtering.failedAt[c.Cookie] = time.Now()
 	}
 	p.forgetSocketFilter(c)
