@@ -171,7 +171,7 @@ func Of(x Explanation) Judgement {
 		Evidence: Evidence{
 			Observers: make([]Observer, 0, len(e.AssignedObservers)), IsApplication: e.IsServicePod, Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
-			Load: Load{percentOf(v.Load.AtLeast), percentOf(v.Load.AtMost)},
+			Load:       Load{percentOf(v.Load.AtLeast), percentOf(v.Load.AtMost)},
 			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
 			LeftLate:   e.TimedOutClients, LeftLateLimit: leavingClientsThreshold(&e), Sessions: e.SessionsWhenLastHealthy,
 			AnswerTime: metav1.Duration{Duration: x.Policy.MaxAnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.RecoveryPeriod},

@@ -107,7 +107,7 @@ func (c *Conn) chooseWindow() {
 func (c *Conn) Write(p []byte) (written int, err error) {
 	waitErr := c.raw.Write(func(fd uintptr) (isDone bool) {
 		for written < len(p) && err == nil {
-			switch n, sendErr := unix.SendmsgN(int(fd), p[written:], nil, nil, unix.MSG_EOR|unix.MSG_NOSIGNAL); sendErr { //nolint:errorlint // an Errno
+			switch n, sendErr := unix.SendmsgN(int(fd), p[written:], nil, nil, unix.MSG_EOR|unix.MSG_NOSIGNAL); sendErr {
 			case nil:
 				written += n
 			case unix.EAGAIN:

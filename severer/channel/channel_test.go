@@ -147,7 +147,10 @@ func TestATunnelIsAnnouncedAfterTheHTTPServerHasStoppedReading(t *testing.T) {
 	defer near.Close()
 	w := &eagerCaller{ResponseWriter: httptest.NewRecorder(), conn: must(listener.Accept())}
 	defer must(switchProtocols(w)).Close()
-	answer := must(http.ReadResponse(bufio.NewReader(near), nil))
+	answer, err := http.ReadResponse(bufio.NewReader(near), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
 	defer answer.Body.Close()
 	if answer.StatusCode != http.StatusSwitchingProtocols || w.isTooSoon {
 		t.Errorf("got the status %d, and it was written before Hijack: %t", answer.StatusCode, w.isTooSoon)
