@@ -29,7 +29,7 @@ func (s *StepInputs) sessionInput(group *MemberGroup, fo *v1alpha1.Failover, v *
 		Siblings: s.judge.cfg.Failovers.Owned(s.result.Controller.Now).ByPresence[presence],
 	}
 	if k := group.Evidence[fo.Namespace+"/"+fo.Spec.Server].Kernel; readsNothing(k) && k.WaitingConnections > 0 && k.FirstSeenAt.Before(v.StalledSince) {
-		in.UnreadSince = policy.Kernel{Since: k.FirstSeenAt}.StalledSince()
+		in.UnreadSince = policy.Kernel{Since: k.FirstSeenAt, IsEarly: k.Waits.IgnoresMany}.StalledSince()
 	}
 	return in
 }

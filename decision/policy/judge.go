@@ -7,7 +7,10 @@ const (
 	// takes the place of the agents' wait for an answer.
 	KernelConfirmationTime = 1500 * time.Millisecond
 	// kernelReportDelay is how long a pod has already been stalled when its severer first reports the hang.
-	kernelReportDelay = 2 * time.Second
+	// earlyReportDelay is that time if the pod ignores many requests.
+	kernelReportDelay, earlyReportDelay = 2 * time.Second, time.Second
+	// peerReportTime is how much later the peers' severers may report a stall that all pods share.
+	peerReportTime = 500 * time.Millisecond
 	// minCutOffTime is how long the agents must fail to reach a pod, while they reach its peers, until it is CutOff.
 	minCutOffTime = 4 * time.Second
 )
@@ -31,6 +34,8 @@ type Kernel struct {
 	ShowsHang bool
 	// Since is when the controller first saw the report's current result.
 	Since time.Time
+	// IsEarly is true if the severer has reported the hang early, because the pod ignores many requests.
+	IsEarly bool
 	// ShowsBacklog is true if the pod answers clients, while probes or new connections wait for their turn.
 	ShowsBacklog bool
 	// ShowsHungProcess is true if one process of the pod hangs, while another works.
@@ -61,7 +66,8 @@ const (
 	Silent
 	// CutOff means that the agents reach the pod's peers, but not the pod.
 	CutOff
-	// NotReading means that a pod leaves requests unread, and that it has no probes, or a proxy that answers them.
+	// NotReading means that a pod leaves requests unread, and that the probes needn't confirm it. The pod has no
+	// probes, has a proxy that answers them, or ignores many requests.
 	NotReading
 )
 
@@ -69,15 +75,17 @@ const (
 // provenAt means that it is proven at once.
 func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 	switch {
+	case s.ignoresManyAlone(e):
+		return NotReading, e.Kernel.Since.Add(peerReportTime)
 	case e.Probes.AreOff && e.Kernel.ShowsHang:
-		return NotReading, e.Kernel.Since.Add(KernelConfirmationTime)
+		return NotReading, e.Kernel.confirmedAt()
 	case !e.IsMeasured:
 		// The other rules need a severer that measures how long clients wait.
 	case e.IsBehindProxy && e.HasFailed && !e.hasOwnRule():
 		// Once out of service, the pod stays there until its application reads, whatever its peers do.
 		return NotReading, time.Time{}
 	case e.IsBehindProxy && e.Kernel.ShowsHang && !e.hasOwnRule() && s.doPeersRead(e.Pod):
-		return NotReading, e.Kernel.Since.Add(KernelConfirmationTime)
+		return NotReading, e.Kernel.confirmedAt()
 	case e.doesSilenceCount() && s.isSilent(e.Pod, e.WasSilent):
 		return Silent, time.Time{}
 	case !e.Probes.LostSince.IsZero() && s.arePeersReachable(e.Pod):
@@ -86,6 +94,17 @@ func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 		return CutOff, e.Probes.LostSince.Add(minCutOffTime + e.Probes.Round)
 	}
 	return NoFailure, time.Time{}
+}
+
+// ignoresManyAlone reports whether a pod leaves many requests unread while its peers answer theirs. A handover fails no
+// request, so it needn't wait for the probes. After a short stall, it does wait: the pods of that Service may stall often.
+func (s *Service) ignoresManyAlone(e *Evidence) bool {
+	if !e.Kernel.ShowsHang || !e.Kernel.IsEarly || !e.HandsOver || e.hasOwnRule() || e.IsRemembered {
+		return false
+	}
+	others := s.peers.plus(e.Pod, -1)
+	doPeersAnswer := 2*others.answering > others.all && others.waiting == 0
+	return e.HasFailed || doPeersAnswer && !e.Kernel.Since.Before(s.shortStallEndedAt.Add(cautionPeriod))
 }
 
 // doesSilenceCount reports whether the pod may be judged by its silence: the time in which it has answered no client.
@@ -120,20 +139,32 @@ func (s *Service) ExcusesLostProbes(e *Evidence) bool {
 	return e.IsMeasured && !s.arePeersReachable(e.Pod)
 }
 
-// HiddenStall reports whether a failed pod has stalled although its probes get answers, and since when. There are three
+// HiddenStall reports whether a failed pod has stalled although its probes get answers, and since when. There are four
 // such cases:
 //
 //   - The pod isSilent. It answers its probes, but no client.
 //   - The pod answersErrors while its kernel shows a hang. The errors can come from a proxy in front of a hung pod.
 //   - The application behind the pod's proxy doesn't read. The proxy may answer the probes itself.
+//   - The pod ignores many requests, and the agents haven't probed it since.
 //
 // Any other pod that answers its probes hasn't stalled, and keeps its connections.
 func (e *Evidence) HiddenStall(now time.Time, isSilent, answersErrors bool) (since time.Time, hasStalled bool) {
 	if isSilent {
 		return now.Add(-e.Silence), true
 	}
-	return e.Kernel.StalledSince(), e.IsBehindProxy || answersErrors && e.IsMeasured && e.Kernel.ShowsHang
+	isHangEnough := e.Kernel.IsEarly || answersErrors && e.IsMeasured
+	return e.Kernel.StalledSince(), e.IsBehindProxy || e.Kernel.ShowsHang && isHangEnough
 }
 
 // StalledSince estimates when a stall began.
-func (k Kernel) StalledSince() time.Time { return k.Since.Add(-kernelReportDelay) }
+func (k Kernel) StalledSince() time.Time {
+	if k.IsEarly {
+		return k.Since.Add(-earlyReportDelay)
+	}
+	return k.Since.Add(-kernelReportDelay)
+}
+
+// confirmedAt returns when a hang has lasted long enough to need no probes.
+func (k Kernel) confirmedAt() time.Time {
+	return k.StalledSince().Add(kernelReportDelay + KernelConfirmationTime)
+}

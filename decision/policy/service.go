@@ -16,6 +16,8 @@ const (
 	// MinUnreadRequests is how many requests a running process must leave unread before it counts as hung. A single
 	// connection may have a problem of its own.
 	MinUnreadRequests = 2
+	// ManyUnreadRequests is how many unread requests prove a hang sooner, and without the probes.
+	ManyUnreadRequests = 8
 	// MinUnanswered is how many requests in a row must be unanswered before a pod that passes its probes is Silent.
 	MinUnanswered = 4
 	// A silence is a time in which clients wait, and the pod answers none. To be a failure, it must last for

@@ -40,7 +40,7 @@ func (j *podJudge) setPodEvidence(e *PodEvidence, last Verdict) {
 		Pod: podOf(e, last), HasFailed: last.State.IsFailed(), WasSilent: last.Reason == ReasonClientsUnanswered,
 		HandsOver: j.policy.HandsOver && k.CannotHandOver == "",
 		Kernel: policy.Kernel{
-			IsCurrent: k.isUsable(now), ShowsHang: k.showsHang(now), Since: k.FirstSeenAt,
+			IsCurrent: k.isUsable(now), ShowsHang: k.showsHang(now), Since: k.FirstSeenAt, IsEarly: k.Waits.IgnoresMany,
 			ShowsBacklog: k.Result == string(wire.ProbeWorkersBusy), ShowsHungProcess: k.Stuck.Process != "",
 		},
 	}

@@ -16,7 +16,8 @@ const (
 	ReasonNotAnswering = "NotAnswering"
 	// ReasonReading and ReasonNotReading are for pods that get no probes. Their kernel shows no hang, or
 	// shows that they don't accept connections or read requests.
-	// ReasonNotReading also applies to an application behind a proxy that answers its probes.
+	// ReasonNotReading also applies to an application behind a proxy that answers its probes, and to one that ignores
+	// many requests.
 	ReasonReading    = "Reading"
 	ReasonNotReading = "NotReading"
 	// ReasonClientsUnanswered means that the pod answers no client while its peers do, whatever its probes say.

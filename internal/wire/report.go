@@ -118,6 +118,8 @@ type ClientWaits struct {
 	IsRemembered bool `json:"remembered,omitempty"`
 	// IsBehindProxy is true if the application that doesn't read is behind a proxy in its pod, which may still answer probes.
 	IsBehindProxy bool `json:"behindProxy,omitempty"`
+	// IgnoresMany is true if the severer has reported a hang early, because many requests that it could hand over lay unread.
+	IgnoresMany bool `json:"ignoresMany,omitempty"`
 	// HoldsSuspect is true if the application has stopped reading after a request that may be the cause, and all its clients
 	// use HTTP/1.x connections that allow a handover.
 	HoldsSuspect bool `json:"holdsSuspect,omitempty"`

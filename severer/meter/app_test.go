@@ -24,6 +24,8 @@ type testApp struct {
 	conns  []*testConn
 	waits  Waits
 	lastID uint64
+	// timeoutForMany is that of the Reading.
+	timeoutForMany time.Duration
 	// The severer adds these to what the Meter measures.
 	noStallBefore, silentSince time.Time
 }
@@ -107,7 +109,7 @@ func (s *testApp) run(d time.Duration, step func()) {
 			s.meter.Add(c.Conn)
 		}
 		s.meter.End(s.Port)
-		s.waits = s.meter.Waits(Reading{Timeout: 2 * time.Second})
+		s.waits = s.meter.Waits(Reading{Timeout: 2 * time.Second, TimeoutForMany: s.timeoutForMany})
 	}
 }
 

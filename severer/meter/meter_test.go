@@ -162,3 +162,32 @@ func TestASuspensionByTheSevererDoesNotWakeAStoppedApplication(t *testing.T) {
 		t.Errorf("got %+v", s.waits)
 	}
 }
+
+func TestManyUnreadRequestsProveAHangSooner(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		requests       int
+		timeoutForMany time.Duration
+		answersAnother bool
+		want           bool
+	}{
+		{"many", policy.ManyUnreadRequests, time.Second, false, true},
+		{"too few", policy.ManyUnreadRequests - 1, time.Second, false, false},
+		{"they can't be handed over", policy.ManyUnreadRequests, 0, false, false},
+		{"the application answers another client", policy.ManyUnreadRequests, time.Second, true, false},
+	} {
+		s := newTestApp(1 + c.requests)
+		s.timeoutForMany = c.timeoutForMany
+		for _, conn := range s.conns[1:] {
+			conn.send()
+		}
+		s.run(1500*time.Millisecond, func() {
+			if c.answersAnother {
+				s.conns[0].send().read().answer()
+			}
+		})
+		if s.waits.IsNotReading != c.want || s.waits.IgnoresMany != c.want {
+			t.Errorf("%s: got %+v, want a hang: %t", c.name, s.waits, c.want)
+		}
+	}
+}

@@ -38,6 +38,8 @@ const (
 // None of its times ever moves back.
 type reader struct {
 	state readState
+	// ignoresMany is true if many requests have proved the present provenNotReading.
+	ignoresMany bool
 	// lastIOAt is when the application last accepted, read or sent anything. Unlike watch.servedAt, it also counts probes
 	// and prompt reads. Go's runtime, for example, still reads while all handlers hang.
 	lastIOAt time.Time
@@ -90,6 +92,8 @@ func (r *reader) follow(now time.Time, ignoresInput, hasWaitingClient bool) {
 type Reading struct {
 	// Timeout is how long the application must have ignored the requests.
 	Timeout time.Duration
+	// TimeoutForMany is a shorter time that is enough for policy.ManyUnreadRequests. Zero: Timeout applies to them too.
+	TimeoutForMany time.Duration
 	// HasProcessPerConn is true for an application such as PostgreSQL. Its client may send more while a query runs, so
 	// unread data on an accepted connection is no evidence.
 	HasProcessPerConn bool
@@ -104,10 +108,30 @@ func (m *Meter) provesNotReading(r Reading) bool {
 	if m.port.IsStopped && r.IsSuspect {
 		return true
 	}
-	queued, accepted := 0, 0
+	queued, accepted := m.countIgnored(r, r.Timeout)
+	switch {
+	case m.now.Sub(m.startedAt) < policy.MinWatchTime:
+		return false
+	case m.port.IsStopped:
+		return queued > 0 || m.hasClients() && m.now.Sub(m.stoppedAt) >= r.Timeout
+	}
+	return queued+accepted >= policy.MinUnreadRequests && !m.mayBeStarting()
+}
+
+// ignoresMany reports whether policy.ManyUnreadRequests have been ignored for Reading.TimeoutForMany.
+func (m *Meter) ignoresMany(r Reading) bool {
+	if r.TimeoutForMany == 0 || m.now.Sub(m.startedAt) < policy.MinWatchTime || m.mayBeStarting() {
+		return false
+	}
+	queued, accepted := m.countIgnored(r, r.TimeoutForMany)
+	return queued+accepted >= policy.ManyUnreadRequests
+}
+
+// countIgnored counts the requests of clients that have been ignored for a time.
+func (m *Meter) countIgnored(r Reading, atLeast time.Duration) (queued, accepted int) {
 	for _, c := range m.conns {
 		switch {
-		case m.ignoredFor(c) < r.Timeout || !c.isClient() && !c.IsFromProxy:
+		case m.ignoredFor(c) < atLeast || !c.isClient() && !c.IsFromProxy:
 		case c.IsQueued || m.port.IsStopped:
 			// All input of a stopped application counts, also on accepted connections.
 			queued++
@@ -116,13 +140,7 @@ func (m *Meter) provesNotReading(r Reading) bool {
 			accepted++
 		}
 	}
-	switch {
-	case m.now.Sub(m.startedAt) < policy.MinWatchTime:
-		return false
-	case m.port.IsStopped:
-		return queued > 0 || m.hasClients() && m.now.Sub(m.stoppedAt) >= r.Timeout
-	}
-	return queued+accepted >= policy.MinUnreadRequests && !m.mayBeStarting()
+	return queued, accepted
 }
 
 func (m *Meter) hasClients() bool {

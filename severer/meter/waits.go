@@ -27,6 +27,8 @@ type Waits struct {
 	IsBlocked bool
 	// IsNotReading is true if the application has ignored its clients' requests for Reading.Timeout.
 	IsNotReading bool
+	// IgnoresMany is true if IsNotReading began with many requests, after Reading.TimeoutForMany.
+	IgnoresMany bool
 	// IsRemembered is true if IsNotReading comes from earlier scans only, because nothing waits any more.
 	IsRemembered bool
 	// IsBacklogged is true if the application answers clients, while probes or new connections wait for their turn.
@@ -45,10 +47,13 @@ type Waits struct {
 // Waits sums the last scan up. Call it after each End: only Waits knows the Reading, so only it can change the reader's
 // state to provenNotReading.
 func (m *Meter) Waits(r Reading) Waits {
-	if m.reader.state == blocked && m.provesNotReading(r) {
-		m.reader.state = provenNotReading
+	if m.reader.state == blocked {
+		if m.reader.ignoresMany = m.ignoresMany(r); m.reader.ignoresMany || m.provesNotReading(r) {
+			m.reader.state = provenNotReading
+		}
 	}
 	w := Waits{IsNotReading: m.reader.state == provenNotReading, HasFreedWorker: m.hasFreedWorker, QueueStuckFor: m.queueStuckFor()}
+	w.IgnoresMany = w.IsNotReading && m.reader.ignoresMany
 	w.IsBlocked = m.reader.isBlocked() && !m.port.IsStopped
 	w.IsRemembered = w.IsNotReading && m.reader.waitSeenAt.Before(m.now)
 	hasClients, hasNewInput := false, false

@@ -40,6 +40,8 @@ type movableCounts struct {
 
 func (c movableCounts) areAllMovable() bool { return c.http1+c.http2 > 0 && c.none == 0 }
 
+func (c movableCounts) areMostMovable() bool { return c.http1+c.http2 > c.none }
+
 func (c movableCounts) areAllHTTP1() bool { return c.http2 == 0 && c.none == c.fromNode }
 
 // countMovable adds a client connection to the counts of the current full scan.

@@ -39,6 +39,9 @@ func (w *podWatcher) endMeasurement(now time.Time) meter.Waits {
 		port.AwaitsBackend, port.AnsweredAt = true, backends.WorkedAt()
 	}
 	reading := meter.Reading{Timeout: w.readTimeout(), IsSuspect: isSuspect}
+	if t.handsOver && w.movableCounts.areMostMovable() {
+		reading.TimeoutForMany = reading.Timeout - readGracePeriod
+	}
 	if processes := w.stuckFinder.processes; processes != nil && (isSuspect || w.mayBeStopped || w.needsContinuousScans()) {
 		port.IsStopped = w.stopCheck.IsStopped(processes, w.listeners.Inodes, now)
 		reading.HasProcessPerConn = processes.Count() >= w.clients.onMainPort+sandboxAndListener
@@ -95,7 +98,7 @@ func (w *podWatcher) updateWaitReport(now time.Time) {
 	r.setWaiting(now, max(count, w.waits.Unread), max(longest, w.waits.Longest), w.waits.IsUrgent || isProven || r.IsBehindProxy)
 
 	r.IsMeasured, r.HasTraffic = true, now.Sub(silence.WorkedAt()) < trafficMemory
-	r.QueuePercent = w.queueShare.reported
+	r.QueuePercent, r.IgnoresMany = w.queueShare.reported, w.waits.IgnoresMany
 	r.HasFallenSilent, r.HasBegunToLag = w.sessions.sends.hasJustEnded(now), w.sessions.answersSoon.hasJustEnded(now)
 	r.IsRemembered = w.waits.IsRemembered || silence.State() == outcomes.Remembered && !w.waits.IsNotReading
 	if r.IsBehindProxy {
