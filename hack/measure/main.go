@@ -72,6 +72,7 @@ var measurements = []measurement{
 	{"grpc", "three gRPC libraries and two proxies on the lab, with and without handover. Needs root", "hack/e2e cases -grpc -pods 24 -o bin/e2e/grpc", ownResult},
 	{"prestop", "rollouts of pods without a preStop hook on the lab, with the label and without. Needs root", "hack/e2e cases -prestop -pods 30 -o bin/e2e/prestop", ownResult},
 	{"rollouts", "rollouts, scale-downs and node drains on the lab, beside twins. Needs root", "hack/e2e cases -rollouts -pods 24 -o bin/e2e/rollouts", ownResult},
+	{"crowds", "thousands of clients on one pod of the lab, and a hang beside HAProxy's strict check. Needs root", "hack/e2e cases -crowds -o bin/e2e/crowds", ownResult},
 	{"slow-pods", "answer times with a slow pod on the lab, beside HAProxy with leastconn. Needs root", "hack/e2e cases -slow -o bin/e2e/slow-pods", ownResult},
 	{"handover-cost", "what the severer uses to hand requests over. Needs root", goBench + "./severer/handover -bench Handover -benchtime 1x -benchmem=false", goBenchmarks},
 	{"faulty-severer", "a severer is stopped or killed 200 times while it drains. Needs root", goBench + "./severer/handover -bench FaultySeverer -benchtime 1x -benchmem=false", goBenchmarks},

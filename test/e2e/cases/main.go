@@ -31,8 +31,9 @@ var (
 	compareSlow     = flag.Bool("slow", false, "run only the cases of slow pods, and compare their answer times")
 	compareRollouts = flag.Bool("rollouts", false, "run the rollouts, scale-downs and node drains instead")
 	comparePreStop  = flag.Bool("prestop", false, "run the rollouts of pods that have no preStop hook of their own instead")
+	compareCrowds   = flag.Bool("crowds", false, "run the cases with thousands of clients on one pod instead")
 	onCilium        = flag.Bool("cilium", false, "run the cases on Cilium instead")
-	onVM            = flag.Bool("vm", false, "run the case on a virtual machine with systemd, cgroups v2 and AppArmor instead")
+	onVM            = flag.Bool("vm", false, "run the cases on a virtual machine with systemd, cgroups v2 and AppArmor instead")
 	list            = flag.Bool("list", false, "only list the cases")
 	listLabs        = flag.Bool("labs", false, "only list the labs that the cases need, as NODES/NETWORK")
 	asksRelease     = flag.Bool("needs-release", false, "only print whether a case needs the image of the last release")
@@ -135,6 +136,8 @@ func selectCases(patterns []string) ([]testCase, error) {
 		all = rolloutCases()
 	case *comparePreStop:
 		all = preStopCases()
+	case *compareCrowds:
+		all = crowdCases()
 	case *onCilium:
 		all = ciliumCases()
 	case *onVM:
@@ -198,6 +201,9 @@ func publish(selected []testCase, reports []report) error {
 		if len(selected) == len(preStopCases()) {
 			errs = append(errs, results.Write(preStopTable, "make measure NAME=prestop", text))
 		}
+	}
+	if *compareCrowds && len(selected) == len(crowdCases()) {
+		errs = append(errs, results.Write(crowdsTable, "make measure NAME=crowds", formatCrowds(selected, reports)))
 	}
 	if *onCilium && len(selected) == len(ciliumCases()) {
 		errs = append(errs, results.Write(ciliumTable, "hack/e2e cases -cilium", formatTables(reports)[casesTable]))

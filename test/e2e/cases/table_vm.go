@@ -34,7 +34,51 @@ var vmCases = []testCase{{
 	fault: ofPod("a pod on a node with cgroups v2, systemd and AppArmor is stopped, and later has 1 % of a CPU", stop, onlyWatched(
 		waitUntilClientsLeave, afterFault(sendSignal("CONT")), recovery, afterFault(limitCPU(1)), waitForCause(v1alpha1.CauseThrottled))),
 	want: []expectation{resetsStreams, handsOver, savesRequests},
+}, {
+	name: "vm-downloads", hasVM: true, weight: saturating, needs: withoutTolerations, prepare: prepareVM,
+	server: goHTTPOnAllNodes, presence: presenceWith(handoverSettings, "overload: {answerTime: 2s, window: 4s}"),
+	clients: []clients{downloads(downloadCount)}, prelude: chooseVictimOnVM,
+	fault: ofPod("a pod on a node with cgroups v2 is stopped, and its clients begin slow downloads", stop, onlyWatched(watchSevererMemory)),
+	want:  []expectation{handsOver, lossless},
 }}
+
+// downloadCount downloads of 4 MB are three times the severer's memory limit.
+const downloadCount = 100
+
+// downloads begin when the victim has stopped.
+func downloads(count int) clients {
+	c := goClients("downloads of 4 MB at 100 kB/s", "download -every 0s", count).onlyTo(straightToVictim).after(5 * time.Second)
+	c.isSlow = true
+	return c
+}
+
+// memoryScript prints what the container $1 uses in its sockets, its peak, its limit, and how often it has reached that limit.
+const memoryScript = `cd "/sys/fs/cgroup$(systemctl show --value -p ControlGroup "cri-containerd-$1.scope")"
+echo $(sed -n 's/^sock //p' memory.stat) $(cat memory.peak memory.max) $(sed -n 's/^max //p' memory.events)`
+
+// watchSevererMemory waits until the downloads have ended. The victim's severer must stay below its limit meanwhile,
+// although cgroups v2 count its sockets.
+func watchSevererMemory(ctx context.Context, s *side) error {
+	node := s.victims[0].pod.Spec.NodeName
+	severers, err := s.ownPods(ctx, "sever")
+	i := slices.IndexFunc(severers, func(p corev1.Pod) bool { return p.Spec.NodeName == node })
+	if i < 0 {
+		return errors.Join(err, fmt.Errorf("%s has no severer", node))
+	}
+	var mostInSockets, peak, limit, timesAtLimit int
+	err = await(ctx, "the downloads to end", 2*startLimit, func() error {
+		var inSockets int
+		text, err := s.lab.RunOnNode(ctx, node, "sh", "-ec", memoryScript, "sh", victim{pod: &severers[i]}.containerID())
+		_, scanErr := fmt.Sscan(text, &inSockets, &peak, &limit, &timesAtLimit)
+		mostInSockets = max(mostInSockets, inSockets)
+		all, logErr := s.events(0)
+		ended := len(slices.DeleteFunc(all, func(e event) bool { return e.kind == "asks" }))
+		return errors.Join(err, scanErr, logErr, unless(ended == downloadCount, "%d have ended", ended))
+	})
+	fmt.Printf("The severer had up to %d MiB in its sockets. Its peak was %d of %d MiB.\n", mostInSockets>>20, peak>>20, limit>>20)
+	return errors.Join(err, unless(mostInSockets > 0, "the cgroup counts no sockets, so the case has tested nothing"),
+		unless(timesAtLimit == 0, "the severer has reached its limit %d times", timesAtLimit))
+}
 
 func (c *cluster) findVM(ctx context.Context) (string, error) {
 	var list corev1.NodeList

@@ -84,6 +84,9 @@ func rowsOf(c *testCase, o *outcome) map[string][][]string {
 	if *compareRollouts {
 		rows[rolloutsTable] = [][]string{rolloutCells(o)}
 	}
+	if *compareCrowds {
+		rows[crowdsTable] = [][]string{crowdCells(o)}
+	}
 	if *compareSlow {
 		rows[slowTable] = slowRows(c, o)
 	}

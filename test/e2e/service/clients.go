@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -30,6 +31,8 @@ type ClientsConfig struct {
 	Backoff time.Duration
 	// Timeout is how long the kinds post, fresh, scrape, grpc and grpc-stream wait for an answer. Zero: for ever.
 	Timeout time.Duration
+	// BodySize is the number of bytes in the body of the kinds post and fresh. Zero: a few.
+	BodySize int
 	// UploadTime is how long the kinds post and fresh take to send a body.
 	UploadTime time.Duration
 	// Upgrade is a protocol that each POST offers, or empty. The server must ignore it.
@@ -51,7 +54,7 @@ var clientKinds = map[string]func(*client, context.Context) error{
 	"post": (*client).postOnOneConnection, "fresh": (*client).postOnNewConnections, "events": (*client).getEvents, "write": (*client).writeRecords,
 	"upload": (*client).uploadForEver, "grpc": (*client).callGRPC, "grpc-stream": (*client).readGRPCStreams, "grpc-report": (*client).askForReports,
 	"http": (*client).useNetHTTP, "dns": (*client).lookUpOnNewSockets, "dns-socket": (*client).lookUpOnOneSocket, "retry": (*client).retryPost,
-	"scrape": (*client).scrape, "streamed-post": (*client).postForEvents,
+	"scrape": (*client).scrape, "streamed-post": (*client).postForEvents, "download": (*client).downloadSlowly,
 }
 
 // RunClients runs clients until ctx ends. It prints their events to out, as programs/README.md describes.
@@ -60,10 +63,10 @@ func RunClients(ctx context.Context, out io.Writer, cfg ClientsConfig) error {
 	if !ok {
 		return fmt.Errorf("there is no kind of client %q", cfg.Kind)
 	}
-	logger := log.New(out, "", 0)
+	logger, body := log.New(out, "", 0), cmp.Or(strings.Repeat("x", cfg.BodySize), "order")
 	var all sync.WaitGroup
 	for id := range cfg.Count {
-		c := &client{ClientsConfig: cfg, id: id, log: logger}
+		c := &client{ClientsConfig: cfg, id: id, log: logger, body: body}
 		c.Path = strings.ReplaceAll(cfg.Path, "{id}", strconv.Itoa(id))
 		all.Go(func() {
 			for wait := rand.N(max(cfg.Interval, cfg.RampUp) + 1); timing.Sleep(ctx, wait) == nil; wait = cfg.Backoff {
@@ -84,6 +87,8 @@ type client struct {
 	ClientsConfig
 	id  int
 	log *log.Logger
+	// body is that of each POST.
+	body string
 	// records counts the records that the client has written.
 	records int
 }

@@ -24,7 +24,7 @@ type connection struct {
 	stop   func() bool
 	// These are from the ClientsConfig.
 	timeout, uploadTime time.Duration
-	upgrade             string
+	upgrade, body       string
 	// requestID is sent with each request, unless it is empty.
 	requestID string
 }
@@ -37,7 +37,7 @@ func (c *client) connect(ctx context.Context) (*connection, error) {
 	if c.UsesTLS {
 		conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true})
 	}
-	return &connection{conn, bufio.NewReader(conn), context.AfterFunc(ctx, func() { conn.Close() }), c.Timeout, c.UploadTime, c.Upgrade, ""}, nil
+	return &connection{conn, bufio.NewReader(conn), context.AfterFunc(ctx, func() { conn.Close() }), c.Timeout, c.UploadTime, c.Upgrade, c.body, ""}, nil
 }
 
 func (c *connection) close() {
@@ -59,7 +59,7 @@ func (b slowBody) Read(p []byte) (int, error) {
 
 // send sends a request, and reads the header of the answer.
 func (c *connection) send(method, path string, isLast bool) (*http.Response, error) {
-	var body io.Reader = strings.NewReader("order")
+	var body io.Reader = strings.NewReader(c.body)
 	if c.uploadTime > 0 {
 		body = slowBody{time.Now().Add(c.uploadTime)}
 	}

@@ -80,6 +80,9 @@ func newHandler(c ServerConfig, w *worker, work method) http.Handler {
 			answer = func(ctx context.Context) (string, error) { return c.Name, w.checkHealth(ctx) }
 		case "/" + methodName:
 			answer = c.tellName
+		case downloadPath:
+			sendDownload(rw, c.Name)
+			return
 		case "/events":
 			sendEvents(r.Context(), rw, c.Name)
 			return

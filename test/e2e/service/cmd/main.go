@@ -65,7 +65,7 @@ func serve(ctx context.Context, flags *flag.FlagSet, args []string) (err error) 
 
 func runClients(ctx context.Context, flags *flag.FlagSet, args []string) error {
 	var c service.ClientsConfig
-	flags.StringVar(&c.Kind, "kind", "post", "post, fresh, retry, events, write, upload, http, scrape, grpc, grpc-stream, grpc-report, dns or dns-socket")
+	flags.StringVar(&c.Kind, "kind", "post", "post, fresh, retry, events, write, upload, download, http, scrape, grpc, grpc-stream, grpc-report, dns or dns-socket")
 	flags.StringVar(&c.Address, "address", "", "`ip:port` of the server, or a target of gRPC. The kind scrape takes several, separated by commas")
 	flags.StringVar(&c.Path, "path", "/work", "`path` of the POSTs. A client replaces {id} with its number")
 	flags.StringVar(&c.Pod, "pod", "", "the `pod` at which the kind grpc-report begins")
@@ -74,6 +74,7 @@ func runClients(ctx context.Context, flags *flag.FlagSet, args []string) error {
 	flags.DurationVar(&c.RampUp, "ramp-up", 0, "the time over which the clients start")
 	flags.DurationVar(&c.Backoff, "backoff", 100*time.Millisecond, "how long a client waits after a failure")
 	flags.DurationVar(&c.Timeout, "timeout", 0, "how long a POST, a scrape or a gRPC call waits for its answer. With 0s, it waits for ever")
+	flags.IntVar(&c.BodySize, "body", 0, "the number of `bytes` in the body of a POST")
 	flags.DurationVar(&c.UploadTime, "upload-time", 0, "how long it takes to send the body of a POST")
 	flags.StringVar(&c.Upgrade, "upgrade", "", "a protocol that each POST offers")
 	flags.IntVar(&c.Pool, "pool", 1, "how many connections the kind retry opens first")
