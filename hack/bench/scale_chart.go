@@ -40,7 +40,8 @@ func renderChart(ctx context.Context) (c renderedChart, err error) {
 	if err != nil {
 		return c, err
 	}
-	text, err := h.Template(ctx, "--set", "profile=full",
+	// The API server couldn't reach the webhook that adds preStop hooks.
+	text, err := h.Template(ctx, "--set", "profile=full,controller.preStopSeconds=0",
 		"--kube-version", "1.37.0", "--api-versions", "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy")
 	if err != nil {
 		return c, err
