@@ -65,7 +65,7 @@ func (g *MemberGroup) isLostWithNode(r *Result, before *MemberGroup, i int) bool
 		return false
 	}
 	v.DetectedAt, v.FailedAt, v.StalledSince = time.Time{}, time.Time{}, time.Time{}
-	v.EvidenceSources, v.FailureProven, v.IsOldFailure, v.IsUnresponsive = nil, false, false, false
+	v.EvidenceSources, v.FailureProven, v.IsOldFailure, v.IsUnresponsive, v.HasStalled = nil, false, false, false, false
 	return isPlain(&v)
 }
 

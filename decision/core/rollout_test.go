@@ -190,6 +190,7 @@ func TestAnIdleNewestPodIsNoIncidentUnlessClientsWaitLonger(t *testing.T) {
 	w.runFor(5 * time.Minute)
 	w.Intercept = nil
 	w.serve(time.Second, true)
+	w.serve(time.Second, true) // each slow pod has a busy peer, so it must stand out for longer
 	if w.failover == nil || w.failover.Spec.Reason != v1alpha1.FailoverSurplus {
 		t.Errorf("got the Failover %+v, want one for the surplus", w.failover)
 	}
