@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -20,18 +21,21 @@ func crowdCases() []testCase {
 		fault: blockedForGood, watch: hangWatch, want: []expectation{rescued(hangLimit), lossless, handsOver},
 	}}
 	for _, count := range []int{100, 500, 5000} {
-		all = append(all, crowdHang(fmt.Sprint("hang-", count), goHTTP, keptAlive(count)))
+		all = append(all, crowdHang(fmt.Sprint("hang-", count), goHTTP.with(httpReadiness), keptAlive(count)))
 	}
 	for _, count := range []int{100, 5000} {
 		forms := goClients("kept-alive POSTs of 48 kB", fmt.Sprint("post -body ", formSize), count).keeping()
-		all = append(all, crowdHang(fmt.Sprint("hang-with-bodies-", count), goHTTP, forms))
+		all = append(all, crowdHang(fmt.Sprint("hang-with-bodies-", count), goHTTP.with(httpReadiness), forms))
 	}
 	all = append(all, crowdHang("hang-grpc-2000", goGRPC.with(grpcReadiness), grpcGo(2000)), crowdRollout(2000))
 	return withOnlyTheLabel(all)
 }
 
 // addReceiver starts a second pod. The first one keeps all clients.
-var addReceiver = inOrder(kubectl("scale deployment/web --replicas 2"), kubectl("rollout status deployment/web"), wait(10*time.Second))
+func addReceiver(ctx context.Context, s *side) error {
+	s.spec.server.replicas = 2
+	return inOrder(kubectl("scale deployment/web --replicas 2"), kubectl("rollout status deployment/web"), wait(5*time.Second))(ctx, s)
+}
 
 func crowdHang(name string, sv server, crowd clients) testCase {
 	return testCase{
