@@ -135,7 +135,21 @@ func TestServicesAreWatchedWithoutAPresence(t *testing.T) {
 		t.Error("the derived Presence was recreated, and has lost its history")
 	}
 
-	t.Log("A user's Presence wins while it exists")
+	t.Log("A user's Presence wins while it exists, and gets the history")
+	stopSecond()
+	p, ended := env.getPresence(derived), metav1.NowMicro()
+	p.Status.Hangs = []v1alpha1.Hang{{Server: "web-old", StartedAt: ended, EndedAt: &ended, Outcome: v1alpha1.ReasonAdvised}}
+	p.Status.Conditions = nil
+	if err := env.api.Status().Update(t.Context(), p); err != nil {
+		t.Fatal(err)
+	}
+	advice := &v1alpha1.Failover{
+		Namespace: env.namespace, Name: "advice", OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(p, v1alpha1.GroupVersion.WithKind("Presence"))},
+		Spec: v1alpha1.FailoverSpec{Presence: derived, Server: "web-old", Reason: v1alpha1.FailoverOverloaded, Mode: v1alpha1.ModeAdvise},
+	}
+	env.create(advice)
+	_, stopSecond = env.startController("second")
+	env.waitForProbe(derived, "/readyz secret-3")
 	own := &v1alpha1.Presence{
 		Namespace: env.namespace, Name: "web",
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web"}},
@@ -143,6 +157,9 @@ func TestServicesAreWatchedWithoutAPresence(t *testing.T) {
 	env.create(own)
 	env.waitForProbe("web", "/readyz secret-3")
 	env.eventually("the derived Presence is gone", func() bool { return env.getPresence(derived).UID == "" })
+	env.eventually("the new Presence has the hang and the Failover", func() bool {
+		return len(env.getPresence("web").Status.Hangs) == 1 && env.api.Get(t.Context(), client.ObjectKeyFromObject(advice), advice) == nil && metav1.IsControlledBy(advice, own)
+	})
 	change := `{"spec": {"servers": {"service": null, "port": 80, "selector": {"matchLabels": {"app": "other"}}}}}`
 	if err := env.api.Patch(t.Context(), own, client.RawPatch(types.MergePatchType, []byte(change))); err != nil {
 		t.Fatal(err)

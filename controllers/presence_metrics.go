@@ -34,8 +34,8 @@ const (
 // restart, and a deleted Presence leaves no series. A counter would hide the first Failover: Prometheus sees no
 // increase in a series that begins at 1.
 type presenceMetrics struct {
-	lastFailover, failoverStopped, lacksRoom *prometheus.Desc
-	judgement                                atomic.Pointer[assess.Result]
+	lastFailover, failoverStopped, lacksRoom, stranded *prometheus.Desc
+	judgement                                          atomic.Pointer[assess.Result]
 }
 
 func newPresenceMetrics() *presenceMetrics {
@@ -49,6 +49,9 @@ func newPresenceMetrics() *presenceMetrics {
 		lacksRoom: prometheus.NewDesc("rollcall_peers_lack_room",
 			"1 while the clients of a failed, slow or unready pod stay, because its peers are too busy to take them.",
 			[]string{workloadNamespaceLabel, "presence"}, nil),
+		stranded: prometheus.NewDesc("rollcall_stranded_clients",
+			"Clients that wait for a pod that is out of service, and that Rollcall can't move. It is absent without such clients.",
+			[]string{workloadNamespaceLabel, "presence"}, nil),
 	}
 }
 
@@ -57,6 +60,7 @@ func (m *presenceMetrics) Describe(to chan<- *prometheus.Desc) {
 	to <- m.lastFailover
 	to <- m.failoverStopped
 	to <- m.lacksRoom
+	to <- m.stranded
 }
 
 // Collect implements prometheus.Collector.
@@ -74,6 +78,9 @@ func (m *presenceMetrics) Collect(to chan<- prometheus.Metric) {
 	for key, g := range r.Groups {
 		if g.PlanDecision.LacksRoom && g.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic {
 			to <- prometheus.MustNewConstMetric(m.lacksRoom, prometheus.GaugeValue, 1, key.Namespace, key.Name)
+		}
+		if count := g.StrandedClients(); count > 0 {
+			to <- prometheus.MustNewConstMetric(m.stranded, prometheus.GaugeValue, float64(count), key.Namespace, key.Name)
 		}
 	}
 }

@@ -20,6 +20,8 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.AdvisedIntervalApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("Callee"):
 		return &apiv1alpha1.CalleeApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("ClientAccount"):
+		return &apiv1alpha1.ClientAccountApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("ClientExperience"):
 		return &apiv1alpha1.ClientExperienceApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("ClientsSpec"):

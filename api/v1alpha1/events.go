@@ -13,6 +13,11 @@ const (
 	EventServerDead = "ServerDead"
 	// EventServerRecovered (Normal on a Presence): a pod that had failed answers again.
 	EventServerRecovered = "ServerRecovered"
+	// EventOutOfService (Normal on a Pod): a Failover keeps new clients away from the pod. The pods of a failed node
+	// don't get this Event.
+	EventOutOfService = "OutOfService"
+	// EventBackInService (Normal on a Pod): the pod gets new clients again.
+	EventBackInService = "BackInService"
 	// EventFailoverCreated (Warning or Normal on a Presence): the controller has created a Failover. The type is
 	// Warning after a failure, and Normal for rebalancing. If Rollcall only advises, the message says "would move".
 	EventFailoverCreated = "FailoverCreated"
@@ -53,6 +58,9 @@ const (
 	// EventUnknownInstallation (Warning on a Service): the label rollcall.dev/installation names a namespace in which
 	// Rollcall doesn't run. A namespace with such a label gets this Event instead.
 	EventUnknownInstallation = "UnknownInstallation"
+	// EventEditUndone (Warning on a Presence): Rollcall has undone an edit of a derived Presence, because the label of its
+	// Service or the Helm value controller.derivedSettings sets that field.
+	EventEditUndone = "EditUndone"
 	// EventModeOverruled (Warning on a Service): another mode applies to the pods, because of another Service or of your
 	// own Presence. The message names both. If a Service overrules your Presence, the Presence gets this Event.
 	EventModeOverruled = "ModeOverruled"

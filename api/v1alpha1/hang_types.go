@@ -17,8 +17,8 @@ type Hang struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	WaitingClients *int32 `json:"waitingClients,omitempty"`
-	// What Rollcall did: Moved, Undone, Advised (in mode Automatic, it would have moved the clients), or the reason
-	// why it moves none, such as TooManyLost.
+	// What Rollcall did: Moved, TakenOut (the pod left its Services, but no open connection moved), Undone, Advised (in
+	// mode Automatic, the pod would have left), or the reason why it did nothing, such as TooManyLost.
 	// +kubebuilder:validation:MaxLength=64
 	// +optional
 	Outcome string `json:"outcome,omitempty"`
@@ -35,6 +35,10 @@ type HangCause struct {
 	// One sentence, such as: The pod waits for postgres.shop:5432.
 	// +kubebuilder:validation:MaxLength=512
 	Message string `json:"message"`
+	// With WaitsForPeer: what the pod waits for, such as postgres.shop:5432. Absent if callee is set.
+	// +kubebuilder:validation:MaxLength=512
+	// +optional
+	Dependency string `json:"dependency,omitempty"`
 	// With WaitsForPeer: the troubled pod that this pod calls, if Rollcall watches it.
 	// +optional
 	Callee Callee `json:"callee,omitempty,omitzero"`

@@ -18,6 +18,8 @@ const (
 	// Advise. With Off, the Service gets no Presence. The label of the Service wins over that of its namespace.
 	// Advise or Off on any Service of a pod holds for that pod, also when its node fails.
 	ModeLabel = "rollcall.dev/mode"
+	// ServiceLabel on a Failover names the Service of its Presence, if that has servers.service.
+	ServiceLabel = "rollcall.dev/service"
 	// MaxServerPresences is the maximum number of Presences of servers in one installation.
 	MaxServerPresences = 1000
 )

@@ -26,7 +26,63 @@ type TroubledPod struct {
 	// The troubled pod that this pod calls. Absent if the pod is the cause itself, as far as Rollcall can see.
 	// +optional
 	WaitsFor *Callee `json:"waitsFor,omitempty"`
+	// What the pod waits for if that is no troubled pod, such as postgres.shop:5432.
+	// +kubebuilder:validation:MaxLength=512
+	// +optional
+	Dependency string `json:"dependency,omitempty"`
+	// The rule of Rollcall's policy that says whether the pod gets clients, such as OutOfService or PeersAreTooBusy. Later
+	// releases may change the rules.
+	// +kubebuilder:validation:MaxLength=64
+	// +optional
+	Rule string `json:"rule,omitempty"`
+	// Why that rule keeps the pod as it is, and what would change that. Absent if there is nothing to add to the evidence.
+	// +kubebuilder:validation:MaxLength=1024
+	// +optional
+	HeldBack string `json:"heldBack,omitempty"`
+	// What has become of the pod's clients. Absent if it has none, or no severer counts them.
+	// +optional
+	Clients ClientAccount `json:"clients,omitempty,omitzero"`
 }
+
+// ClientAccount says which clients have left a TroubledPod, and what happens to the others. A client is a connection.
+type ClientAccount struct {
+	// How many have left during the pod's Failover.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Moved int32 `json:"moved"`
+	// How many are still connected.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Remaining int32 `json:"remaining"`
+	// How many of those have waited for a second or more.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Waiting int32 `json:"waiting"`
+	// What happens to the remaining ones: Move, Wait (for a deadline or for the controller) or Stay.
+	// +kubebuilder:validation:MaxLength=64
+	// +optional
+	Fate ClientFate `json:"fate,omitempty"`
+	// Why they wait or stay.
+	// +kubebuilder:validation:MaxLength=1024
+	// +optional
+	Message string `json:"message,omitempty"`
+	// When the wait ends. Absent if no time is known.
+	// +optional
+	Until *metav1.Time `json:"until,omitempty"`
+}
+
+// ClientFate says what happens to the remaining clients of a TroubledPod.
+type ClientFate string
+
+// The fates of clients.
+const (
+	// ClientsMove means that Rollcall is moving them.
+	ClientsMove ClientFate = "Move"
+	// ClientsWait means that Rollcall moves them later, unless the pod recovers.
+	ClientsWait ClientFate = "Wait"
+	// ClientsStay means that Rollcall doesn't plan to move them.
+	ClientsStay ClientFate = "Stay"
+)
 
 // Symptom says what the clients of a TroubledPod get.
 type Symptom string

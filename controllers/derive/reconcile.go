@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -22,6 +23,7 @@ import (
 )
 
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=create;patch;delete
+// +kubebuilder:rbac:groups=rollcall.dev,resources=failovers,verbs=patch
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences/status,verbs=patch
 
 const (
@@ -41,7 +43,8 @@ var errPodsUnread = errors.New("some pods aren't read yet")
 // stop the other changes.
 func (d *deriver) reconcile(ctx context.Context, namespace string) error {
 	plan := d.plan(namespace)
-	errs := []error{forEach(ctx, plan.Delete, d.deletePresence), forEach(ctx, plan.Update, d.updatePresence)}
+	// Lost history is no reason to keep a Presence that would go on acting with the wrong settings.
+	errs := []error{forEach(ctx, plan.Bequeath, d.bequeath), forEach(ctx, plan.Delete, d.deletePresence), forEach(ctx, plan.Update, d.updatePresence)}
 	if len(plan.Create) > 0 {
 		errs = append(errs, forEach(ctx, plan.Create, d.createPresence))
 		plan = d.plan(namespace)
@@ -111,6 +114,24 @@ func (d *deriver) updatePresence(ctx context.Context, u derivation.Update) error
 		return fmt.Errorf("changing Presence %s: %w", p.Name, err)
 	}
 	d.Logger.Info("Derived Presence changed", "presence", p.Namespace+"/"+p.Name, "mode", string(p.Spec.Servers.Failover.Mode))
+	return nil
+}
+
+// bequeath changes the owner of a derived Presence's Failovers.
+func (d *deriver) bequeath(ctx context.Context, b derivation.Bequest) error {
+	var all v1alpha1.FailoverList
+	err := d.Live.List(ctx, &all, client.InNamespace(b.From.Namespace))
+	for i := range all.Items {
+		if fo := &all.Items[i]; metav1.IsControlledBy(fo, b.From) {
+			patch := client.MergeFrom(fo.DeepCopy())
+			owner := metav1.GetControllerOfNoCopy(fo)
+			owner.Name, owner.UID = b.To.Name, b.To.UID
+			err = errors.Join(err, client.IgnoreNotFound(d.API.Patch(ctx, fo, patch, fieldOwner)))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("giving the Failovers of Presence %s to %s: %w", b.From.Name, b.To.Name, err)
+	}
 	return nil
 }
 

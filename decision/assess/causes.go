@@ -100,7 +100,7 @@ func (a *podAssessor) hangFromFindings(pod string, f wire.HangFindings) (h Hang)
 	switch message := []rune(f.Message); {
 	case f.Reason == "" || len(f.Reason) > maxCauseReasonLength:
 	case f.Reason == string(v1alpha1.CauseWaitsForPeer) && h.DependencyAddress != "":
-		h.Cause = &v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod waits for " + h.Dependency.Name + "."}
+		h.Cause = &v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod waits for " + h.Dependency.Name + ".", Dependency: h.Dependency.Name}
 	default:
 		h.Cause = &v1alpha1.HangCause{Reason: v1alpha1.CauseReason(f.Reason), Message: string(message[:min(len(message), v1alpha1.MaxCauseMessage)])}
 	}

@@ -1,8 +1,6 @@
 package assess
 
 import (
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -74,10 +72,17 @@ func (g *MemberGroup) sharedDependencyProblem(pod string) problem.Problem {
 
 // SharedDependencyProblem returns the problem of the first pod that waits for a shared dependency, if one does.
 func (g *MemberGroup) SharedDependencyProblem() problem.Problem {
-	for _, pod := range slices.Sorted(maps.Keys(g.Hangs)) {
-		if g.Hangs[pod].IsDependencyShared {
-			return g.sharedDependencyProblem(pod)
-		}
+	if pod := g.firstWithSharedDependency(); pod != "" {
+		return g.sharedDependencyProblem(pod)
 	}
 	return problem.Problem{}
+}
+
+func (g *MemberGroup) firstWithSharedDependency() (first string) {
+	for pod, h := range g.Hangs {
+		if h.IsDependencyShared && (first == "" || pod < first) {
+			first = pod
+		}
+	}
+	return first
 }

@@ -45,6 +45,11 @@ func (a *podAssessor) describeTroubledPod(s *plan.PodState, e *verdict.PodEviden
 	if s.Move.Reason != "" && fo.Status.Cause != nil && fo.Status.Cause.Callee != (v1alpha1.Callee{}) {
 		p.WaitsFor = new(fo.Status.Cause.Callee) // without clients, the pod no longer shows what it waited for
 	}
+	if p.WaitsFor == nil {
+		p.Dependency = a.group.dependencyOf(s, fo)
+	}
+	p.Rule, p.HeldBack = string(a.group.PlanDecision.Rulings[s.Name].Rule), a.group.whyHeldBack(s)
+	p.Clients = a.group.accountOfClients(s, &e.Kernel, fo)
 	switch {
 	case s.Move.Reason == plan.ReasonSlow && !v.State.IsFailed():
 		p.Message = fo.Spec.Evidence
@@ -56,6 +61,20 @@ func (a *podAssessor) describeTroubledPod(s *plan.PodState, e *verdict.PodEviden
 		p.Message = "Its " + e.Kernel.Stuck.Process
 	}
 	return p, true
+}
+
+// whyHeldBack returns TroubledPod.HeldBack.
+func (g *MemberGroup) whyHeldBack(s *plan.PodState) string {
+	var p problem.Problem
+	switch ruling := g.PlanDecision.Rulings[s.Name]; {
+	case ruling.Obstacle != "":
+		p = problem.New("", "Rollcall holds back: "+ruling.Obstacle).WithFix(ruling.Fix)
+	case ruling.Rule == plan.RuleBadRevision:
+		p = problem.New(v1alpha1.ReasonBadRevision, "It stays in service, because its revision may be the cause, and a release gate must see that")
+	case s.Verdict.Reason == verdict.ReasonSlowAnswers && !s.OutOfService:
+		p = g.explainRelief(p)
+	}
+	return strings.TrimSpace(p.Message())
 }
 
 // DescribeTrouble returns the evidence against a pod. If the pod fails requests and doesn't count as failed, it adds why.

@@ -13,6 +13,8 @@ import (
 // Traffic describes the connections to servers.port. Only the status depends on it.
 type Traffic struct {
 	Protocol pods.Protocol
+	// DeclaresWebSockets is true if a Service says so in its appProtocol.
+	DeclaresWebSockets bool
 	// KeepsEndingPods is true if a Service keeps the clients of a pod that terminates.
 	KeepsEndingPods bool
 }
@@ -34,6 +36,7 @@ func trafficOf(spec *v1alpha1.ServersSpec, members []*corev1.Pod, services []*co
 				continue
 			}
 			t.KeepsEndingPods = t.KeepsEndingPods || !isIgnored && (s.Spec.PublishNotReadyAddresses || pods.ServiceGivesDNSName(s, pod))
+			t.DeclaresWebSockets = t.DeclaresWebSockets || pods.DeclaresWebSockets(p)
 			// The Services have no order. PlainHTTP sorts first and wins, because a load balancer may end the TLS of another port.
 			guess := pods.GuessProtocol(p, port)
 			t.Protocol = min(cmp.Or(t.Protocol, guess), cmp.Or(guess, t.Protocol))

@@ -111,7 +111,12 @@ func TestTheOutcomeOfAHangSaysWhatRollcallDoes(t *testing.T) {
 		fault func(*restartCluster)
 		want  string // the hangs, separated by commas
 	}{
-		{"Automatic moves the clients", 3, automatic, hang(0), "app-0 open Moved"},
+		{"Automatic takes the pod out", 3, automatic, hang(0), "app-0 open TakenOut"},
+		{"the severer moves its clients", 3, automatic, func(w *restartCluster) {
+			hang(0)(w)
+			w.runFor(10 * time.Second)
+			w.reportSevered(10, 0)
+		}, "app-0 open Moved"},
 		{"Off only takes notes", 3, off, hang(0), "app-0 open ModeOff"},
 		{"the only pod needs a second one", 1, advise, hang(0), "app-0 open OnlyServer"},
 		{"the brake holds", 3, automatic, hang(0, 1), "app-0 open TooManyLost,app-1 open TooManyLost"},

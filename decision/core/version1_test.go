@@ -54,7 +54,7 @@ func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
 		}
 		replayed = bytes.ReplaceAll(replayed, []byte(`,"IsUpdate":true`), nil) // the recording is older than PutDirective.IsUpdate
 		effects += len(d.EffectsToStart)
-		got, want := decodeJSON(t, replayed), withFailoverModes(decodeJSON(t, e.DecisionJSON))
+		got, want := withoutPodEvents(decodeJSON(t, replayed)), withFailoverModes(decodeJSON(t, e.DecisionJSON))
 		if areClientsMoving {
 			got, want = withoutClientCounts(got), withoutClientCounts(want)
 		}
@@ -86,6 +86,20 @@ func withFailoverModes(decision any) any {
 		if e := e.(map[string]any); e["kind"] == "CreateFailover" {
 			e["value"].(map[string]any)["Failover"].(map[string]any)["spec"].(map[string]any)["mode"] = string(v1alpha1.ModeAutomatic)
 		}
+	}
+	return decision
+}
+
+// withoutPodEvents removes the Events that a pod leaves or returns from a decision. Version 1 lacks them.
+func withoutPodEvents(decision any) any {
+	fields := decision.(map[string]any)
+	started, _ := fields["start"].([]any)
+	fields["start"] = slices.DeleteFunc(started, func(element any) bool {
+		value, _ := element.(map[string]any)["value"].(map[string]any)
+		return value["Reason"] == v1alpha1.EventOutOfService || value["Reason"] == v1alpha1.EventBackInService
+	})
+	if len(fields["start"].([]any)) == 0 {
+		delete(fields, "start")
 	}
 	return decision
 }

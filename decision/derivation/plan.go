@@ -17,6 +17,8 @@ import (
 // Plan is what differs in one namespace. Until the Planner learns of a change, the next plan has it too, except
 // for notices.
 type Plan struct {
+	// Bequeath comes before Delete, because Kubernetes deletes the Failovers of a Presence with it.
+	Bequeath []Bequest
 	// Delete, Create and Update are derived Presences.
 	Delete, Create []*v1alpha1.Presence
 	Update         []Update
@@ -26,6 +28,9 @@ type Plan struct {
 	Statuses []Status
 	Notices  []Notice
 }
+
+// Bequest gives the Failovers of a derived Presence to the user's Presence that replaces it.
+type Bequest struct{ From, To *v1alpha1.Presence }
 
 // Update is a change of a derived Presence.
 type Update struct {

@@ -108,10 +108,17 @@ func (p *Planner) planPresences(plan *Plan, name string, selected map[string][]*
 			if !hasModeAndOwner(c.existing, wanted) || !template.isAppliedTo(c.existing) {
 				plan.Update = append(plan.Update, Update{wanted, mergePatch(c.existing, wanted)})
 			}
+			if p.wasEdited(c.existing, c.mode) {
+				notices.add(Notice{Object: c.existing, Reason: v1alpha1.EventEditUndone, Message: "Rollcall has undone an edit. The label " + v1alpha1.ModeLabel +
+					" sets the mode, and the Helm value controller.derivedSettings sets its own fields. To change these for one Service, create a Presence with servers.service."})
+			}
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(unwanted)) {
 		plan.Delete = append(plan.Delete, unwanted[key])
+		if heir := ns.ownPresenceOf(unwanted[key].Spec.Servers.Service); heir != nil && p.cfg.WatchServices {
+			plan.Bequeath = append(plan.Bequeath, Bequest{From: unwanted[key], To: heir})
+		}
 	}
 	if waiting != nil {
 		notices.add(Notice{Object: waiting, Reason: v1alpha1.EventTooManyPresences, Message: fmt.Sprintf(
@@ -119,6 +126,24 @@ func (p *Planner) planPresences(plan *Plan, name string, selected map[string][]*
 				"Set the label %s=Off on namespaces or Services whose pods need no protection.", v1alpha1.MaxServerPresences, v1alpha1.ModeLabel)})
 	}
 	plan.Notices, ns.reported = notices.fresh, notices.found
+}
+
+// wasEdited reports whether a user has changed what Rollcall sets in a derived Presence. The annotation shows whether
+// the label or the Template has changed instead. Without a Template, it can't show that.
+func (p *Planner) wasEdited(derived *v1alpha1.Presence, mode v1alpha1.FailoverMode) bool {
+	template := p.templateFor(mode)
+	return p.cfg.Template.text != "" && derived.Annotations[v1alpha1.DerivedSettingsAnnotation] == template.text &&
+		(derived.Spec.Servers.Failover.Mode != mode || !template.isAppliedTo(derived))
+}
+
+// ownPresenceOf returns the user's Presence that applies to a Service, or nil.
+func (ns *namespace) ownPresenceOf(service string) (first *v1alpha1.Presence) {
+	for _, p := range ns.presences {
+		if !IsManaged(p) && p.Spec.Servers.Service == service && (first == nil || v1alpha1.ComparePrecedence(p, first) < 0) {
+			first = p
+		}
+	}
+	return first
 }
 
 // derivedPresences returns those of this installation, by name.

@@ -47,6 +47,10 @@ func TestTheSettingsFollowTheTemplate(t *testing.T) {
 	c.put(edited)
 	c.expectSettings("a user's edit", "{failover:{mode:Automatic,sever:{mode:Paced,after:1m0s},restart:{after:2m0s},handover:HTTP},followEndpoints:{closeAfter:0s}}")
 
+	if len(c.messages) != 1 || !strings.Contains(c.messages[0], "undone an edit") {
+		t.Errorf("the user has been told %q", c.messages)
+	}
+
 	c.restart(watchingWith(t, `{"failover": {"handover": false, "onErrors": false, "restart": null}, "followEndpoints": {}}`))
 	c.expectSettings("fewer settings", "{failover:{mode:Automatic,sever:{mode:Paced},handover:Off},followEndpoints:{}}")
 	c.restart(watching)
@@ -62,6 +66,9 @@ func TestOnlyTheModeAutomaticGetsTheSettings(t *testing.T) {
 	for _, step := range [][2]string{{"", advises}, {"/mode=Automatic", acts}, {"/mode=Automatic,/failover=Off", advises}, {"/mode=Automatic", acts}, {"", advises}} {
 		c.put(shop(step[0]))
 		c.expectSettings("the labels "+step[0], step[1])
+	}
+	if all := strings.Join(c.messages, " "); strings.Contains(all, "undone an edit") {
+		t.Errorf("a change of a label counts as an edit: %s", all)
 	}
 }
 

@@ -225,7 +225,8 @@ func (c *Cache) KernelReport(now time.Time, pod, node, incarnation string) verdi
 		OtherPortConnections: report.OtherPortConnections, Stuck: report.Stuck, CannotHandOver: report.CannotHandOver,
 		Requests: report.Requests, CannotCountRequests: report.CannotCountRequests, UnmovableConnections: report.UnmovableConnections,
 		AreClientsMovable: report.AreClientsMovable, Callers: report.Callers, HasRecentResets: report.HasRecentResets,
-		HasPinnedCallers: report.HasPinnedCallers, HasDirectHTTP2Callers: report.HasDirectHTTP2Callers, CannotTellOrigins: report.CannotTellOrigins,
+		HasMostlySessions: report.HasMostlySessions,
+		HasPinnedCallers:  report.HasPinnedCallers, HasDirectHTTP2Callers: report.HasDirectHTTP2Callers, CannotTellOrigins: report.CannotTellOrigins,
 	}
 	if report.Connections != nil {
 		k.Connections, k.BusyConnections = *report.Connections, report.BusyConnections

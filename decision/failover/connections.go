@@ -203,7 +203,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		s.Status.Moved = int32(max(moved, clients))
 		s.Status.MovedBy.OwnTimeout = s.Status.Moved - s.Status.MovedBy.Severed
 		if IsTrial(fo) {
-			return s.finish(fo, in, v1alpha1.ReasonMoved, "The server is out of service on trial, and all its clients have moved.")
+			return s.finish(fo, in, v1alpha1.ReasonMoved, "All clients moved while the server was out of service on trial.")
 		}
 		gained := min(moved, max(0, s.pod.Connections.OnOtherPods-c.InitialCountOnOtherPods))
 		return s.finish(fo, in, v1alpha1.ReasonMoved, s.describeMove(in, clients, gained))
@@ -212,7 +212,7 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	case isForFailedPod(fo) && in.PodState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
 	case !in.Now.Before(deadline) && IsTrial(fo):
-		return s.finish(fo, in, v1alpha1.ReasonMoved, trialMessage)
+		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Connections that couldn't be drained during the trial: %d.", pending))
 	case !in.Now.Before(deadline) && left < 0 && s.pod.Connections.UnreadableReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonNotCounted, fmt.Sprintf("Connections left when last counted: %d.%s", pending, s.unreadableMessage()))
 	case !in.Now.Before(deadline) && left < 0:

@@ -165,10 +165,24 @@ func newFailover(now time.Time, presence *v1alpha1.Presence, pod string, adviseO
 			APIVersion: v1alpha1.GroupVersion.String(), Kind: "Presence", Name: presence.Name, UID: presence.UID, Controller: new(true),
 		}}
 	}
-	if name := v1alpha1.InstallationOf(presence); name != "" {
-		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // the label identifies the installation even if the Presence is deleted
-	}
+	fo.Labels = LabelsFor(presence)
 	return fo
+}
+
+// LabelsFor returns the labels of a Presence's Failovers, or nil. They identify the installation even if the Presence
+// is deleted.
+func LabelsFor(presence *v1alpha1.Presence) map[string]string {
+	labels := map[string]string{}
+	if name := v1alpha1.InstallationOf(presence); name != "" {
+		labels[v1alpha1.InstallationLabel] = name
+	}
+	if servers := presence.Spec.Servers; servers != nil && servers.Service != "" {
+		labels[v1alpha1.ServiceLabel] = servers.Service
+	}
+	if len(labels) == 0 {
+		return nil
+	}
+	return labels
 }
 
 // nameSuffix returns five characters that make the name of a Failover unique. Like the suffixes that

@@ -21,6 +21,15 @@ func IsRelief(fo *v1alpha1.Failover) bool {
 	return IsTrial(fo) || fo.Spec.Reason == v1alpha1.FailoverSurplus
 }
 
+// endTrialOfHungPod doesn't cancel the Failover, because its pod must stay out of service.
+func (s Step) endTrialOfHungPod(fo *v1alpha1.Failover, in StepInput) Step {
+	reason := v1alpha1.ReasonMoved
+	if s.Status.Pending > 0 {
+		reason = v1alpha1.ReasonTimedOut
+	}
+	return s.finish(fo, in, reason, "The server has stopped answering. Another Failover moves its remaining clients.")
+}
+
 // isSurplusDrained reports whether the move of a slow pod's surplus can end. The severer would then close the
 // connections that it holds for their next request, so these get more time.
 func (s Step) isSurplusDrained(in StepInput) bool {

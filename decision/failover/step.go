@@ -186,6 +186,14 @@ func ProcessingReason(fo *v1alpha1.Failover) string {
 	return ""
 }
 
+// ProcessingMessage returns the message of that condition, or "".
+func ProcessingMessage(fo *v1alpha1.Failover) string {
+	if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); c != nil {
+		return c.Message
+	}
+	return ""
+}
+
 // IsMovingClients reports whether a Failover is moving clients.
 func IsMovingClients(fo *v1alpha1.Failover) bool {
 	return ProcessingReason(fo) == v1alpha1.ReasonMoving
@@ -225,7 +233,7 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 	case fo.Spec.Mode == v1alpha1.ModeAdvise:
 		return s.startMove(fo, in) // which ends it
 	case IsTrial(fo) && in.HasStoppedAnswering:
-		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has stopped answering. Another Failover moves its remaining clients.")
+		return s.endTrialOfHungPod(fo, in)
 	case IsTrial(fo) && in.Returns:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The trial is over, and the server keeps its remaining clients.")
 	case isForFailedPod(fo) && in.Returns:

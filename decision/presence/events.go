@@ -49,6 +49,36 @@ func stateChanges(last, current *assess.Result, group *assess.MemberGroup) (effe
 		}
 		effects = append(effects, e)
 	}
+	return append(effects, serviceChanges(before, group, current)...)
+}
+
+// serviceChanges returns an Event on each pod that has left its Services, or has returned. The pods of a failed node
+// get none, because thousands can fail at once.
+func serviceChanges(before, group *assess.MemberGroup, current *assess.Result) (effects []effect.Effect) {
+	wasOut := map[string]bool{}
+	for i := range before.PlanPodStates {
+		if s := &before.PlanPodStates[i]; before.IsOutOfService(s) {
+			wasOut[s.Name] = true
+		}
+	}
+	for i := range group.PlanPodStates {
+		s := &group.PlanPodStates[i]
+		isOut := group.IsOutOfService(s)
+		if isOut == wasOut[s.Name] || s.Terminating || group.Evidence[s.Name].NodeFailed {
+			continue
+		}
+		if old, isKnown := before.Evidence[s.Name]; !isKnown || old.NodeFailed || old.Incarnation != s.Incarnation {
+			continue
+		}
+		e := effect.Event{Regarding: podRef(group.Pods[i]), Related: effect.RefOf("Presence", group.Presence), Type: corev1.EventTypeNormal, Action: "Failover"}
+		e.Reason, e.Note = v1alpha1.EventBackInService, "Rollcall has put the pod back in service."
+		if isOut {
+			_, name, _ := strings.Cut(current.Directives[s.Name].Failover, "/")
+			e.Reason = v1alpha1.EventOutOfService
+			e.Note = fmt.Sprintf("Failover %s keeps new clients away from the pod. To see why: kubectl presence why %s -n %s", name, e.Regarding.Name, e.Regarding.Namespace)
+		}
+		effects = append(effects, e)
+	}
 	return effects
 }
 

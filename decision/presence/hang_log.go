@@ -31,6 +31,8 @@ const maxGapWithinHang = verdict.DefaultRecoveryPeriod
 type hangLog struct {
 	// hangs is sorted by start time. Statuses refer to the same slice, so clone it before you change it.
 	hangs []v1alpha1.Hang
+	// inherited begins the list if the status has no hangs.
+	inherited []v1alpha1.Hang
 	// presenceUID and leaderTerm identify the Presence and the leadership term for which the hangLog has loaded
 	// status.hangs. If either changes, the hangLog loads the list again.
 	presenceUID types.UID
@@ -60,7 +62,11 @@ type hangInput struct {
 // update returns status.hangs for the present evidence. The caller must not change the result.
 func (l *hangLog) update(in hangInput) []v1alpha1.Hang {
 	if l.presenceUID != in.Presence.UID || l.leaderTerm != in.LeaderTerm {
-		*l = hangLog{hangs: in.Presence.Status.Hangs, presenceUID: in.Presence.UID, leaderTerm: in.LeaderTerm}
+		hangs := in.Presence.Status.Hangs
+		if len(hangs) == 0 {
+			hangs = l.inherited
+		}
+		*l = hangLog{hangs: hangs, presenceUID: in.Presence.UID, leaderTerm: in.LeaderTerm}
 	}
 	if c := in.Result.Controller; !c.WarmedUp || c.StoreUnavailableFor >= verdict.StoreOutageLimit {
 		return l.hangs // the controller has no current evidence

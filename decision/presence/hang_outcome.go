@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/decision/plan"
 )
 
@@ -16,6 +17,8 @@ import (
 const (
 	// OutcomeRestarted means that Rollcall has evicted a pod that it couldn't take out of service.
 	OutcomeRestarted = "Restarted"
+	// OutcomeTakenOut means that the pod has left its Services, but none of its open connections has moved.
+	OutcomeTakenOut = "TakenOut"
 	// OutcomeDrained means that a user had taken the pod out of service already.
 	OutcomeDrained = "Drained"
 	// OutcomeMayStillAnswer means that the hung process has read its requests, so Rollcall closes no connection.
@@ -26,18 +29,20 @@ const (
 
 // isAction reports whether an outcome says that Rollcall has acted, or would have.
 func isAction(outcome string) bool {
-	return outcome == v1alpha1.ReasonMoved || outcome == v1alpha1.ReasonUndone || outcome == v1alpha1.ReasonAdvised || outcome == OutcomeRestarted
+	return slices.Contains([]string{v1alpha1.ReasonMoved, OutcomeTakenOut, v1alpha1.ReasonUndone, v1alpha1.ReasonAdvised, OutcomeRestarted}, outcome)
 }
 
 // nextOutcome returns the outcome of an open hang, given its last outcome and the one that applies now. Usually the
 // current one wins, with these exceptions:
-//   - An action (Moved, Undone, Advised or Restarted) stays, even if an obstacle appears later.
-//   - Moved and Undone replace any outcome.
+//   - An action (Moved, TakenOut, Undone, Advised or Restarted) stays, even if an obstacle appears later.
+//   - Moved and Undone replace any outcome. TakenOut replaces any but Moved.
 //   - A shared dependency replaces Advised, because moving the clients wouldn't have helped.
 //   - Pending doesn't replace a known obstacle, because the obstacle tells the user more.
 func nextOutcome(last, current string) string {
 	switch {
 	case current == v1alpha1.ReasonMoved, current == v1alpha1.ReasonUndone, current == v1alpha1.ReasonSharedPeer && last == v1alpha1.ReasonAdvised:
+		return current
+	case current == OutcomeTakenOut && last != v1alpha1.ReasonMoved:
 		return current
 	case isAction(last), current == v1alpha1.ReasonPending && last != "" && last != v1alpha1.ReasonRecovered:
 		return last
@@ -55,6 +60,8 @@ func finalOutcome(in hangInput, h *v1alpha1.Hang) string {
 		return OutcomeRestarted
 	case wasLastMoveUndone(in, h):
 		return v1alpha1.ReasonUndone
+	case h.Outcome == OutcomeTakenOut && haveClientsMoved(in, h):
+		return v1alpha1.ReasonMoved
 	case h.Outcome != v1alpha1.ReasonPending:
 		return h.Outcome
 	case wereStuckConnectionsClosed(in, h), wereRequestsHandedOver(in, h):
@@ -104,6 +111,15 @@ func wereRequestsHandedOver(in hangInput, h *v1alpha1.Hang) bool {
 	})
 }
 
+// haveClientsMoved reports whether a Failover has moved a client of a pod during a hang, or has left none behind.
+func haveClientsMoved(in hangInput, h *v1alpha1.Hang) bool {
+	return slices.ContainsFunc(failoversOfNamespace(in.Result.Failovers, in.Presence.Namespace), func(fo *v1alpha1.Failover) bool {
+		s := &fo.Status
+		hasMoved := s.Moved > 0 || s.Severed != nil && s.Severed.Connections > 0 || failover.ProcessingReason(fo) == v1alpha1.ReasonMoved
+		return fo.Spec.Server == h.Server && (s.CompletedAt == nil || s.CompletedAt.After(h.StartedAt.Time)) && hasMoved
+	})
+}
+
 // outcome returns what Rollcall does now about a pod that hangs, or why it does nothing.
 func (s hungPod) outcome(h *v1alpha1.Hang) string {
 	switch {
@@ -130,8 +146,10 @@ func (s hungPod) overloadOutcome(h *v1alpha1.Hang) string {
 	hasFailover := slices.ContainsFunc(g.ActiveFailovers, func(a plan.ActiveFailover) bool { return a.Pod == s.pod.Name })
 	diverted := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionDiverted)
 	switch {
-	case g.IsOutOfService(s.state), s.state.OutOfService && wereRequestsHandedOver(s.hangInput, h):
+	case g.IsOutOfService(s.state) && haveClientsMoved(s.hangInput, h), s.state.OutOfService && wereRequestsHandedOver(s.hangInput, h):
 		return v1alpha1.ReasonMoved
+	case g.IsOutOfService(s.state):
+		return OutcomeTakenOut
 	case s.state.OutOfService: // its Failover leaves it in its Services for now
 		return v1alpha1.ReasonPending
 	case s.mode() == v1alpha1.ModeAdvise && (isPlanned || s.state.HasAdvisoryFailover):

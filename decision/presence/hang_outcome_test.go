@@ -22,7 +22,7 @@ func TestAHangShowsThatItsMoveWasUndone(t *testing.T) {
 		}
 	}
 	undo, running := ended("server-0", undone, 30*time.Second), ended("server-0", v1alpha1.ReasonMoving, 0)
-	running.Status.CompletedAt = nil
+	running.Status.CompletedAt, running.Status.Moved = nil, 1
 	for _, c := range []struct {
 		name, last     string
 		verdict        verdict.Verdict

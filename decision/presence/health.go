@@ -91,7 +91,8 @@ func (s statusEditor) setHealth(group *assess.MemberGroup) {
 	s.NotAlive = s.NotAlive[:min(len(s.NotAlive), v1alpha1.MaxNotAlive)]
 	s.TroubledPods = slices.Clone(group.TroubledPods)
 	for i := range s.TroubledPods {
-		s.TroubledPods[i].Message = truncateMessage(s.TroubledPods[i].Message)
+		t := &s.TroubledPods[i]
+		t.Message, t.HeldBack, t.Clients.Message = truncateMessage(t.Message), truncateMessage(t.HeldBack), truncateMessage(t.Clients.Message)
 	}
 	s.setHealthyCondition(group, countByState, exampleByState)
 }

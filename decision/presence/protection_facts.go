@@ -24,6 +24,7 @@ func protectionFacts(in Input, group *assess.MemberGroup, conditions []metav1.Co
 		IsDerived: derivation.IsManaged(group.Presence), IsPaused: group.ControllerState.FailoverPaused, IsProbed: !isKernelOnly(group.Presence),
 		Protocol: d.Traffic.Protocol, KeepsEndingPods: d.Traffic.KeepsEndingPods && len(d.DivertableServices) == 0,
 		HasAffinity: d.AffinityService != "" || len(d.SessionAffinityServices) > 0,
+		HasSessions: d.Traffic.DeclaresWebSockets, HasLoadBalancer: d.UsesAWSLoadBalancer || d.UsesGKELoadBalancer,
 	}
 	f.Settings, f.OnlyWith = automaticSettings(group.Presence, in.LabelSettings)
 	if len(group.BlockedPods()) > 0 {
@@ -119,6 +120,7 @@ func addSevererFacts(f *protection.Facts, group *assess.MemberGroup) {
 		if p := &group.Pods[i]; serves(p) {
 			k := group.Evidence[p.Name].Kernel
 			reports[p.Name], f.SevererCannotHandOver = k, f.SevererCannotHandOver || k.CannotHandOver != ""
+			f.HasSessions = f.HasSessions || k.HasMostlySessions
 		}
 	}
 	if status, p := severersProblem(reports, f.IsProbed); status == metav1.ConditionFalse && p.Reason != v1alpha1.ReasonCannotHandOver {

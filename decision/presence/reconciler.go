@@ -7,6 +7,7 @@ package presence
 
 import (
 	"cmp"
+	"maps"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -103,11 +104,8 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 	if rec.writers == nil {
 		rec.writers = map[types.NamespacedName]*statusWriter{}
 	}
-	for key := range rec.writers {
-		if in.Result.Groups[key] == nil {
-			delete(rec.writers, key)
-		}
-	}
+	// A Presence may take the hangs of one that has just been deleted, so forget that one last.
+	defer maps.DeleteFunc(rec.writers, func(key types.NamespacedName, _ *statusWriter) bool { return in.Result.Groups[key] == nil })
 	mustReportOutage := rec.claimStoreOutageReport(in.Result.Controller.StoreUnavailableFor)
 	leaderTest := rec.claimLeaderTest(in)
 	for key, group := range in.Result.Groups {
@@ -128,7 +126,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		}
 		if writer == nil {
 			writer = &statusWriter{}
-			rec.writers[key] = writer
+			writer.hangLog.inherited, rec.writers[key] = rec.hangsOfPredecessor(object), writer
 		}
 		write, writeAt := writer.decideWriteIfChanged(in, key, object, group)
 		if write {
@@ -144,6 +142,17 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		rec.lastResultForEvents = in.Result
 	}
 	return effects, next
+}
+
+// hangsOfPredecessor returns the hangs of the derived Presence that a user's Presence replaces.
+func (rec *Reconciler) hangsOfPredecessor(p *v1alpha1.Presence) []v1alpha1.Hang {
+	if p.Spec.Servers == nil || p.Spec.Servers.Service == "" {
+		return nil
+	}
+	if w := rec.writers[types.NamespacedName{Namespace: p.Namespace, Name: derivation.PresenceName(p.Spec.Servers.Service)}]; w != nil {
+		return w.hangLog.hangs
+	}
+	return nil
 }
 
 // decideWriteIfChanged calls decideWrite, unless the group is quiet and the last call found nothing to write for

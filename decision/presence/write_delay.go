@@ -74,7 +74,13 @@ func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 }
 
 func isSameTrouble(a, b v1alpha1.TroubledPod) bool {
-	return a.Name == b.Name && a.Symptom == b.Symptom && a.OutOfService == b.OutOfService && ptr.Equal(a.WaitsFor, b.WaitsFor)
+	return a.Name == b.Name && a.Symptom == b.Symptom && a.OutOfService == b.OutOfService && ptr.Equal(a.WaitsFor, b.WaitsFor) &&
+		a.Dependency == b.Dependency && (!b.OutOfService || isSameAccount(a.Clients, b.Clients))
+}
+
+// isSameAccount ignores how many clients wait, because that changes all the time.
+func isSameAccount(a, b v1alpha1.ClientAccount) bool {
+	return a.Moved == b.Moved && a.Fate == b.Fate && a.Message == b.Message
 }
 
 // whyClientsStay returns the message of the condition Frozen, or "" if failover isn't stopped and no pod is in trouble.

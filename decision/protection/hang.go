@@ -82,6 +82,8 @@ func (f *Facts) afterLeavingService() outcome {
 		return outcome{"wait " + deadline + " (origin)", "clients wait for " + deadline + " or more if their node can't tell which Service they came through (OriginsUnknown)", allowAnyPod}
 	case f.hasPinnedCallers():
 		return f.withPinnedCallers()
+	case f.HasSessions && f.Protocol != pods.Mesh:
+		return f.withSessions()
 	}
 	reset := "open ones get a reset after " + deadline + f.forRunningRequests()
 	switch l := f.handoverLimit(); {
@@ -91,6 +93,24 @@ func (f *Facts) afterLeavingService() outcome {
 		return outcome{briefHandoverIfNew, handsOver + ", but connections that are older than the label or the severer get a reset after " + deadline + " or more", rollOutOnce}
 	}
 	return outcome{brief: briefHandover, clause: handsOver + ". Others can fail, also those that a proxy in the pod has read" + f.forSessions()}
+}
+
+// withSessions returns the outcome for a pod whose clients can't be handed over, but reconnect.
+func (f *Facts) withSessions() outcome {
+	deadline, next := f.deadline(), turnOnMoveSessions
+	if f.movesSessions() {
+		deadline, next = f.Settings.Failover.Sever.SessionDeadline(), step{}
+	}
+	after := formatDuration(deadline)
+	o := outcome{"sessions end at " + after, "WebSockets and other sessions get a reset after " + after + ", and must reconnect", next}
+	if f.handoverLimit().because == "" {
+		o.clause += ". Another pod answers the unread requests of plain HTTP and gRPC"
+	}
+	return o
+}
+
+func (f *Facts) movesSessions() bool {
+	return f.Settings.Failover.MoveSessions && f.Settings.Failover.HandsOver() && !f.SevererCannotHandOver
 }
 
 // withPinnedCallers returns the outcome for a pod that stays in service until its deadline.
@@ -134,8 +154,8 @@ func (f *Facts) deadline() time.Duration {
 
 // forSessions returns a sentence about failover.moveSessions, or "".
 func (f *Facts) forSessions() string {
-	if settings := &f.Settings.Failover; settings.MoveSessions && settings.HandsOver() {
-		return ". Sessions, such as WebSockets, close after " + formatDuration(settings.Sever.SessionDeadline())
+	if f.movesSessions() {
+		return ". Sessions, such as WebSockets, close after " + formatDuration(f.Settings.Failover.Sever.SessionDeadline())
 	}
 	return ""
 }

@@ -48,6 +48,9 @@ type Facts struct {
 	PreStop     PreStop
 
 	Protocol pods.Protocol
+	// HasSessions is true if most clients are WebSockets or other sessions. HasLoadBalancer is true if a cloud's load
+	// balancer routes straight to the pods.
+	HasSessions, HasLoadBalancer bool
 	// HasAffinity is true if a Service binds each client to one pod. KeepsEndingPods is true if each Service goes on
 	// routing to a pod that terminates, as the headless Service of a StatefulSet does.
 	HasAffinity, KeepsEndingPods bool

@@ -47,6 +47,11 @@ var workloads = []struct {
 	{"three pods, and the last one gets no handover", func(f *Facts) { f.Pods, f.Settings.Failover.HandoverToLastPod = 3, false }, requestsMove, clientsMove, ""},
 	{"a Service has only one of three pods", func(f *Facts) { f.Pods, f.HasLonePod = 3, true }, "no other pod", clientsMove, "add a pod"},
 
+	{"WebSockets", func(f *Facts) { f.HasSessions, f.Settings.Failover.MoveSessions = true, true }, "sessions end at 4s", "clients stay", ""},
+	{"WebSockets without moveSessions", func(f *Facts) { f.HasSessions = true }, "sessions end at 30s", "clients stay", "move sessions"},
+	{"a cloud's load balancer", func(f *Facts) { f.HasLoadBalancer = true }, requestsMove, "may fail (cloud)", "longer preStop"},
+	{"a cloud's load balancer, and a preStop of their own", func(f *Facts) { f.HasLoadBalancer, f.AddedDelay = true, 0 }, requestsMove, clientsMove, ""},
+
 	{"pods from before the label", func(f *Facts) { f.PreStop = PreStopMissing }, newRequestsMove, "may fail once more", "roll out once"},
 	{"pods and connections from before the label", func(f *Facts) { f.PreStop, f.HasOldConnections = PreStopMissing, true }, newRequestsMove, "may fail once more", "roll out once"},
 	{"connections from before an upgrade", func(f *Facts) { f.HasOldConnections = true }, newRequestsMove, "clients stay (old)", "roll out once"},

@@ -1,6 +1,9 @@
 package protection
 
-import "github.com/rollcall-dev/rollcall/api/v1alpha1"
+import (
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/pods"
+)
 
 // whyNoHook continues "Rollcall adds none, because ".
 var whyNoHook = map[v1alpha1.PreStopEligibility]string{
@@ -39,6 +42,8 @@ func (f *Facts) inRollout() outcome {
 		return outcome{"may fail (preStop)", mayFail + "a pod has stopped serving before its clients had moved", lengthenPreStop}
 	case !f.HasReadinessProbe:
 		return outcome{"may fail (probe)", mayFail + "pods without a readiness probe get clients before they listen", addReadinessProbe}
+	case f.HasLoadBalancer && f.AddedDelay > 0:
+		return outcome{"may fail (cloud)", mayFail + "a cloud's load balancer uses an ending pod for longer than Rollcall's preStop hook", outlastLoadBalancer}
 	case f.hasPodsFromBeforeLabel():
 		return outcome{"may fail once more", "requests can fail once more, because only new pods get Rollcall's preStop hook", rollOutOnce}
 	}
@@ -51,6 +56,9 @@ func (f *Facts) duringPreStop() outcome {
 		return outcome{tagged("clients stay", l.tag), "open connections stay until their pod ends, because " + l.because, l.step}
 	}
 	follow, l := f.Settings.FollowEndpoints, f.connectionLimit()
+	if f.HasSessions && f.Protocol != pods.Mesh {
+		l = limit{because: "they are WebSockets or other sessions, which their server should close"}
+	}
 	switch {
 	case f.IsPaused:
 		return paused
@@ -88,6 +96,9 @@ func (f *Facts) duringPreStop() outcome {
 	}
 	if f.AddedDelay == 0 {
 		o.clause += ". They usually stay if the hook does more than sleep and then stop the server"
+	}
+	if f.HasLoadBalancer {
+		o.clause += ". Requests can fail unless the hook outlasts the load balancer's delay"
 	}
 	if f.hasPinnedCallers() {
 		o.clause += ". Callers that pick a pod stay"

@@ -36,12 +36,14 @@ var (
 	useRollingUpdate = step{rankOutage, "rolling update", "Give the Deployment the strategy RollingUpdate with maxUnavailable: 0, if old and new pods may run side by side."}
 	addSecondPod     = step{rankOutage, "add a pod", "Run a second pod, if each pod can serve each client."}
 
-	addPreStop        = step{rankRollout, "add a preStop", "Unless the strategy is Recreate, give each container without a preStop hook one that sleeps for 5 s. Add 5 s to the grace period."}
-	lengthenPreStop   = step{rankRollout, "longer preStop", "Let the preStop hook sleep for at least 5 s, within a longer grace period."}
-	addReadinessProbe = step{rankRollout, "add a probe", "Give the container a readiness probe, ideally with httpGet or grpc."}
+	addPreStop          = step{rankRollout, "add a preStop", "Unless the strategy is Recreate, give each container without a preStop hook one that sleeps for 5 s. Add 5 s to the grace period."}
+	lengthenPreStop     = step{rankRollout, "longer preStop", "Let the preStop hook sleep for at least 5 s, within a longer grace period."}
+	outlastLoadBalancer = step{rankRollout, "longer preStop", "Give each container a preStop hook that sleeps until the load balancer has removed the pod, such as 60 s. Add that time to the grace period."}
+	addReadinessProbe   = step{rankRollout, "add a probe", "Give the container a readiness probe, ideally with httpGet or grpc."}
 
 	turnOnHandover     = step{rankMoves, "turn handover on", "Set servers.failover.handover to HTTP, and the Helm value agent.sever.handover=true."}
 	allowHandover      = step{rankMoves, "allow handover", "Read the condition KernelAsked. Usually, the Helm value agent.sever.handover=true is missing."}
+	turnOnMoveSessions = step{rankMoves, "move sessions", "Set servers.failover.moveSessions to true and servers.failover.handover to HTTP. That needs the Helm value agent.sever.handover=true."}
 	turnOnFollow       = step{rankMoves, "follow endpoints", "Set servers.followEndpoints: {}."}
 	addThirdPod        = step{rankMoves, "add a third pod", "Run a third pod, or set servers.failover.handoverToLastPod to true."}
 	useClusterPolicy   = step{rankMoves, "policy Cluster", "Set the Service's traffic policy to Cluster, or run two pods on each node."}

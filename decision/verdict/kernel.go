@@ -38,8 +38,8 @@ type KernelObservation struct {
 	CannotTellOrigins     string
 	HasPinnedCallers      bool
 	HasDirectHTTP2Callers bool
-	// HasRecentResets is that of wire.Observation.
-	HasRecentResets bool
+	// HasRecentResets and HasMostlySessions are those of wire.Observation.
+	HasRecentResets, HasMostlySessions bool
 	// UnmovableConnections is about how many HTTP connections, on all ports, began before the severer followed the pod.
 	UnmovableConnections int
 	// AreClientsMovable is true if the severer could drain all clients.

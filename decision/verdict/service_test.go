@@ -110,7 +110,7 @@ func TestServiceStateFollowsItsAnswers(t *testing.T) {
 	}{
 		{"errors are quoted", verdict.KernelObservation{}, []verdict.Observation{fails, fails, ok}, verdict.Overloaded, verdict.ReasonAnswersErrors, "it answers 503 to 2 of 3 observers"},
 		{"late answers are called late", verdict.KernelObservation{}, []verdict.Observation{late, late, ok}, verdict.Overloaded, verdict.ReasonAnswersLate, "later than 500ms"},
-		{"missing answers count if the other observers can't judge", verdict.KernelObservation{}, []verdict.Observation{hung, hung, refuses}, verdict.Overloaded, verdict.ReasonNotAnswering, "wait 1.4s"},
+		{"missing answers count if the other observers can't judge", verdict.KernelObservation{}, []verdict.Observation{hung, hung, refuses}, verdict.Overloaded, verdict.ReasonNotAnswering, "wait more than 1.4s"},
 		{"observers that never got an answer don't count", verdict.KernelObservation{}, []verdict.Observation{neverAnswered, neverAnswered, ok}, verdict.Alive, verdict.ReasonAnswering, ""},
 		{"two observers that never got an answer don't support a third", verdict.KernelObservation{}, []verdict.Observation{neverAnswered, neverAnswered, hung}, verdict.Suspect, verdict.ReasonInsufficientEvidence, ""},
 		{"no observer ever got an answer", verdict.KernelObservation{}, []verdict.Observation{neverAnswered, neverAnswered, neverAnswered}, verdict.Suspect, verdict.ReasonNeverAnswered, "check servers.port and servers.probe"},

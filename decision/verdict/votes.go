@@ -278,7 +278,7 @@ func (v *voteTally) describeFailures(p PodPolicy) string {
 	}
 	const idle = " in the server's metrics that requests wait and no work gets done"
 	add(stalled, "reads"+idle, "read"+idle)
-	hung := p.hungAfter().String() + " for an answer, although the kernel has the request"
+	hung := "more than " + p.hungAfter().String() + " for an answer, although the kernel has the request"
 	add(waiting, "waits "+hung, "wait "+hung)
 	slow := map[string][]vote{} // keyed by the error response; the key "" holds late answers
 	for _, s := range v.slow {

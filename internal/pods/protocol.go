@@ -35,6 +35,11 @@ func GuessProtocol(p corev1.ServicePort, podPort uint16) Protocol {
 	return cmp.Or(protocolOfName(ptr.Deref(p.AppProtocol, "")), protocolOfName(p.TargetPort.StrVal), protocolOfName(p.Name), protocolOfNumber(podPort))
 }
 
+// DeclaresWebSockets reports whether a port has one of Kubernetes' values of appProtocol for WebSockets.
+func DeclaresWebSockets(p corev1.ServicePort) bool {
+	return slices.Contains([]string{"kubernetes.io/ws", "kubernetes.io/wss"}, ptr.Deref(p.AppProtocol, ""))
+}
+
 // protocolOfName reads names such as https, tcp-redis and kubernetes.io/h2c.
 func protocolOfName(name string) (found Protocol) {
 	for word := range strings.FieldsFuncSeq(strings.ToLower(name), func(r rune) bool { return r == '-' || r == '/' }) {

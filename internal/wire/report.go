@@ -72,6 +72,8 @@ type Observation struct {
 	// HasDirectHTTP2Callers is the same for callers with cleartext HTTP/2. They balance if a headless Service selects the
 	// pod, which only the controller knows.
 	HasDirectHTTP2Callers bool `json:"directHTTP2Callers,omitempty"`
+	// HasMostlySessions is true if most clients are sessions, such as WebSockets. It stays true while one is left.
+	HasMostlySessions bool `json:"mostlySessions,omitempty"`
 	// HasRecentResets is true for policy.SessionMoveMemory after the severer has reset clients of the pod without a
 	// Failover, because Kubernetes had taken the pod out of a Service.
 	HasRecentResets bool `json:"recentResets,omitempty"`

@@ -109,7 +109,7 @@ func (c Conn) HasBegunRequest() bool {
 // Describe is Meter.Describe for a connection that no Meter follows. unreadFor is how long its oldest unread byte has
 // waited.
 func (c Conn) Describe(unreadFor time.Duration) policy.Conn {
-	return policy.Conn{IsClient: c.isClient(), IsQueued: c.IsQueued, IsBegun: c.HasBegunRequest(), GoesOnSending: c.goesOnSending(unreadFor)}
+	return policy.Conn{IsClient: c.IsClient(), IsQueued: c.IsQueued, IsBegun: c.HasBegunRequest(), GoesOnSending: c.goesOnSending(unreadFor)}
 }
 
 // goesOnSending reports whether the unread bytes are more than one request of a caller that waits for its answer.
@@ -148,10 +148,10 @@ func (c Conn) isUpload() bool {
 	return c.Read > 0 && (c.isCallerSendOnly() || c.Unread > 0 && c.Written == 0)
 }
 
-// isClient reports whether the caller is a real client, and not a probe, a sidecar or the kubelet. The node's address
+// IsClient reports whether the caller is a real client, and not a probe, a sidecar or the kubelet. The node's address
 // alone doesn't identify the kubelet, because clients of a NodePort can have it too. So a caller from the node counts
 // as a client once it has sent a second segment, or is still connected maxKubeletWait after its request.
-func (c Conn) isClient() bool {
+func (c Conn) IsClient() bool {
 	mayBeKubelet := c.IsFromNode && c.SegmentsIn <= 1 && (c.SinceReceive < maxKubeletWait || c.HasCallerLeft)
 	return !c.IsProbe && !c.IsFromProxy && !mayBeKubelet
 }

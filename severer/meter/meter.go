@@ -203,7 +203,7 @@ func (m *Meter) Add(c Conn) {
 		}
 	}
 	// Data from a sidecar counts as work, unless the application is blocked. Then it may be the sidecar's own error.
-	if c.isClient() && (!c.EndsAtProxy || !m.reader.isBlocked()) {
+	if c.IsClient() && (!c.EndsAtProxy || !m.reader.isBlocked()) {
 		m.noteTransfer(c, before.Conn, isKnown)
 	}
 	// Each connection of the previous scan may still follow in this one, so it keeps its place.

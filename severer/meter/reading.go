@@ -131,7 +131,7 @@ func (m *Meter) ignoresMany(r Reading) bool {
 func (m *Meter) countIgnored(r Reading, atLeast time.Duration) (queued, accepted int) {
 	for _, c := range m.conns {
 		switch {
-		case m.ignoredFor(c) < atLeast || !c.isClient() && !c.IsFromProxy:
+		case m.ignoredFor(c) < atLeast || !c.IsClient() && !c.IsFromProxy:
 		case c.IsQueued || m.port.IsStopped:
 			// All input of a stopped application counts, also on accepted connections.
 			queued++
@@ -145,7 +145,7 @@ func (m *Meter) countIgnored(r Reading, atLeast time.Duration) (queued, accepted
 
 func (m *Meter) hasClients() bool {
 	for _, c := range m.conns {
-		if c.isClient() && !c.HasCallerLeft {
+		if c.IsClient() && !c.HasCallerLeft {
 			return true
 		}
 	}
@@ -176,7 +176,7 @@ func (m *Meter) ignoredFor(c trackedConn) time.Duration {
 // request that is older than policy.MaxWait doesn't count.
 func (m *Meter) hasWaitingClient() bool {
 	for _, c := range m.conns {
-		if c.isClient() && c.state.Waits() && !c.arrivedAt.Before(m.servedAt) && m.now.Sub(c.arrivedAt) <= policy.MaxWait {
+		if c.IsClient() && c.state.Waits() && !c.arrivedAt.Before(m.servedAt) && m.now.Sub(c.arrivedAt) <= policy.MaxWait {
 			return true
 		}
 	}

@@ -21,7 +21,7 @@ func (m *Meter) Describe(c Conn) policy.Conn {
 	if !isTracked {
 		t = m.track(c)
 	}
-	described := policy.Conn{IsClient: c.isClient(), IsQueued: c.IsQueued, IsBegun: t.hasEarlierRequest || m.hasReadRequest(t)}
+	described := policy.Conn{IsClient: c.IsClient(), IsQueued: c.IsQueued, IsBegun: t.hasEarlierRequest || m.hasReadRequest(t)}
 	described.GoesOnSending = t.goesOnSending(m.now.Sub(t.arrivedAt))
 	if t.state.Waits() {
 		described.Wait = min(t.SinceSend, m.now.Sub(t.arrivedAt))

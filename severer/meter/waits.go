@@ -58,10 +58,10 @@ func (m *Meter) Waits(r Reading) Waits {
 	w.IsRemembered = w.IsNotReading && m.reader.waitSeenAt.Before(m.now)
 	hasClients, hasNewInput := false, false
 	for _, c := range m.conns {
-		hasClients = hasClients || c.isClient()
-		w.HasQueue = w.HasQueue || c.isClient() && (c.IsQueued || c.IsQueuedInput())
+		hasClients = hasClients || c.IsClient()
+		w.HasQueue = w.HasQueue || c.IsClient() && (c.IsQueued || c.IsQueuedInput())
 		hasNewInput = hasNewInput || c.HasInput() && c.arrivedAt.After(m.reader.lastIOAt)
-		if wait := m.now.Sub(c.arrivedAt); c.isClient() && c.state == Unread && !c.HasCallerLeft && wait >= policy.MinWait {
+		if wait := m.now.Sub(c.arrivedAt); c.IsClient() && c.state == Unread && !c.HasCallerLeft && wait >= policy.MinWait {
 			w.Unread, w.Longest = w.Unread+1, max(w.Longest, wait)
 		}
 	}

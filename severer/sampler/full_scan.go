@@ -117,8 +117,9 @@ func (w *podWatcher) scanConns(ctx context.Context, now time.Time) error {
 		if info := c.TCPInfo; info != nil && isObserver && c.Port == probePort && (info.BytesAcked == 0 || info.TimeSinceLastSend >= info.TimeSinceLastReceive) {
 			w.probeUnansweredFor = max(w.probeUnansweredFor, info.TimeSinceLastReceive)
 		}
+		isClient := c.Caller == podconns.Client && !w.isKubeletProbe(pod.Measure(c), c.Socket)
 		switch {
-		case c.Caller != podconns.Client || c.State != sockets.Established:
+		case !isClient || c.State != sockets.Established:
 		case c.Port == w.target.Port:
 			w.clients.onMainPort++
 			if c.TCPInfo != nil {
@@ -127,7 +128,7 @@ func (w *podWatcher) scanConns(ctx context.Context, now time.Time) error {
 		case slices.Contains(w.target.OtherPorts, c.Port):
 			w.clients.onOtherPorts++
 		}
-		if c.Caller == podconns.Client && c.Port == w.target.Port {
+		if isClient && c.Port == w.target.Port {
 			w.callers.add(now, c.Remote.Addr().WithZone(""), c.Local.Addr())
 		}
 		if c.Caller == podconns.Client && c.State == sockets.Established {
@@ -153,4 +154,10 @@ func (w *podWatcher) scanConns(ctx context.Context, now time.Time) error {
 		w.pinnedCallers.addScan(now, &w.target, scanned)
 	}
 	return err
+}
+
+// isKubeletProbe reports whether a connection is surely or probably a probe. Probes pile up at a hung pod. A client of a
+// NodePort can look like one until it has an answer.
+func (w *podWatcher) isKubeletProbe(c meter.Conn, s sockets.Socket) bool {
+	return c.IsFromNode && (!c.IsClient() && c.Written == 0 || w.handover.CallerOf(w.target.UID, s).IsMonitor)
 }

@@ -36,17 +36,28 @@ type movableCounts struct {
 	tooOld int
 	// fromNode is the part of none that has the address of the pod's node, as a probe of the kubelet does.
 	fromNode int
+	// sessions are WebSockets and the like.
+	sessions int
 }
 
 func (c movableCounts) areAllMovable() bool { return c.http1+c.http2 > 0 && c.none == 0 }
 
 func (c movableCounts) areMostMovable() bool { return c.http1+c.http2 > c.none }
 
+// hasMostlySessions returns wire.Observation.HasMostlySessions. had is its last value.
+func (c movableCounts) hasMostlySessions(had bool) bool {
+	all := c.http1 + c.http2 + c.none - c.fromNode
+	return 2*c.sessions > max(all, 0) || had && (c.sessions > 0 || all == 0)
+}
+
 func (c movableCounts) areAllHTTP1() bool { return c.http2 == 0 && c.none == c.fromNode }
 
 // countMovable adds a client connection to the counts of the current full scan.
 func (w *podWatcher) countMovable(s sockets.Socket, p handover.Protocol, isFromNode bool) {
 	c := &w.movableCounts
+	if w.handover.Session(w.target.UID, s) != session.None {
+		c.sessions++
+	}
 	switch p {
 	case handover.HTTP1:
 		c.http1++

@@ -32,3 +32,21 @@ func TestUnmovableConnectionsAreReportedInSteps(t *testing.T) {
 		t.Errorf("while 100 clients reconnect: got %v, want %v", got, want)
 	}
 }
+
+func TestAPodHasMostlySessionsUntilTheLastHasLeft(t *testing.T) {
+	has := false
+	for i, step := range []struct {
+		counts movableCounts
+		want   bool
+	}{
+		{movableCounts{http1: 9, none: 1, sessions: 1}, false},
+		{movableCounts{http1: 1, none: 4, sessions: 2, fromNode: 2}, true},
+		{movableCounts{http1: 9, none: 1, sessions: 1}, true},
+		{movableCounts{}, true},
+		{movableCounts{http1: 1}, false},
+	} {
+		if has = step.counts.hasMostlySessions(has); has != step.want {
+			t.Errorf("step %d: got %t for %+v", i, has, step.counts)
+		}
+	}
+}

@@ -354,6 +354,7 @@ func (w *podWatcher) reportScanResult(now time.Time) {
 		o.UnmovableConnections = unmovableToReport(w.lastReportedObservation.UnmovableConnections, w.movableCounts.tooOld)
 		o.AreClientsMovable = w.movableCounts.areAllMovable() && !w.pinnedCallers.findings(&w.target).hasPinned
 	}
+	o.HasMostlySessions = w.movableCounts.hasMostlySessions(w.lastReportedObservation.HasMostlySessions)
 	o.BusyConnections = w.busyConns.FinishScan(now, w.isMovingClients())
 	w.reportObservation(o, now)
 }

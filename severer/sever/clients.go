@@ -126,7 +126,7 @@ func (j *severJob) classifyClient(ctx context.Context, c podconns.Conn, w way, o
 		j.separatePorts = j.findSeparatePorts(ctx)
 	}
 	switch {
-	case fate == policy.NoClient, fate == policy.Served && j.separatePorts[c.Port], w.staysForGood && w.isMonitor:
+	case fate == policy.NoClient, fate == policy.Served && j.separatePorts[c.Port], w.isPinned && w.isMonitor:
 	case w.obstacle != "":
 		j.keptConns.withObstacle[w.obstacle]++
 	case w.staysForGood:

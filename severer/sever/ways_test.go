@@ -47,15 +47,17 @@ func TestPinnedCallersGetTheirResetUnlessThePodHasAnIdentity(t *testing.T) {
 	}
 }
 
-func TestAScrapeKeepsNoFailoverGoing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, d := newDrainFixture(t, 3, handover.Other)
-		s.callers.HasIdentity, d.monitor = true, s.clients[0].Remote
-		s.pin(1)
-		if s.renewWatchingOrder(100, 10, nil); s.closedCount() != 2 || s.severed.Remaining != 0 {
-			t.Errorf("the severer reports %+v, want two closed connections and none left", s.severed)
-		}
-	})
+func TestAScrapeIsNoClientOfAFailover(t *testing.T) {
+	for _, hasIdentity := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			s, d := newDrainFixture(t, 3, handover.Other)
+			s.callers.HasIdentity, d.monitor = hasIdentity, s.clients[0].Remote
+			s.pin(1)
+			if s.renewWatchingOrder(100, 10, nil); s.closedCount() != 2 || s.severed.Remaining != 0 {
+				t.Errorf("the severer reports %+v, want two closed connections and none left", s.severed)
+			}
+		})
+	}
 }
 
 func TestNothingIsDiscardedFromAQueueWithACallerThatStays(t *testing.T) {

@@ -49,6 +49,27 @@ var schemaYAML = typed.YAMLObject(`types:
         scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.CauseReason
   scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.ClientAccount
+  map:
+    fields:
+    - name: fate
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.ClientFate
+    - name: message
+      type:
+        scalar: string
+    - name: moved
+      type:
+        scalar: numeric
+    - name: remaining
+      type:
+        scalar: numeric
+    - name: until
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Time
+    - name: waiting
+      type:
+        scalar: numeric
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.ClientExperience
   map:
     fields:
@@ -64,6 +85,8 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: waiting
       type:
         scalar: numeric
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.ClientFate
+  scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.ClientsSpec
   map:
     fields:
@@ -497,6 +520,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: callee
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.Callee
+    - name: dependency
+      type:
+        scalar: string
     - name: message
       type:
         scalar: string
@@ -1296,6 +1322,15 @@ var schemaYAML = typed.YAMLObject(`types:
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.TroubledPod
   map:
     fields:
+    - name: clients
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.ClientAccount
+    - name: dependency
+      type:
+        scalar: string
+    - name: heldBack
+      type:
+        scalar: string
     - name: message
       type:
         scalar: string
@@ -1305,6 +1340,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: outOfService
       type:
         scalar: boolean
+    - name: rule
+      type:
+        scalar: string
     - name: since
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime

@@ -32,7 +32,7 @@
         runbook_url: RUNBOOKS/RollcallClientsRefused.md
         summary: '{{ $labels.pod }} refuses {{ $value | humanize }} clients per second ({{ $labels.reason }}).'
         description: If the server has no capacity, this ends by itself. If credentials are wrong, correct them.
-    # The next six alerts get the workload's namespace, because an AlertmanagerConfig routes by that label.
+    # The next seven alerts get the workload's namespace, because an AlertmanagerConfig routes by that label.
     # max_over_time keeps an alert firing while the controllers restart, or if the Failover is deleted.
     - alert: RollcallFailoversFail
       expr: time() - max by (workload_namespace, presence) (max_over_time(rollcall_last_failover_timestamp_seconds{POD_SELECTOR,result="TimedOut"}[15m])) < 15 * 60
@@ -69,6 +69,15 @@
         runbook_url: RUNBOOKS/RollcallNoRoom.md
         summary: A pod of {{ $labels.workload_namespace }}/{{ $labels.presence }} serves its clients badly, and the other pods are too busy to take them.
         description: 'Add pods. `kubectl presence why -n {{ $labels.workload_namespace }}` names the pod.'
+    - alert: RollcallClientsStranded
+      # The clients of a slow pod don't wait at every moment, and the pod returns between its trials.
+      expr: max by (workload_namespace, presence) (max_over_time(rollcall_stranded_clients{POD_SELECTOR}[2m])) > 0
+      for: 3m
+      labels: {severity: warning, namespace: '{{ $labels.workload_namespace }}'}
+      annotations:
+        runbook_url: RUNBOOKS/RollcallClientsStranded.md
+        summary: Clients wait for a bad pod of {{ $labels.workload_namespace }}/{{ $labels.presence }}, and Rollcall can't move them.
+        description: '`kubectl presence why -n {{ $labels.workload_namespace }}` names the pod, and says why they stay.'
     - alert: RollcallFailoverAdvised
       expr: time() - max by (workload_namespace, presence) (max_over_time(rollcall_last_failover_timestamp_seconds{POD_SELECTOR,result="Advised"}[15m])) < 15 * 60
       labels: {severity: warning, namespace: '{{ $labels.workload_namespace }}'}

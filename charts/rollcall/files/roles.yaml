@@ -107,6 +107,9 @@ rules:
   - apiGroups: [rollcall.dev]
     resources: [presences]
     verbs: [patch] # the mode and the owner of derived Presences
+  - apiGroups: [rollcall.dev]
+    resources: [failovers]
+    verbs: [patch] # their owner, when a user's Presence replaces a derived one
 ---
 # For the controller, with --prestop-delay.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -42,6 +42,10 @@ func originCases() []testCase {
 			fault: blockedForGood, watch: hangWatch, want: append([]expectation{callersKeepPods}, freedFromHang...),
 		},
 		{
+			name: "origin-only-probes", server: node.with(`readinessProbe: {httpGet: {port: app}, periodSeconds: 2, timeoutSeconds: 20}`),
+			fault: blockedForGood, watch: 40 * time.Second, want: []expectation{countsNoProbes},
+		},
+		{
 			name: "origin-httproute", prepare: installGatewayAPI, server: shop, prelude: inOrder(together(waitUntilRouted), wait(kubeProxyDelay)),
 			clients: []clients{keptAlive(groupSize).through(throughHTTPRoute, "Traefik with an HTTPRoute"), scrapers()},
 			fault:   blockedForGood, watch: hangWatch, want: append([]expectation{callersKeepPods}, freedFromHang...),
@@ -101,6 +105,15 @@ func withOnlyTheLabel(all []testCase) []testCase {
 	}
 	return all
 }
+
+// countsNoProbes is for a victim without clients.
+var countsNoProbes = expectation{"probes are no clients", func(o *outcome) error {
+	f, err := o.victimFailover()
+	if err != nil {
+		return err
+	}
+	return unless(f.Spec.Clients+f.Status.Moved+f.Status.Pending == 0 && f.Status.CompletedAt != nil, "the Failover had %d clients, and has the status %+v", f.Spec.Clients, f.Status)
+}}
 
 // callersKeepPods demands that the clients with mustKeepPod get all answers from their own pods, and fail no more often
 // than in the twin.

@@ -79,6 +79,19 @@ tests:
         exp_samples:
           - {value: 1, labels: '{alertname="RollcallNoRoom",namespace="shop",presence="web"}'}
 
+  - name: stranded clients alert the Service's owner, unless their wait is brief
+    interval: 1m
+    input_series:
+      - series: rollcall_stranded_clients{namespace="rollcall-system",pod="rollcall-a",workload_namespace="shop",presence="web"}
+        values: 9 stale 9 9 9
+      - series: rollcall_stranded_clients{namespace="rollcall-system",pod="rollcall-a",workload_namespace="shop",presence="db"}
+        values: 9 stale
+    promql_expr_test:
+      - expr: count by (alertname, namespace, presence) (ALERTS{alertstate="firing",presence!=""})
+        eval_time: 4m
+        exp_samples:
+          - {value: 1, labels: '{alertname="RollcallClientsStranded",namespace="shop",presence="web"}'}
+
   - name: a stop is critical, unless the Presence wouldn't act anyway
     interval: 1m
     input_series:

@@ -20,8 +20,8 @@ type HangApplyConfiguration struct {
 	EndedAt *v1.MicroTime `json:"endedAt,omitempty"`
 	// The most client connections that waited for the pod at one time. Absent: no severer counted them.
 	WaitingClients *int32 `json:"waitingClients,omitempty"`
-	// What Rollcall did: Moved, Undone, Advised (in mode Automatic, it would have moved the clients), or the reason
-	// why it moves none, such as TooManyLost.
+	// What Rollcall did: Moved, TakenOut (the pod left its Services, but no open connection moved), Undone, Advised (in
+	// mode Automatic, the pod would have left), or the reason why it did nothing, such as TooManyLost.
 	Outcome *string `json:"outcome,omitempty"`
 	// Why the pod hung.
 	Cause *HangCauseApplyConfiguration `json:"cause,omitempty"`

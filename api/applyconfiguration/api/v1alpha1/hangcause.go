@@ -15,6 +15,8 @@ type HangCauseApplyConfiguration struct {
 	Reason *apiv1alpha1.CauseReason `json:"reason,omitempty"`
 	// One sentence, such as: The pod waits for postgres.shop:5432.
 	Message *string `json:"message,omitempty"`
+	// With WaitsForPeer: what the pod waits for, such as postgres.shop:5432. Absent if callee is set.
+	Dependency *string `json:"dependency,omitempty"`
 	// With WaitsForPeer: the troubled pod that this pod calls, if Rollcall watches it.
 	Callee *CalleeApplyConfiguration `json:"callee,omitempty"`
 }
@@ -38,6 +40,14 @@ func (b *HangCauseApplyConfiguration) WithReason(value apiv1alpha1.CauseReason) 
 // If called multiple times, the Message field is set to the value of the last call.
 func (b *HangCauseApplyConfiguration) WithMessage(value string) *HangCauseApplyConfiguration {
 	b.Message = &value
+	return b
+}
+
+// WithDependency sets the Dependency field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Dependency field is set to the value of the last call.
+func (b *HangCauseApplyConfiguration) WithDependency(value string) *HangCauseApplyConfiguration {
+	b.Dependency = &value
 	return b
 }
 

@@ -24,6 +24,15 @@ type TroubledPodApplyConfiguration struct {
 	OutOfService *bool `json:"outOfService,omitempty"`
 	// The troubled pod that this pod calls. Absent if the pod is the cause itself, as far as Rollcall can see.
 	WaitsFor *CalleeApplyConfiguration `json:"waitsFor,omitempty"`
+	// What the pod waits for if that is no troubled pod, such as postgres.shop:5432.
+	Dependency *string `json:"dependency,omitempty"`
+	// The rule of Rollcall's policy that says whether the pod gets clients, such as OutOfService or PeersAreTooBusy. Later
+	// releases may change the rules.
+	Rule *string `json:"rule,omitempty"`
+	// Why that rule keeps the pod as it is, and what would change that. Absent if there is nothing to add to the evidence.
+	HeldBack *string `json:"heldBack,omitempty"`
+	// What has become of the pod's clients. Absent if it has none, or no severer counts them.
+	Clients *ClientAccountApplyConfiguration `json:"clients,omitempty"`
 }
 
 // TroubledPodApplyConfiguration constructs a declarative configuration of the TroubledPod type for use with
@@ -77,5 +86,37 @@ func (b *TroubledPodApplyConfiguration) WithOutOfService(value bool) *TroubledPo
 // If called multiple times, the WaitsFor field is set to the value of the last call.
 func (b *TroubledPodApplyConfiguration) WithWaitsFor(value *CalleeApplyConfiguration) *TroubledPodApplyConfiguration {
 	b.WaitsFor = value
+	return b
+}
+
+// WithDependency sets the Dependency field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Dependency field is set to the value of the last call.
+func (b *TroubledPodApplyConfiguration) WithDependency(value string) *TroubledPodApplyConfiguration {
+	b.Dependency = &value
+	return b
+}
+
+// WithRule sets the Rule field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Rule field is set to the value of the last call.
+func (b *TroubledPodApplyConfiguration) WithRule(value string) *TroubledPodApplyConfiguration {
+	b.Rule = &value
+	return b
+}
+
+// WithHeldBack sets the HeldBack field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the HeldBack field is set to the value of the last call.
+func (b *TroubledPodApplyConfiguration) WithHeldBack(value string) *TroubledPodApplyConfiguration {
+	b.HeldBack = &value
+	return b
+}
+
+// WithClients sets the Clients field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Clients field is set to the value of the last call.
+func (b *TroubledPodApplyConfiguration) WithClients(value *ClientAccountApplyConfiguration) *TroubledPodApplyConfiguration {
+	b.Clients = value
 	return b
 }

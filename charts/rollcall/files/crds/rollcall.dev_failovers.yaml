@@ -282,6 +282,11 @@ spec:
                     - namespace
                     - presence
                     type: object
+                  dependency:
+                    description: 'With WaitsForPeer: what the pod waits for, such
+                      as postgres.shop:5432. Absent if callee is set.'
+                    maxLength: 512
+                    type: string
                   message:
                     description: 'One sentence, such as: The pod waits for postgres.shop:5432.'
                     maxLength: 512

@@ -2009,6 +2009,11 @@ spec:
                           - namespace
                           - presence
                           type: object
+                        dependency:
+                          description: 'With WaitsForPeer: what the pod waits for,
+                            such as postgres.shop:5432. Absent if callee is set.'
+                          maxLength: 512
+                          type: string
                         message:
                           description: 'One sentence, such as: The pod waits for postgres.shop:5432.'
                           maxLength: 512
@@ -2029,8 +2034,8 @@ spec:
                       type: string
                     outcome:
                       description: |-
-                        What Rollcall did: Moved, Undone, Advised (in mode Automatic, it would have moved the clients), or the reason
-                        why it moves none, such as TooManyLost.
+                        What Rollcall did: Moved, TakenOut (the pod left its Services, but no open connection moved), Undone, Advised (in
+                        mode Automatic, the pod would have left), or the reason why it did nothing, such as TooManyLost.
                       maxLength: 64
                       type: string
                     server:
@@ -2281,6 +2286,51 @@ spec:
                   description: TroubledPod is a pod that fails its clients or makes
                     them wait, or that is out of service because it did.
                   properties:
+                    clients:
+                      description: What has become of the pod's clients. Absent if
+                        it has none, or no severer counts them.
+                      properties:
+                        fate:
+                          description: 'What happens to the remaining ones: Move,
+                            Wait (for a deadline or for the controller) or Stay.'
+                          maxLength: 64
+                          type: string
+                        message:
+                          description: Why they wait or stay.
+                          maxLength: 1024
+                          type: string
+                        moved:
+                          description: How many have left during the pod's Failover.
+                          format: int32
+                          minimum: 0
+                          type: integer
+                        remaining:
+                          description: How many are still connected.
+                          format: int32
+                          minimum: 0
+                          type: integer
+                        until:
+                          description: When the wait ends. Absent if no time is known.
+                          format: date-time
+                          type: string
+                        waiting:
+                          description: How many of those have waited for a second
+                            or more.
+                          format: int32
+                          minimum: 0
+                          type: integer
+                      type: object
+                    dependency:
+                      description: What the pod waits for if that is no troubled pod,
+                        such as postgres.shop:5432.
+                      maxLength: 512
+                      type: string
+                    heldBack:
+                      description: Why that rule keeps the pod as it is, and what
+                        would change that. Absent if there is nothing to add to the
+                        evidence.
+                      maxLength: 1024
+                      type: string
                     message:
                       description: The evidence.
                       maxLength: 1024
@@ -2293,6 +2343,12 @@ spec:
                       description: True while a Failover keeps new clients away from
                         the pod.
                       type: boolean
+                    rule:
+                      description: |-
+                        The rule of Rollcall's policy that says whether the pod gets clients, such as OutOfService or PeersAreTooBusy. Later
+                        releases may change the rules.
+                      maxLength: 64
+                      type: string
                     since:
                       description: When the symptom began.
                       format: date-time
