@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/check"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
@@ -17,16 +19,18 @@ import (
 
 func (p *plugin) checkCommand() *cobra.Command {
 	var format string
+	var allNamespaces bool
 	cmd := &cobra.Command{
 		Use:   "check [SERVICE]",
 		Short: "Prove that the installation handles a hang. With -n, say what each Service gets",
-		Long: `With -n or a SERVICE, print for each Service what holds in a hang and in a rollout, and
+		Long: `With -n, -A or a SERVICE, print for each Service what holds in a hang and in a rollout, and
 the step that would improve that most. For a Service without the label, print what the
 label would give. This changes nothing, and needs only the role view in the namespace.
 The namespace of your kubeconfig doesn't replace -n, unless you name a Service. -o wide or
 a SERVICE also prints the causes. Services that share pods have one Presence, and one line.
 With -o json or yaml, each entry of "services" has "service", "presence" and the fields of
-the Presence's status.protection. Without that status, it has "whyUnknown".
+the Presence's status.protection. Without that status, it has "whyUnknown". With -A, it
+also has "namespace".
 
 Without them, or with Rollcall's own namespace, prove that the installation works:
 start a Service with two pods and a client in a new namespace, and let one pod hang.
@@ -49,10 +53,12 @@ after Ctrl-C.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			// Only the flag counts, so that the namespace of a kubeconfig doesn't turn the proof into a report.
 			namespace := *p.kubeFlags.Namespace
-			isProof := len(args) == 0 && (namespace == "" || namespace == p.installation.Namespace)
+			isProof := len(args) == 0 && !allNamespaces && (namespace == "" || namespace == p.installation.Namespace)
 			switch {
 			case !slices.Contains([]string{"", "wide", "json", "yaml"}, format):
 				return fmt.Errorf("--output %q is not supported: use wide, json or yaml", truncateForError(format))
+			case allNamespaces && len(args) > 0:
+				return errors.New("a Service can't be found by name in all namespaces: replace -A by -n NAMESPACE")
 			case isProof && format != "":
 				return errors.New("--output is for the report on Services: name their namespace with -n")
 			}
@@ -62,17 +68,28 @@ after Ctrl-C.`,
 				return err
 			case isProof:
 				return p.checkInstallation(cmd.Context(), c)
+			case allNamespaces:
+				c.Namespace = metav1.NamespaceAll
 			}
 			return p.checkServices(cmd.Context(), c, strings.Join(args, ""), format)
 		},
 	}
 	cmd.Flags().StringVarP(&format, "output", "o", "", "wide, json or yaml for the report on Services; empty: a table")
+	cmd.Flags().BoolVarP(&allNamespaces, "all-namespaces", "A", false, "Report on the Services of all namespaces")
 	return cmd
 }
 
 // checkServices reports on one Service, or on all if service is empty. It fails only if it can't read them.
 func (p *plugin) checkServices(ctx context.Context, c *cluster.Client, service, format string) error {
-	service = strings.TrimPrefix(strings.TrimPrefix(service, "service/"), "svc/")
+	if target := cluster.ParseTarget(service); target.Kind == "Service" {
+		service = target.Name
+	} else if target.Kind != "" {
+		presences, _, err := (&presenceListOptions{command: "check", items: "Services", target: target}).listPresences(ctx, c)
+		if err != nil {
+			return err
+		}
+		service = cmp.Or(presences[0].Spec.Servers.Service, target.Name)
+	}
 	found, err := report.ForProtections(ctx, c, p.installation, service)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/plugin/drain"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
@@ -57,11 +58,8 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 		return err
 	}
 	fo := &v1alpha1.Failover{
-		GenerateName: key.Name + "-", Namespace: key.Namespace,
+		GenerateName: key.Name + "-", Namespace: key.Namespace, Labels: failover.LabelsFor(owner),
 		Spec: v1alpha1.FailoverSpec{Presence: owner.Name, Server: key.Name, Reason: v1alpha1.FailoverDrain},
-	}
-	if name := v1alpha1.InstallationOf(owner); name != "" {
-		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // this label identifies the installation even after the Presence is deleted
 	}
 	if err := c.Create(ctx, fo); err != nil {
 		return c.WrapAPIError("creating a Failover in namespace "+key.Namespace, err)

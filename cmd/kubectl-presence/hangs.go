@@ -25,14 +25,14 @@ func (p *plugin) hangsCommand() *cobra.Command {
 		Use:   "hangs [PRESENCE]",
 		Short: "List the pods that have hung, and say whether the mode Automatic would have helped",
 		Long: `List the last 16 hangs of each Presence: which pod hung and for how long, how many
-clients waited, why, and what Rollcall did. If the mode Automatic would have moved the
-clients, print the command that sets it.
+clients waited, why, and what Rollcall did. If the mode Automatic would have acted, say
+what open connections would get, and print the command that sets that mode.
 
 The list also has pods that Rollcall detected as Overloaded because they answered late or
 failed requests.
 
 WAITING is the most connections with a request that the pod didn't read. Requests that it
-had read aren't counted. PRESENCE can also be the name of a Service.
+had read aren't counted. PRESENCE can also be a Service, or deploy/NAME.
 
 You need only the permission to list Presences.`,
 		Example: `  kubectl presence hangs -A --since 7d

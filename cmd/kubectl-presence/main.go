@@ -39,7 +39,7 @@ func main() {
 	ctrllog.SetLogger(logr.Discard()) // without a logger, a client that is created after 30 s prints a stack trace
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	os.Exit(run(ctx, os.Args[1:], newPlugin(os.Stdout, os.Stderr)))
+	os.Exit(run(ctx, argsOf(os.Args), newPlugin(os.Stdout, os.Stderr)))
 }
 
 // run executes a command line and returns the exit status.
@@ -70,6 +70,8 @@ type plugin struct {
 	// pollInterval is the time between two checks of a drain or a workload. noProgressHintDelay is how long the plugin
 	// waits for progress before it prints what may be wrong.
 	pollInterval, noProgressHintDelay time.Duration
+	// watchInterval is the time between two outputs of top --watch.
+	watchInterval time.Duration
 	// changePropagationDelay is how long to wait after a change if no status field shows when Kubernetes has
 	// processed it.
 	changePropagationDelay time.Duration
@@ -79,6 +81,7 @@ func newPlugin(out, err io.Writer) *plugin {
 	return &plugin{
 		stdout: output.TerminalSafeWriter{Writer: out}, stderr: output.TerminalSafeWriter{Writer: err}, rawStdout: out, kubeFlags: genericclioptions.NewConfigFlags(true), installation: cluster.Installation{Namespace: defaultSystemNamespace},
 		stdin: os.Stdin, now: time.Now, pollInterval: 500 * time.Millisecond, noProgressHintDelay: 10 * time.Second, changePropagationDelay: 5 * time.Second,
+		watchInterval: 5 * time.Second,
 	}
 }
 
@@ -107,12 +110,16 @@ You need these permissions:
   pause    patch presences or pods
   ui       list presences and failovers. It shows less without the other permissions.
 
---controller needs a port forward, or an entry in the Helm value controller.readers.`,
-		Annotations:   map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl presence"},
-		Version:       version.Current().String(),
-		SilenceErrors: true,
-		SilenceUsage:  true,
-		Args:          cobra.NoArgs,
+--controller needs a port forward, or an entry in the Helm value controller.readers.
+
+For shell completion, set up that of kubectl. Then put a link to this program on your
+PATH, with the name kubectl_complete-presence.`,
+		Annotations:                map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl presence"},
+		Version:                    version.Current().String(),
+		SilenceErrors:              true,
+		SilenceUsage:               true,
+		Args:                       noUnknownCommand,
+		SuggestionsMinimumDistance: 2,
 		RunE: func(*cobra.Command, []string) error {
 			return errors.New("no subcommand given: use check, ui, top, hangs, why, who, drain, adopt, network-policy, leftovers, pause, resume, record or replay (see kubectl presence --help)")
 		},
@@ -130,11 +137,24 @@ You need these permissions:
 		return nil
 	}
 	root.AddCommand(p.checkCommand(), p.topCommand(), p.hangsCommand(), p.whyCommand(), p.findClientCommand(), p.drainCommand(), p.adoptCommand(), p.networkPolicyCommand(), p.leftoversCommand(), p.pauseCommand(), p.resumeCommand(), p.recordCommand(), p.replayCommand(), p.uiCommand(), version.Command())
+	p.addCompletions(root)
 	return root
 }
 
 func (p *plugin) newClusterClient() (*cluster.Client, error) {
 	return cluster.NewClient(p.kubeFlags, p.stderr)
+}
+
+// noUnknownCommand refuses the arguments of the root command, and suggests a command for a typo.
+func noUnknownCommand(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	hint := "To list the commands: kubectl presence --help"
+	if similar := cmd.SuggestionsFor(args[0]); len(similar) > 0 {
+		hint = "Did you mean " + strings.Join(similar, " or ") + "?"
+	}
+	return fmt.Errorf("unknown command %q. %s", truncateForError(args[0]), hint)
 }
 
 // exactlyOneArg returns a cobra validator that requires exactly one argument. name is what the error message

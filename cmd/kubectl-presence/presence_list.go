@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -17,9 +16,10 @@ import (
 // presenceListOptions are the argument and the flags of a command that prints a list for one Presence or for many.
 type presenceListOptions struct {
 	// command is the name of the subcommand, and items says what it lists.
-	command, items       string
-	presenceName, format string
-	allNamespaces        bool
+	command, items string
+	target         cluster.Target
+	format         string
+	allNamespaces  bool
 }
 
 func (o *presenceListOptions) addFlags(cmd *cobra.Command, items string) {
@@ -29,12 +29,12 @@ func (o *presenceListOptions) addFlags(cmd *cobra.Command, items string) {
 	cmd.Args = atMostOneArg("Presence")
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		if len(args) == 1 {
-			o.presenceName = strings.TrimPrefix(args[0], "presence/")
+			o.target = cluster.ParseTarget(args[0])
 		}
 		switch {
 		case !slices.Contains([]string{"", "wide", "json", "yaml"}, o.format):
 			return fmt.Errorf("--output %q is not supported: use wide, json or yaml", o.format)
-		case o.allNamespaces && o.presenceName != "":
+		case o.allNamespaces && len(args) == 1:
 			return errors.New("a Presence can't be found by name in all namespaces: replace -A by -n NAMESPACE")
 		}
 		return nil
@@ -49,16 +49,16 @@ func (o *presenceListOptions) listPresences(ctx context.Context, c *cluster.Clie
 	} else {
 		err, scope = c.ListInNamespace(ctx, "Presences", c.Namespace, &list), "namespace "+c.Namespace
 	}
+	if err == nil && len(list.Items) == 0 && !o.allNamespaces {
+		err = c.CheckNamespace(ctx, c.Namespace)
+	}
 	presences = slices.DeleteFunc(list.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil })
-	if err != nil || o.presenceName == "" {
+	if err != nil || o.target == (cluster.Target{}) {
 		return presences, scope, err
 	}
-	presences = slices.DeleteFunc(presences, func(p v1alpha1.Presence) bool {
-		return p.Name != o.presenceName && p.Spec.Servers.Service != o.presenceName
-	})
-	if len(presences) == 0 {
-		return nil, "", output.Failuref("there is no Presence of servers for %q in %s. Choose the namespace with -n, or list all %s: kubectl presence %s -A",
-			truncateForError(o.presenceName), scope, o.items, o.command)
+	if presences, err = c.PresencesOf(ctx, o.target, presences); err == nil && len(presences) == 0 {
+		err = output.Failuref("there is no Presence of servers for %q in %s. Choose the namespace with -n, or list all %s: kubectl presence %s -A",
+			truncateForError(o.target.Name), scope, o.items, o.command)
 	}
-	return presences, c.Namespace + "/" + o.presenceName, nil
+	return presences, c.Namespace + "/" + o.target.Name, err
 }

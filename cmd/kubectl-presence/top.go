@@ -11,6 +11,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/report"
@@ -20,6 +21,7 @@ import (
 type topOptions struct {
 	presenceListOptions
 	maxNodes int
+	watch    bool
 }
 
 func (p *plugin) topCommand() *cobra.Command {
@@ -28,7 +30,7 @@ func (p *plugin) topCommand() *cobra.Command {
 		Use:   "top [PRESENCE]",
 		Short: "Show each pod's connections, requests per second, failures and answer times",
 		Long: `Show the requests of each watched pod in the last 10 s, on servers.port and without
-probes. This also works in the mode Advise. PRESENCE can also be the name of a Service.
+probes. This also works in the mode Advise. PRESENCE can also be a Service, or deploy/NAME.
 
 CONNECTIONS is the number of open connections to that port, at most about 5 s ago.
 FAILED is the share of requests that were abandoned by the client, dropped by the server,
@@ -40,14 +42,15 @@ The command asks a controller and the severers, Rollcall's pods that count reque
 node. You need the permissions "list pods" and "get pods/proxy" in Rollcall's namespace.`,
 		Example: `  kubectl presence top -A
   kubectl presence top web -n shop -o wide`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return p.printTop(cmd.Context(), o) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return p.runTop(cmd.Context(), o) },
 	}
 	o.addFlags(cmd, "pods")
+	cmd.Flags().BoolVarP(&o.watch, "watch", "w", false, "Print the figures again every 5 s, until Ctrl-C")
 	cmd.Flags().IntVar(&o.maxNodes, "max-nodes", report.DefaultTopNodes, "Ask at most this many nodes. Each costs two requests to the API server")
 	return cmd
 }
 
-func (p *plugin) printTop(ctx context.Context, o topOptions) error {
+func (p *plugin) runTop(ctx context.Context, o topOptions) error {
 	if o.maxNodes < 1 {
 		return fmt.Errorf("--max-nodes %d is too low: use 1 or more", o.maxNodes)
 	}
@@ -55,6 +58,20 @@ func (p *plugin) printTop(ctx context.Context, o topOptions) error {
 	if err != nil {
 		return err
 	}
+	if err := p.printTop(ctx, c, o); err != nil || !o.watch {
+		return err
+	}
+	for timing.Sleep(ctx, p.watchInterval) == nil {
+		fmt.Fprintln(p.stdout, map[string]string{"yaml": "---"}[o.format])
+		// A watch matters most during an incident, so it outlasts errors.
+		if err := p.printTop(ctx, c, o); err != nil && ctx.Err() == nil {
+			fmt.Fprintln(p.stderr, "warning:", output.SingleLine(err.Error()))
+		}
+	}
+	return nil
+}
+
+func (p *plugin) printTop(ctx context.Context, c *cluster.Client, o topOptions) error {
 	presences, scope, err := o.listPresences(ctx, c)
 	if err != nil {
 		return err

@@ -23,7 +23,8 @@ func (p *plugin) uiCommand() *cobra.Command {
 		Short: "Open a web page that shows what is wrong, and what Rollcall does about it",
 		Long: `Serve a web page on this machine, and open it in your browser. The page shows the
 Services, a map of their calls, and the cause of a fault. It explains the states of pods
-and nodes, and can run the commands drain, pause, resume and adopt.
+and nodes, and can run the commands drain, pause, resume and adopt. With -n, it begins
+with that namespace.
 
 The page uses your kubeconfig, so it can do what you may do. Only programs that know its
 address can use it. It makes no requests to the internet.
@@ -32,13 +33,14 @@ With a RECORDING from "kubectl presence record", the page shows that instead, an
 no cluster.
 
 Over SSH, the command prints how to reach the page from your computer.`,
-		Example: `  kubectl presence ui
+		Example: `  kubectl presence ui -n shop
   kubectl presence ui incident.jsonl`,
 		Args: atMostOneArg("recording"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.Port < 0 || o.Port > 65535 {
 				return fmt.Errorf("--port %d is not a port: use 1 to 65535, or 0 for a free one", o.Port)
 			}
+			o.Namespace = *p.kubeFlags.Namespace
 			d := p.newUIHandler(inheritedFlags(cmd))
 			var err error
 			if len(args) == 1 {

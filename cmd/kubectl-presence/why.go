@@ -1,13 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/report"
 )
@@ -16,8 +17,8 @@ func (p *plugin) whyCommand() *cobra.Command {
 	var o outputOptions
 	var allNamespaces bool
 	cmd := &cobra.Command{
-		Use:   "why [SERVER]",
-		Short: "Name the faulty pod in a namespace, or explain the state of one server",
+		Use:   "why [SERVER | SERVICE]",
+		Short: "Name the faulty pod in a namespace or a Service, or explain the state of one server",
 		Long: `Without SERVER, say what is wrong in the namespace. The first line names the root cause.
 Then follow the evidence, what Rollcall does, the pods that only suffer from the fault,
 and the next step. Tables have at most 12 rows.
@@ -41,6 +42,9 @@ status is out of date.
   warnings           Why the report may be incomplete or out of date, and which Presences
                      of nodes or clients aren't healthy.
 
+With a SERVICE, or with svc/NAME, deploy/NAME or sts/NAME, look only at these pods and at
+what they wait for.
+
 With SERVER, print its state, the reports of its observers, what would change the
 state, and whether Rollcall moves the server's clients. Also print its last hangs,
 its Failovers, and the command that reads its saved stacks, even if the pod is gone.
@@ -51,25 +55,24 @@ controller, through the API server (you need "list pods" and "get pods/proxy" in
 Rollcall's namespace) or from --controller.`,
 		Example: `  kubectl presence why -n shop
   kubectl presence why -A
+  kubectl presence why deploy/web -n shop
   kubectl presence why server-2 -n im
   kubectl presence why im/server-2 -o yaml`,
 		Args: atMostOneArg("server"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return p.printDiagnosis(cmd.Context(), allNamespaces, o.format)
-			}
-			if allNamespaces {
+			if len(args) > 0 && allNamespaces {
 				return errors.New("a server can't be found by name in all namespaces: replace -A by -n NAMESPACE")
 			}
-			r, err := p.explainPod(cmd.Context(), args[0])
-			if err != nil {
+			c, err := p.newClusterClient()
+			switch {
+			case err != nil:
 				return err
+			case len(args) > 0:
+				return p.explainArg(cmd.Context(), c, args[0], o.format)
+			case allNamespaces:
+				return p.printDiagnosis(cmd.Context(), c, report.Scope{}, o.format)
 			}
-			if o.format != "" {
-				return output.Print(p.stdout, o.format, r)
-			}
-			fmt.Fprint(p.stdout, r.FormatText(p.now()))
-			return nil
+			return p.printDiagnosis(cmd.Context(), c, report.Scope{Namespace: c.Namespace}, o.format)
 		},
 	}
 	o.addFlag(cmd)
@@ -77,16 +80,26 @@ Rollcall's namespace) or from --controller.`,
 	return cmd
 }
 
-func (p *plugin) printDiagnosis(ctx context.Context, allNamespaces bool, format string) error {
-	c, err := p.newClusterClient()
+// explainArg prefers a pod to a Service of the same name.
+func (p *plugin) explainArg(ctx context.Context, c *cluster.Client, arg, format string) error {
+	target := cluster.ParseTarget(arg)
+	var podErr error
+	if target.Kind == "" {
+		podErr = p.printPod(ctx, c, arg, format)
+		if !errors.As(podErr, new(cluster.NoSuchPodError)) {
+			return podErr
+		}
+	}
+	o := presenceListOptions{command: "why", items: "faults", target: target}
+	presences, _, err := o.listPresences(ctx, c)
 	if err != nil {
-		return err
+		return cmp.Or(podErr, err)
 	}
-	namespace := c.Namespace
-	if allNamespaces {
-		namespace = metav1.NamespaceAll
-	}
-	r, err := report.ForNamespace(ctx, c, p.installation, namespace, p.now())
+	return p.printDiagnosis(ctx, c, report.Scope{Namespace: c.Namespace, Presences: namesOf(presences)}, format)
+}
+
+func (p *plugin) printDiagnosis(ctx context.Context, c *cluster.Client, scope report.Scope, format string) error {
+	r, err := report.ForScope(ctx, c, p.installation, scope, p.now())
 	if err != nil {
 		return err
 	}
@@ -97,14 +110,18 @@ func (p *plugin) printDiagnosis(ctx context.Context, allNamespaces bool, format 
 	return nil
 }
 
-func (p *plugin) explainPod(ctx context.Context, arg string) (*report.Pod, error) {
-	c, err := p.newClusterClient()
-	if err != nil {
-		return nil, err
-	}
+func (p *plugin) printPod(ctx context.Context, c *cluster.Client, arg, format string) error {
 	key, err := c.ParsePodArg(arg)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return report.ForPod(ctx, c, p.installation, key)
+	r, err := report.ForPod(ctx, c, p.installation, key)
+	if err != nil {
+		return err
+	}
+	if format != "" {
+		return output.Print(p.stdout, format, r)
+	}
+	fmt.Fprint(p.stdout, r.FormatText(p.now()))
+	return nil
 }

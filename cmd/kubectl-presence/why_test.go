@@ -99,7 +99,7 @@ func (w *testEnv) createHungPod(evidence string) (*corev1.Pod, *v1alpha1.Presenc
 func TestWhyNeedsOnlyTheRoleView(t *testing.T) {
 	w, other := newTestEnv(t), newTestEnv(t)
 	other.createHungPod("This belongs to another team")
-	pod, p, fo := w.createHungPod("2 of 3 observers wait 1.4s for an answer")
+	pod, p, fo := w.createHungPod("2 of 3 observers wait more than 1.4s for an answer")
 	w.createPodEvent("web-1", v1alpha1.EventServerDead, "is another pod", time.Minute)
 	viewer := w.createViewer()
 	harness.Eventually(t, "the roles are in effect", func() bool {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -133,5 +134,41 @@ func TestRestoreRefusesInvalidBackup(t *testing.T) {
 		if _, _, err := runWithStdin(t.Context(), tt.in, "restore", "--etcd", etcdURL); !errors.As(err, new(commandError)) || !strings.Contains(err.Error(), tt.wantErr) {
 			t.Errorf("%s: %v; want %q", tt.name, err, tt.wantErr)
 		}
+	}
+}
+
+// BenchmarkBackup saves offline clients from one etcd, and restores them into another.
+func BenchmarkBackup(b *testing.B) {
+	for _, clients := range []int{10_000, 100_000} {
+		b.Run(fmt.Sprint("clients=", clients), func(b *testing.B) {
+			endpoints := storetest.StartEtcd(b)
+			s, err := store.Open(b.Context(), store.Config{Endpoints: endpoints})
+			if err != nil {
+				b.Fatal(err)
+			}
+			defer s.Close()
+			var all []store.SessionWrite
+			for i := range clients {
+				all = append(all, offlineSession(i))
+			}
+			for batch := range slices.Chunk(all, store.MaxBatchSize) {
+				if _, err := s.WriteSessions(b.Context(), batch); err != nil {
+					b.Fatal(err)
+				}
+			}
+			run := func(command, stdin, endpoint string) (stdout string) {
+				began := time.Now()
+				stdout, _, err := runWithStdin(b.Context(), stdin, command, "--etcd", "http://"+endpoint)
+				if err != nil {
+					b.Fatal(err)
+				}
+				b.ReportMetric(time.Since(began).Seconds()*1000, "ms-"+command)
+				return stdout
+			}
+			for b.Loop() {
+				run("restore", run("backup", "", endpoints[0]), storetest.StartEtcd(b)[0])
+			}
+			b.ReportMetric(0, "ns/op")
+		})
 	}
 }

@@ -62,6 +62,7 @@ var measurements = []measurement{
 	{"recording", "what the recording adds to the controller", goBench + "./controllers/recording -bench . -skip Replay -benchtime 40x", goBenchmarks},
 	{"sweep", "one sweep on a node with 100 pods. Needs root", goBench + "./severer/sweep -bench Sweep", goBenchmarks},
 	{"parsers", "our own parsers, and the libraries", goBench + "./agent/progress ./severer/sweep -bench 'Read10MB|ListConntrack'", goBenchmarks},
+	{"commands", "why, top, check and hangs with 100 and 1,000 Services, and backups of 10,000 and 100,000 clients", withAPIServer + goBench + "./test/page ./cmd/rollcall -bench 'Commands|Backup' -benchtime 3x -benchmem=false", goBenchmarks},
 	{"page", "the web page with 1,000 servers and 5,000 nodes. Needs Chromium", withAPIServer + goBench + "./test/page -bench . -benchtime 5x", goBenchmarks},
 	{"sim-services", "3,000 simulated Services with the label, each beside a twin", "go run ./hack/sim -write -worlds 3000 -seed 300001", ownResult},
 	{"sim-slow-pods", "simulated Services with a slow pod, a hot pod or no fault, with and without drains", "go run ./hack/sim -write -slow-pods -worlds 300 -seed 100001", ownResult},

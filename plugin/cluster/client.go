@@ -12,6 +12,7 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -79,7 +80,7 @@ func clientFromKubeconfig(flags *genericclioptions.ConfigFlags, warnings io.Writ
 	}
 	scheme := runtime.NewScheme()
 	if err := errors.Join(corev1.AddToScheme(scheme), appsv1.AddToScheme(scheme), policyv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme),
-		discoveryv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
+		discoveryv1.AddToScheme(scheme), authorizationv1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
 	if c.Client, err = client.New(config, client.Options{Scheme: scheme, Mapper: staticRESTMapper()}); err != nil {
@@ -94,6 +95,7 @@ func clientFromKubeconfig(flags *genericclioptions.ConfigFlags, warnings io.Writ
 func staticRESTMapper() meta.RESTMapper {
 	m := meta.NewDefaultRESTMapper(nil)
 	m.Add(corev1.SchemeGroupVersion.WithKind("Namespace"), meta.RESTScopeRoot)
+	m.Add(authorizationv1.SchemeGroupVersion.WithKind("SelfSubjectAccessReview"), meta.RESTScopeRoot)
 	for version, kinds := range map[schema.GroupVersion][]string{
 		v1alpha1.GroupVersion:               {"Presence", "Failover"},
 		corev1.SchemeGroupVersion:           {"Event", "Pod", "Service"},
@@ -110,9 +112,13 @@ func staticRESTMapper() meta.RESTMapper {
 	return m
 }
 
-// ListInNamespace lists objects in a namespace. kindName names their kind in error messages.
+// ListInNamespace lists objects in a namespace, or in all if it is empty. kindName names their kind in error messages.
 func (c *Client) ListInNamespace(ctx context.Context, kindName, namespace string, into client.ObjectList, o ...client.ListOption) error {
-	return c.WrapAPIError("listing the "+kindName+" in namespace "+namespace, c.List(ctx, into, append(o, client.InNamespace(namespace))...))
+	scope := " in namespace " + namespace
+	if namespace == "" {
+		scope = " of all namespaces"
+	}
+	return c.WrapAPIError("listing the "+kindName+scope, c.List(ctx, into, append(o, client.InNamespace(namespace))...))
 }
 
 // ParsePodArg returns the pod that an argument names: NAME, pod/NAME, or NAMESPACE/NAME as in Rollcall's

@@ -94,8 +94,16 @@ func (c *Client) UnknownPodError(ctx context.Context, s *PodObjects) error {
 	if s.Pod != nil {
 		return output.Failuref("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.suggestPods(ctx, s))
 	}
-	return output.Failuref("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.suggestPods(ctx, s))
+	if err := c.CheckNamespace(ctx, s.Namespace); err != nil {
+		return err
+	}
+	return NoSuchPodError{output.Failuref("there is no pod %s in namespace %s. %s", s.Name, s.Namespace, c.suggestPods(ctx, s))}
 }
+
+// NoSuchPodError means that a pod doesn't exist, and that Rollcall has no record of it.
+type NoSuchPodError struct{ error }
+
+func (e NoSuchPodError) Unwrap() error { return e.error }
 
 // suggestPods returns a sentence that lists the pods in the namespace, for the error about an unknown
 // pod.

@@ -24,15 +24,16 @@ type Statuses struct {
 func (c *Client) ReadStatuses(ctx context.Context, namespace string) (*Statuses, error) {
 	var presences v1alpha1.PresenceList
 	var failovers v1alpha1.FailoverList
-	scope := "in namespace " + namespace
-	if namespace == "" {
-		scope = "of all namespaces"
+	if err := c.ListInNamespace(ctx, "Presences", namespace, &presences); err != nil {
+		return nil, err
 	}
-	if err := c.List(ctx, &presences, client.InNamespace(namespace)); err != nil {
-		return nil, c.WrapAPIError("listing the Presences "+scope, err)
+	if len(presences.Items) == 0 {
+		if err := c.CheckNamespace(ctx, namespace); err != nil {
+			return nil, err
+		}
 	}
-	if err := c.List(ctx, &failovers, client.InNamespace(namespace)); err != nil {
-		return nil, c.WrapAPIError("listing the Failovers "+scope, err)
+	if err := c.ListInNamespace(ctx, "Failovers", namespace, &failovers); err != nil {
+		return nil, err
 	}
 	s := &Statuses{Presences: presences.Items, Failovers: failovers.Items}
 	if namespace != "" {

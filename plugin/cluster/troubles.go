@@ -2,9 +2,7 @@ package cluster
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -57,16 +55,6 @@ func symptomOfState(p *v1alpha1.Presence, m v1alpha1.MemberStatus) v1alpha1.Symp
 	return ""
 }
 
-// PodNamedIn returns the first pod that a message names as NAMESPACE/POD, or "".
-func PodNamedIn(message, namespace string) string {
-	for word := range strings.FieldsSeq(message) {
-		if pod, ok := strings.CutPrefix(word, namespace+"/"); ok {
-			return strings.TrimRight(pod, ".,:;")
-		}
-	}
-	return ""
-}
-
 // OpenHang returns the hang of a pod that hasn't ended, or nil.
 func OpenHang(p *v1alpha1.Presence, pod string) *v1alpha1.Hang {
 	for i, h := range slices.Backward(p.Status.Hangs) {
@@ -80,32 +68,6 @@ func OpenHang(p *v1alpha1.Presence, pod string) *v1alpha1.Hang {
 // NamesCallee reports whether a cause blames another troubled pod. A stored cause never changes, so only
 // TroubledPod.WaitsFor says whether that still holds.
 func NamesCallee(c *v1alpha1.HangCause) bool { return c != nil && c.Callee != (v1alpha1.Callee{}) }
-
-// awaitedDependencyPattern finds the dependency in a cause. No field has its name.
-var awaitedDependencyPattern = regexp.MustCompile(`waits for ((?:pod )?\S+:\d+)`)
-
-// UnnamedDependency is what AwaitedDependency returns if it doesn't find a name.
-const UnnamedDependency = "another server"
-
-// AwaitedDependency returns what a hung pod waits for, such as "postgres.shop:5432", or "".
-func AwaitedDependency(p *v1alpha1.Presence, t *v1alpha1.TroubledPod) string {
-	var message string
-	h, frozen := OpenHang(p, t.Name), meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionFrozen)
-	switch {
-	case t.Symptom == v1alpha1.SymptomDead, h != nil && NamesCallee(h.Cause):
-		return ""
-	case h != nil && h.Cause != nil && h.Cause.Reason == v1alpha1.CauseWaitsForPeer:
-		message = h.Cause.Message
-	case h != nil && h.Cause != nil && h.Cause.Reason != v1alpha1.CauseUnknown, frozen == nil || frozen.Reason != v1alpha1.ReasonSharedPeer:
-		return ""
-	default: // the severer hasn't found the cause yet, or status.hangs has no room for this pod
-		message = frozen.Message
-	}
-	if found := awaitedDependencyPattern.FindStringSubmatch(message); found != nil {
-		return found[1]
-	}
-	return UnnamedDependency
-}
 
 // FailoverOfTrouble returns the newest Failover that concerns the present trouble of a pod, or nil.
 func FailoverOfTrouble(p *v1alpha1.Presence, t *v1alpha1.TroubledPod, failovers []v1alpha1.Failover) *v1alpha1.Failover {

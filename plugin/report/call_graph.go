@@ -78,7 +78,7 @@ func (g *callGraph) findCallee(n *node) *node {
 	if w := n.trouble.WaitsFor; w != nil {
 		return g.resolve(w)
 	}
-	dependency := cluster.AwaitedDependency(n.presence, n.trouble)
+	dependency := n.trouble.Dependency
 	if dependency == "" {
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -24,6 +25,8 @@ type Diagnosis struct {
 	At time.Time `json:"at"`
 	// Namespace is empty for all namespaces.
 	Namespace string `json:"namespace,omitempty"`
+	// Presences are the only ones of that namespace that the report covers. Empty: all.
+	Presences []string `json:"presences,omitempty"`
 	// Summary is the first line of the text.
 	Summary string `json:"summary"`
 	// Faults has the worst fault first.
@@ -34,9 +37,15 @@ type Diagnosis struct {
 	LastFailover string `json:"lastFailover,omitempty"`
 }
 
-// ForNamespace finds the root causes of the trouble in a namespace, or in all if it is empty.
-func ForNamespace(ctx context.Context, c *cluster.Client, in cluster.Installation, namespace string, now time.Time) (*Diagnosis, error) {
-	s, err := c.ReadStatuses(ctx, namespace)
+// Scope is a namespace, or all if that is empty. Presences can narrow it down.
+type Scope struct {
+	Namespace string
+	Presences []string
+}
+
+// ForScope finds the root causes of the trouble in a scope.
+func ForScope(ctx context.Context, c *cluster.Client, in cluster.Installation, scope Scope, now time.Time) (*Diagnosis, error) {
+	s, err := c.ReadStatuses(ctx, scope.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -48,15 +57,15 @@ func ForNamespace(ctx context.Context, c *cluster.Client, in cluster.Installatio
 				", so the statuses may be out of date. If Rollcall is installed in another namespace, set --system-namespace.")
 		}
 	}
-	return diagnose(s, namespace, warnings, now), nil
+	return diagnose(s, scope, warnings, now), nil
 }
 
-func diagnose(s *cluster.Statuses, namespace string, warnings []string, now time.Time) *Diagnosis {
-	r := &Diagnosis{At: now, Namespace: namespace, Faults: []Fault{}}
-	d := faultDescriber{callGraph: newCallGraph(s), home: namespace, now: now}
+func diagnose(s *cluster.Statuses, scope Scope, warnings []string, now time.Time) *Diagnosis {
+	r := &Diagnosis{At: now, Namespace: scope.Namespace, Presences: scope.Presences, Faults: []Fault{}}
+	d := faultDescriber{callGraph: newCallGraph(s), home: scope.Namespace, now: now}
 	isDescribed := map[*node]bool{}
 	for _, n := range d.pods {
-		if root := n.root(); r.covers(n.Namespace) && !isDescribed[root] {
+		if root := n.root(); r.covers(n.Namespace, n.Presence) && !isDescribed[root] {
 			isDescribed[root] = true
 			r.Faults = append(r.Faults, d.describe(root))
 		}
@@ -68,15 +77,18 @@ func diagnose(s *cluster.Statuses, namespace string, warnings []string, now time
 		return r
 	}
 	r.Summary = r.summarizeWithoutFaults(s.Presences)
-	if fo := cluster.NewestFailover(s.Failovers, func(fo *v1alpha1.Failover) bool { return r.covers(fo.Namespace) && !cluster.OnlyEvensLoad(fo) }); fo != nil {
+	isOfInterest := func(fo *v1alpha1.Failover) bool {
+		return r.covers(fo.Namespace, fo.Spec.Presence) && !cluster.OnlyEvensLoad(fo)
+	}
+	if fo := cluster.NewestFailover(s.Failovers, isOfInterest); fo != nil {
 		r.LastFailover = fmt.Sprintf("The last Failover was %s, %s ago, for %s (%s). Its state is %s.", r.nameOf(fo.Namespace, fo.Name),
 			output.Age(fo.CreationTimestamp.Time, now), fo.Spec.Server, fo.Spec.Reason, cmp.Or(cluster.FailoverState(fo), v1alpha1.ReasonPending))
 	}
 	return r
 }
 
-func (r *Diagnosis) covers(namespace string) bool {
-	return r.Namespace == "" || r.Namespace == namespace
+func (r *Diagnosis) covers(namespace, presence string) bool {
+	return r.Namespace == "" || r.Namespace == namespace && (len(r.Presences) == 0 || slices.Contains(r.Presences, presence))
 }
 
 // nameOf returns the name of an object, with its namespace unless that is the report's.
@@ -112,10 +124,12 @@ func (r *Diagnosis) summarizeWithoutFaults(presences []v1alpha1.Presence) string
 	scope := "namespace " + r.Namespace
 	if r.Namespace == "" {
 		scope = "the cluster"
+	} else if len(r.Presences) > 0 {
+		scope = "Presence " + strings.Join(r.Presences, ", ") + " of " + scope
 	}
 	pods, watching := 0, 0
 	for i := range presences {
-		if p := &presences[i]; r.covers(p.Namespace) && p.Spec.Servers != nil && cluster.IsPresenceAccepted(p) && p.Status.Counts.Members > 0 {
+		if p := &presences[i]; r.covers(p.Namespace, p.Name) && p.Spec.Servers != nil && cluster.IsPresenceAccepted(p) && p.Status.Counts.Members > 0 {
 			pods, watching = pods+int(p.Status.Counts.Members), watching+1
 		}
 	}
@@ -153,12 +167,13 @@ func (r *Diagnosis) collectWarnings(g *callGraph) (warnings []string) {
 		hasTrouble[n.presence] = true
 	}
 	for i := range g.Presences {
-		switch w := findWarning(&g.Presences[i], hasTrouble[&g.Presences[i]]); {
-		case w == nil:
+		p := &g.Presences[i]
+		switch w := findWarning(p, hasTrouble[p]); {
+		case w == nil, p.Namespace == r.Namespace && !r.covers(p.Namespace, p.Name):
 		case byReason[w.Reason] != nil:
 			byReason[w.Reason].others++
 		default:
-			byReason[w.Reason] = &group{first: &g.Presences[i], message: w.Message}
+			byReason[w.Reason] = &group{first: p, message: w.Message}
 			groups = append(groups, byReason[w.Reason])
 		}
 	}
@@ -193,6 +208,8 @@ func findWarning(p *v1alpha1.Presence, hasTrouble bool) *conditionSummary {
 		return &conditionSummary{Reason: "OldGeneration", Message: "the status is older than the spec. If this lasts, check that a controller runs."}
 	case len(p.Status.TroubledPods) >= v1alpha1.MaxTroubledPods:
 		return &conditionSummary{Reason: "Truncated", Message: fmt.Sprintf("the status lists only %d troubled pods, so there may be more.", v1alpha1.MaxTroubledPods)}
+	case healthy != nil && healthy.Reason == v1alpha1.ReasonUnreadyWithClients:
+		return of(healthy, "a pod keeps its clients")
 	case hasTrouble || healthy == nil || healthy.Status == metav1.ConditionTrue || healthy.Reason == v1alpha1.ReasonCannotAct:
 		return nil
 	case healthy.Reason == v1alpha1.ReasonNoMembers && p.IsDerived(): // scaled to zero

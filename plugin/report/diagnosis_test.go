@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	hangEvidence = "2 of 3 observers wait 1.4s for an answer, although the kernel has the request"
+	hangEvidence = "2 of 3 observers wait more than 1.4s for an answer, although the kernel has the request"
 	slowEvidence = "Its clients wait 310 ms for an answer, and those of its peers 4 ms"
 )
 
@@ -120,6 +120,16 @@ func threeTiers(s *shop) {
 	s.failover("cart-0", v1alpha1.FailoverOverloaded, 10*time.Second, v1alpha1.ReasonMoving, "")
 }
 
+func waitingClients(s *shop) {
+	t := s.trouble("cart-0", v1alpha1.SymptomHangs, 12*time.Second, hangEvidence)
+	t.OutOfService, t.Clients = true, v1alpha1.ClientAccount{
+		Moved: 4, Remaining: 11, Waiting: 9, Fate: v1alpha1.ClientsWait, Until: &metav1.Time{Time: plugintest.Now.Add(18 * time.Second)},
+		Message: "They get a reset once the pod has hung for 30s (servers.failover.sever.after).",
+	}
+	s.notAlive("cart-0", "Overloaded", hangEvidence)
+	s.failover("cart-0", v1alpha1.FailoverOverloaded, 10*time.Second, v1alpha1.ReasonMoving, "")
+}
+
 func onTrial(s *shop) {
 	s.trouble("cart-0", v1alpha1.SymptomSlow, 50*time.Second, slowEvidence).OutOfService = true
 	s.failover("cart-0", v1alpha1.FailoverSlow, 40*time.Second, v1alpha1.ReasonMoved, "The server is out of service on trial, and all its clients have moved.").
@@ -134,8 +144,8 @@ func answersAgain(s *shop) {
 }
 
 func sharedRedis(s *shop) {
-	s.trouble("cart-0", v1alpha1.SymptomHangs, 12*time.Second, hangEvidence)
-	s.trouble("cart-1", v1alpha1.SymptomHangs, 11*time.Second, hangEvidence)
+	s.trouble("cart-0", v1alpha1.SymptomHangs, 12*time.Second, hangEvidence).Dependency = "redis.shop:6379"
+	s.trouble("cart-1", v1alpha1.SymptomHangs, 11*time.Second, hangEvidence).Dependency = "redis.shop:6379"
 	s.cause("cart-0", waitsForRedis)
 	s.condition("cart", v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonSharedPeer, "The pod shop/cart-0 waits for redis.shop:6379, which other pods use too.")
 	s.wait("frontend-1", v1alpha1.SymptomSlow, "cart-1")
@@ -154,7 +164,6 @@ func cycle(s *shop) {
 }
 
 func TestWhyNamesTheRootCauseOfANamespace(t *testing.T) {
-	slow := problem.New(v1alpha1.ReasonSlowAnswers, "The pod shop/cart-0 is slow. "+slowEvidence).WithFirstFix("To have its clients moved, set servers.failover.onSlowAnswers.")
 	var b strings.Builder
 	for _, c := range []struct {
 		name  string
@@ -173,9 +182,17 @@ func TestWhyNamesTheRootCauseOfANamespace(t *testing.T) {
 		{"a slow pod is on trial", onTrial},
 		{"a hung pod answers again", answersAgain},
 		{"a slow pod stays", func(s *shop) {
-			s.trouble("cart-0", v1alpha1.SymptomSlow, time.Minute, slowEvidence)
-			s.condition("cart", v1alpha1.ConditionHealthy, metav1.ConditionTrue, slow.Reason, slow.Message())
+			s.trouble("cart-0", v1alpha1.SymptomSlow, time.Minute, slowEvidence).HeldBack = "To have its clients moved, set servers.failover.onSlowAnswers."
 			s.failover("cart-0", v1alpha1.FailoverDead, 3*time.Hour, v1alpha1.ReasonMoved, "")
+		}},
+		{"clients wait for the deadline", waitingClients},
+		{"an unready pod keeps its clients", func(s *shop) {
+			s.condition("cart", v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonUnreadyWithClients, "The pod shop/cart-0 isn't ready, and has 9 clients.")
+		}},
+		{"a paused pod hangs", func(s *shop) {
+			s.notAlive("cart-0", "Suspect", "It is exempt by annotation")
+			s.condition("cart", v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonSuspect, "")
+			s.presenceOf("cart").Status.Hangs = []v1alpha1.Hang{plugintest.HangAgo("cart-0", 13*time.Second, 0, v1alpha1.ReasonPaused)}
 		}},
 		{"the mode is Advise", func(s *shop) {
 			s.trouble("cart-0", v1alpha1.SymptomRequestsFail, time.Minute, "40 of 100 requests fail")
@@ -232,7 +249,7 @@ func TestWhyNamesTheRootCauseOfANamespace(t *testing.T) {
 	} {
 		var s shop
 		c.build(&s)
-		fmt.Fprintf(&b, "=== %s\n%s\n", c.name, diagnose(&s.Statuses, "shop", nil, plugintest.Now).FormatText())
+		fmt.Fprintf(&b, "=== %s\n%s\n", c.name, diagnose(&s.Statuses, Scope{Namespace: "shop"}, nil, plugintest.Now).FormatText())
 	}
 	plugintest.CheckGolden(t, "why-namespace", b.String())
 }
@@ -249,7 +266,7 @@ func TestEachTroubledPodBelongsToOneFault(t *testing.T) {
 				s.wait(name(i), v1alpha1.SymptomSlow, name(callee))
 			}
 		}
-		r, listed := diagnose(&s.Statuses, "", nil, plugintest.Now), 0
+		r, listed := diagnose(&s.Statuses, Scope{}, nil, plugintest.Now), 0
 		for _, f := range r.Faults {
 			listed += len(f.Callers)
 			if f.Culprit.Symptom != "" {
@@ -285,6 +302,7 @@ func TestWhyOfAPodSaysWhoseFaultItIs(t *testing.T) {
 			s.failover("checkout-2", v1alpha1.FailoverSlow, time.Hour, v1alpha1.ReasonMoved, "").Status.Cause = &waitsForCart
 		}, false},
 		{"it answers again", "cart-0", answersAgain, false},
+		{"its clients wait for the deadline", "cart-0", waitingClients, true},
 		{"it is on trial", "cart-0", onTrial, true},
 		{"it is the only pod, and hangs", "redis-0", onlyPod, true},
 	} {

@@ -154,7 +154,7 @@ func (d faultDescriber) describeUnlisted(f *Fault, n *node, direct []*node) {
 	}
 	name := n.describe(d.home)
 	subject := output.Capitalize(name)
-	if n.Dependency != "" && n.Dependency != cluster.UnnamedDependency {
+	if n.Dependency != "" {
 		subject = "Dependency " + name
 	}
 	f.Summary = fmt.Sprintf("%s keeps %s waiting%s.", subject, countOf(len(f.Callers), "pod"), forHowLong(f.Culprit.Since, d.now))
@@ -198,8 +198,13 @@ func (d faultDescriber) describeActions(n *node, fo *v1alpha1.Failover) (sentenc
 	if err := d.UnreadFailovers[n.Namespace]; err != nil {
 		return append(sentences, "Its Failovers are unknown: "+err.Error())
 	}
+	if clients := cluster.DescribeClients(n.trouble.Clients, d.now); clients != "" && fo != nil {
+		sentences = append(sentences, clients)
+	}
 	if fo != nil && cluster.FailoverState(fo) != v1alpha1.ReasonAdvised {
-		sentences = append(sentences, describeFailover(fo, d.now))
+		if n.trouble.Clients.Fate == "" || !cluster.IsFailoverInProgress(fo) { // otherwise the account has said it all
+			sentences = append(sentences, describeFailover(fo, d.now))
+		}
 		if impact := cluster.DescribeImpact(fo, d.now); impact != nil && fo.Status.Impact.After != nil {
 			sentences = append(sentences, impact...)
 		}
@@ -239,8 +244,11 @@ func explainInaction(n *node) string {
 	p, s := n.presence, &n.presence.Status
 	frozen, diverted := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen), meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionDiverted)
 	_, isPaused := p.Annotations[v1alpha1.PausedAnnotation]
+	hang := cluster.OpenHang(p, n.Pod)
 	switch mode := p.Spec.Servers.Failover.Mode; {
-	case n.trouble.Symptom == cluster.SymptomSuspect:
+	case hang != nil && hang.Outcome == v1alpha1.ReasonPaused && !isPaused:
+		return "Nothing, because Rollcall is paused for this pod or its node, or altogether. This command says how to resume: " + podCommand("presence why", n)
+	case n.trouble.Symptom == cluster.SymptomSuspect && !isPaused:
 		return "Nothing yet, because the evidence isn't enough."
 	case isPaused:
 		return fmt.Sprintf("Nothing, because the Presence is paused. To resume: kubectl presence resume %s -n %s", p.Name, p.Namespace)
@@ -259,18 +267,5 @@ func explainInaction(n *node) string {
 	case diverted != nil && diverted.Status == metav1.ConditionFalse:
 		return fmt.Sprintf("Rollcall can't take the pod out of service (%s): %s", diverted.Reason, diverted.Message)
 	}
-	return explainFromHealth(n)
-}
-
-// explainFromHealth returns what the condition Healthy says about a pod, apart from the evidence and the usual fix.
-func explainFromHealth(n *node) string {
-	c := meta.FindStatusCondition(n.presence.Status.Conditions, v1alpha1.ConditionHealthy)
-	if c == nil || cluster.PodNamedIn(c.Message, n.Namespace) != n.Pod {
-		return ""
-	}
-	text := c.Message
-	if _, rest, ok := strings.Cut(text, n.trouble.Message); ok {
-		text = rest
-	}
-	return strings.TrimSpace(strings.TrimPrefix(strings.TrimSuffix(text, problem.UsualFix(c.Reason)), "."))
+	return n.trouble.HeldBack
 }

@@ -59,7 +59,8 @@ var actionByOutcome = map[string]string{
 	"":                        "-",
 	v1alpha1.ReasonMoved:      "moved clients",
 	v1alpha1.ReasonUndone:     "undid its move",
-	v1alpha1.ReasonAdvised:    "would move clients",
+	presence.OutcomeTakenOut:  "took the pod out",
+	v1alpha1.ReasonAdvised:    "would act",
 	v1alpha1.ReasonPending:    "about to act",
 	v1alpha1.ReasonRecovered:  "none: ended first",
 	presence.OutcomeRestarted: "restarted the pod",
@@ -77,6 +78,7 @@ var causeByOutcome = map[string]string{
 	v1alpha1.ReasonModeOff:         "The mode was Off.",
 	v1alpha1.ReasonStoreAway:       "Rollcall's etcd had only just recovered.",
 	v1alpha1.ReasonCannotClose:     "The severer on the pod's node can't close connections.",
+	presence.OutcomeTakenOut:       "The pod got no new clients, but none of its open connections moved.",
 	presence.OutcomeDrained:        "A user had taken the pod out of service already.",
 	presence.OutcomeMayStillAnswer: "One process hung, but it had read its requests and might still answer.",
 	presence.OutcomeSeverOff:       "One process hung, and servers.failover.sever.mode is Off.",
@@ -181,7 +183,10 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 	}
 	switch advised := p.count(func(h hangRow) bool { return h.Outcome == v1alpha1.ReasonAdvised }); {
 	case advised > 0:
-		p.Notes = append(p.Notes, fmt.Sprintf("In the mode Automatic, Rollcall would have moved the clients in %d of %s.", advised, countOf(len(p.Hangs), "hang")))
+		p.Notes = append(p.Notes, fmt.Sprintf("In the mode Automatic, Rollcall would have acted in %d of %s.", advised, countOf(len(p.Hangs), "hang")))
+		if gets := presence.Status.Protection; gets != nil {
+			p.Notes = append(p.Notes, fmt.Sprintf("Open connections would get this: %s. For the details: kubectl presence check -n %s -o wide", gets.Hang, presence.Namespace))
+		}
 		p.Command = cluster.AutomaticModeCommand(presence)
 	case p.count(func(h hangRow) bool { return actionByOutcome[h.Outcome] != "" || h.Outcome == v1alpha1.ReasonModeOff }) == 0:
 		p.Notes = append(p.Notes, "The mode Automatic wouldn't have moved any clients.")

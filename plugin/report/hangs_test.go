@@ -23,6 +23,8 @@ func TestTheHangReportSaysWhatHelpsAndWhatItLacks(t *testing.T) {
 	undone := plugintest.ServicePresence("web", v1alpha1.ModeAutomatic, plugintest.HangAgo("web-1", time.Hour, time.Minute, v1alpha1.ReasonUndone))
 	undiverted := plugintest.ServicePresence("web", v1alpha1.ModeAdvise, plugintest.HangAgo("web-1", time.Hour, time.Minute, v1alpha1.ReasonNotFollowing))
 	undiverted.Status.Conditions = append(undiverted.Status.Conditions, plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "Service web strays."))
+	withSessions, takenOut := plugintest.ServicePresence("web", v1alpha1.ModeAdvise, advised), advised
+	withSessions.Status.Protection, takenOut.Outcome = &v1alpha1.Protection{Hang: "sessions end at 4s"}, "TakenOut"
 	for _, c := range []struct {
 		name         string
 		presence     *v1alpha1.Presence
@@ -30,7 +32,9 @@ func TestTheHangReportSaysWhatHelpsAndWhatItLacks(t *testing.T) {
 		want, absent string
 	}{
 		{"a derived Presence is switched by a label", plugintest.ServicePresence("web.derived", v1alpha1.ModeAdvise, advised), time.Time{}, "kubectl label service web rollcall.dev/mode=Automatic", "patch"},
-		{"a Presence that is Automatic by now needs no command", plugintest.ServicePresence("web", v1alpha1.ModeAutomatic, advised), time.Time{}, "would move clients", "To switch"},
+		{"a Presence that is Automatic by now needs no command", plugintest.ServicePresence("web", v1alpha1.ModeAutomatic, advised), time.Time{}, "would act", "To switch"},
+		{"advice says what open connections would get", withSessions, time.Time{}, "Open connections would get this: sessions end at 4s.", "moved"},
+		{"a pod that has only left its Services has moved no clients", plugintest.ServicePresence("web", v1alpha1.ModeAutomatic, takenOut), time.Time{}, "took the pod out", "moved clients"},
 		{"an obstacle needs its own fix", undiverted, time.Time{}, "NotFollowing: Service web strays.", "To switch"},
 		{"an undone move isn't a move", undone, time.Time{}, "undid its move\n  Undone: Moving the clients didn't help them, so the pod got clients again. Add pods", "moved clients"},
 		{"a full list may lack hangs", plugintest.ServicePresence("web", v1alpha1.ModeAutomatic, full...), plugintest.Ago(24 * time.Hour), "keeps only 16 hangs", "To switch"},

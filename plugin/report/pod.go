@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -75,10 +74,6 @@ type Pod struct {
 	Events []podEvent `json:"events,omitempty"`
 	// Stacks are the newest saved stacks, or nil.
 	Stacks *savedStacks `json:"stacks,omitempty"`
-	// SlowReason is set while the Presence's condition Healthy names this pod as slow. Such a pod is Alive.
-	SlowReason *conditionSummary `json:"slow,omitempty"`
-	// FailingReason is set while that condition says that this pod fails its clients, and why it stays in service.
-	FailingReason *conditionSummary `json:"failing,omitempty"`
 	// Trouble is set while the pod fails its clients or makes them wait, or is out of service because it did.
 	Trouble *podTrouble `json:"trouble,omitempty"`
 }
@@ -203,11 +198,6 @@ func (r *Pod) fillFromKubeObjects(s *cluster.PodObjects) *v1alpha1.Presence {
 	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionBalanced); c != nil && c.Status == metav1.ConditionFalse {
 		r.UnbalancedReason = &conditionSummary{Reason: c.Reason, Message: c.Message}
 	}
-	r.SlowReason = findHealthReason(presence, v1alpha1.ReasonSlowAnswers, s.ObjectKey)
-	r.FailingReason = findHealthReason(presence, v1alpha1.ReasonRequestsFail, s.ObjectKey)
-	if r.FailingReason == nil {
-		r.FailingReason = findHealthReason(presence, v1alpha1.ReasonBadRevision, s.ObjectKey)
-	}
 	r.Warnings = PresenceWarnings(presence)
 	f := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionFrozen)
 	r.IsFreezeStateKnown = f != nil
@@ -228,15 +218,6 @@ func findFormerPresence(s *cluster.PodObjects) *v1alpha1.Presence {
 		}
 	}
 	return nil
-}
-
-// findHealthReason returns the condition Healthy if it has a reason, and names the pod.
-func findHealthReason(p *v1alpha1.Presence, reason string, pod client.ObjectKey) *conditionSummary {
-	c := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
-	if c == nil || c.Reason != reason || !slices.Contains(strings.Fields(c.Message), pod.String()) {
-		return nil
-	}
-	return &conditionSummary{Reason: c.Reason, Message: c.Message}
 }
 
 // isObservedOnly reports whether the controller has seen the mode Automatic, and still only advises.

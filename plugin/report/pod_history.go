@@ -1,7 +1,6 @@
 package report
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -114,21 +113,18 @@ func (r *Pod) writeStacks(b *strings.Builder, now time.Time) {
 // writeStoredEvidence prints the evidence that the controller has left in the pod's namespace.
 func (r *Pod) writeStoredEvidence(b *strings.Builder, now time.Time) {
 	rows := [][]string{{"AGE", "SOURCE", "MESSAGE"}}
-	if c := cmp.Or(r.FailingReason, r.SlowReason); c != nil {
-		rows = append(rows, []string{"-", "Presence", c.Message})
-	}
 	events := r.Events
 	if r.waitsForCallee() { // they can quote a cause
 		events = nil
 	}
 	for _, e := range events {
-		rows = append(rows, []string{output.Age(e.At, now), "Event " + e.Reason, clarifyWaits(e.Message)})
+		rows = append(rows, []string{output.Age(e.At, now), "Event " + e.Reason, e.Message})
 	}
 	for i := range r.Failovers { // they outlive the Events
 		fo := &r.Failovers[i]
 		isShown := slices.ContainsFunc(events, func(e podEvent) bool { return strings.HasSuffix(e.Message, fo.Spec.Evidence) })
 		if fo.Spec.Evidence != "" && !isShown {
-			rows = append(rows, []string{output.Age(fo.CreationTimestamp.Time, now), "Failover " + fo.Name, clarifyWaits(fo.Spec.Evidence)})
+			rows = append(rows, []string{output.Age(fo.CreationTimestamp.Time, now), "Failover " + fo.Name, fo.Spec.Evidence})
 		}
 	}
 	if len(rows) > 1 {

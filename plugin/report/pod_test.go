@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
@@ -22,7 +21,7 @@ func hungJudgement() *explain.Judgement {
 	return &explain.Judgement{
 		Pod: "im/server-2", Presence: "im/servers", Mode: "Automatic", At: plugintest.Ago(40 * time.Millisecond), Controller: "controller-0", Leading: true,
 		State: "Overloaded", Since: plugintest.Ago(12 * time.Second), Reason: "NotAnswering", Proven: true,
-		Message: "2 of 3 observers (node-4 in a, node-5 in b) wait 1.4s for an answer, although the kernel has the request",
+		Message: "2 of 3 observers (node-4 in a, node-5 in b) wait more than 1.4s for an answer, although the kernel has the request",
 		Evidence: explain.Evidence{
 			Observers: []explain.Observer{
 				{Name: "node-4", Zone: "a", Says: "hung", Since: plugintest.Ago(13 * time.Second), Detail: "oldest unanswered ping 14.1s old, acknowledged by the kernel"},
@@ -195,11 +194,8 @@ func TestWhySaysWhyAFailedPodStaysInService(t *testing.T) {
 		t.Errorf("before a Failover, got %q", got)
 	}
 	const message = "Callers pick the pod by its address."
-	r = &Pod{Failovers: []v1alpha1.Failover{plugintest.NewFailover("web-1-x", v1alpha1.FailoverOverloaded, plugintest.Now, v1alpha1.FailoverStatus{
-		Conditions: plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, message),
-		Sever:      &v1alpha1.SeverOrder{Handover: v1alpha1.HandoverOrder{InService: true}},
-	})}}
-	if got := r.DescribeActions(plugintest.Now); !slices.Contains(got, message) {
+	r = &Pod{Trouble: &podTrouble{Clients: v1alpha1.ClientAccount{Remaining: 3, Fate: v1alpha1.ClientsWait, Message: message}}}
+	if got := r.DescribeActions(plugintest.Now); !slices.Contains(got, "Its clients: 0 moved, 3 still connected, 0 waiting. "+message) {
 		t.Errorf("without a controller, got %q", got)
 	}
 }
@@ -262,14 +258,12 @@ func TestWhyShowsTheLoadOfAnApplication(t *testing.T) {
 
 func TestWhyShowsSlowPodsAndFailedHandoversWithoutAController(t *testing.T) {
 	p := plugintest.NewPresence("web", nil)
-	p.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionHealthy, Reason: v1alpha1.ReasonSlowAnswers, Message: "The pod im/web-0 is slow."}}
+	p.Status.TroubledPods = []v1alpha1.TroubledPod{{Name: "web-0", Symptom: v1alpha1.SymptomSlow, HeldBack: "Rollcall moves the surplus."}}
 	fo := v1alpha1.Failover{Status: v1alpha1.FailoverStatus{Severed: &v1alpha1.Severed{HandoverProblem: "i/o timeout"}}}
-	if got := findHealthReason(&p, v1alpha1.ReasonSlowAnswers, client.ObjectKey{Namespace: "im", Name: "web"}); got != nil {
-		t.Errorf("another pod gets %+v", got)
-	}
-	var r Pod
-	r.fillFromKubeObjects(&cluster.PodObjects{Namespace: "im", Name: "web-0", Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{p}, Failovers: []v1alpha1.Failover{fo}})
-	for _, want := range []string{"The pod im/web-0 is slow.", "couldn't hand requests over: i/o timeout."} {
+	r := Pod{PodName: "im/web-0"}
+	objects := &cluster.PodObjects{Namespace: "im", Name: "web-0", Pod: &corev1.Pod{}, Presences: []v1alpha1.Presence{p}, Failovers: []v1alpha1.Failover{fo}}
+	r.fillTrouble(&cluster.Statuses{Presences: objects.Presences}, r.fillFromKubeObjects(objects), "web-0")
+	for _, want := range []string{"Server im/web-0 is slow.", "Rollcall moves the surplus.", "couldn't hand requests over: i/o timeout."} {
 		if got := r.FormatText(plugintest.Now); !strings.Contains(got, want) {
 			t.Errorf("%s lacks %q", got, want)
 		}

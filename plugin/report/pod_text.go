@@ -183,11 +183,18 @@ func (r *Pod) DescribeActions(now time.Time) []string {
 	if s := r.describeObstacle(); s != "" {
 		sentences = append(sentences, s)
 	}
+	var clients v1alpha1.ClientAccount
+	if r.Trouble != nil {
+		clients = r.Trouble.Clients
+	}
+	if s := cluster.DescribeClients(clients, now); s != "" {
+		sentences = append(sentences, s)
+	}
 	moving := false
 	for i := range r.Failovers {
 		fo := &r.Failovers[i]
-		if cluster.IsFailoverInProgress(fo) {
-			moving = true
+		moving = moving || cluster.IsFailoverInProgress(fo)
+		if cluster.IsFailoverInProgress(fo) && clients.Fate == "" {
 			sentences = append(sentences, describeFailoverProgress(fo))
 		}
 		if s := fo.Status.Severed; s != nil && s.HandoverProblem != "" {
@@ -236,14 +243,10 @@ func (r *Pod) describeFailoverPolicy() string {
 	return fmt.Sprintf("The mode of Presence %s is unknown.", presence)
 }
 
-// describeObstacle says why Rollcall holds back for this pod, or returns "". It prefers the message of a Failover that
-// leaves the pod in service, because that needs no controller.
+// describeObstacle says why Rollcall holds back for this pod, or returns "".
 func (r *Pod) describeObstacle() string {
-	for i := range r.Failovers {
-		s := &r.Failovers[i].Status
-		if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionProcessing); c != nil && s.Sever != nil && s.Sever.Handover.InService {
-			return output.Sentence(c.Message)
-		}
+	if t := r.Trouble; t != nil && t.HeldBack != "" && !r.onlySuffers() {
+		return output.SingleLine(t.HeldBack)
 	}
 	if j := r.ControllerJudgement; j != nil && j.Obstacle != "" {
 		return strings.TrimSpace(output.Sentence("Rollcall holds back: "+j.Obstacle) + " " + output.SingleLine(j.ObstacleFix))

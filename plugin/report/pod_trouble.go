@@ -19,6 +19,10 @@ type podTrouble struct {
 	PartyStatus
 	Message   string `json:"message,omitempty"`
 	IsOnTrial bool   `json:"onTrial,omitempty"`
+	// Rule, HeldBack and Clients are those of v1alpha1.TroubledPod.
+	Rule     string                 `json:"rule,omitempty"`
+	HeldBack string                 `json:"heldBack,omitempty"`
+	Clients  v1alpha1.ClientAccount `json:"clients,omitzero"`
 	// WaitsFor is the pod's callee, and Culprit the root cause, which may be the same. Both are nil if the pod is
 	// the cause itself.
 	WaitsFor *Party       `json:"waitsFor,omitempty"`
@@ -37,6 +41,7 @@ func (r *Pod) fillTrouble(s *cluster.Statuses, p *v1alpha1.Presence, pod string)
 	}
 	r.Trouble = &podTrouble{
 		PartyStatus: n.status(), Message: describeEvidence(n.trouble), IsOnTrial: n.isOnTrial(),
+		Rule: n.trouble.Rule, HeldBack: n.trouble.HeldBack, Clients: n.trouble.Clients,
 		hasCallee: n.trouble.WaitsFor != nil, answersAgain: n.answersAgain(),
 	}
 	if n.callee != nil {
@@ -75,7 +80,7 @@ func (r *Pod) writeHeadline(b *strings.Builder, now time.Time) {
 		name, now, symptom = j.Pod, j.At, symptomOfReason(j.State, j.Reason)
 		state = &reportedPodState{State: j.State, Since: j.Since, Message: j.Message}
 	}
-	since, message, t := state.Since, clarifyWaits(state.Message), r.Trouble
+	since, message, t := state.Since, state.Message, r.Trouble
 	if t != nil && t.Symptom != cluster.SymptomOverloaded && t.Symptom != cluster.SymptomSuspect {
 		symptom, since = t.Symptom, t.Since
 		if state.State == string(verdict.Alive) { // the state's message is about probes, and not about the trouble

@@ -2,6 +2,8 @@ package report
 
 import (
 	"context"
+	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -19,6 +21,7 @@ import (
 
 // Protections is the output of kubectl presence check for a namespace.
 type Protections struct {
+	// Namespace is empty for all namespaces.
 	Namespace string `json:"namespace"`
 	// Services are sorted by name.
 	Services []ServiceProtection `json:"services"`
@@ -28,11 +31,15 @@ type Protections struct {
 
 // ServiceProtection has either the fields of a Presence's status.protection, or WhyUnknown.
 type ServiceProtection struct {
-	Service  string `json:"service"`
-	Presence string `json:"presence,omitempty"`
+	// Namespace is only set in a report on all namespaces.
+	Namespace string `json:"namespace,omitempty"`
+	Service   string `json:"service"`
+	Presence  string `json:"presence,omitempty"`
 	*v1alpha1.Protection
 	WhyUnknown string `json:"whyUnknown,omitempty"`
 }
+
+func (s *ServiceProtection) title() string { return path.Join(s.Namespace, s.Service) }
 
 // namespaceObjects is what the report is made from. The role view may read all of it.
 type namespaceObjects struct {
@@ -40,45 +47,96 @@ type namespaceObjects struct {
 	presences v1alpha1.PresenceList
 	services  corev1.ServiceList
 	pods      corev1.PodList
+	// podsByLabel has the pods with each key and value. podsOf fills it.
+	podsByLabel map[[2]string][]*corev1.Pod
 }
 
-// ForProtections says what holds for each Service in the client's namespace, or only for the one with this name.
+// ForProtections says what holds for each Service in the client's namespace, or only for the one with this name. An
+// empty namespace means all.
 func ForProtections(ctx context.Context, c *cluster.Client, in cluster.Installation, service string) (*Protections, error) {
-	var o namespaceObjects
-	if err := c.ListInNamespace(ctx, "Presences", c.Namespace, &o.presences); err != nil {
+	var all namespaceObjects
+	err := c.ListInNamespace(ctx, "Presences", c.Namespace, &all.presences)
+	if err == nil {
+		err = c.ListInNamespace(ctx, "Services", c.Namespace, &all.services)
+	}
+	if err == nil && len(all.services.Items) == 0 {
+		err = c.CheckNamespace(ctx, c.Namespace)
+	}
+	if err == nil {
+		err = c.ListInNamespace(ctx, "pods", c.Namespace, &all.pods)
+	}
+	if err != nil {
 		return nil, err
 	}
-	if err := c.ListInNamespace(ctx, "Services", c.Namespace, &o.services); err != nil {
-		return nil, err
-	}
-	if err := c.ListInNamespace(ctx, "pods", c.Namespace, &o.pods); err != nil {
-		return nil, err
-	}
-	if service != "" && !slices.ContainsFunc(o.services.Items, func(s corev1.Service) bool { return s.Name == service }) {
+	if service != "" && !slices.ContainsFunc(all.services.Items, func(s corev1.Service) bool { return s.Name == service }) {
 		return nil, output.Failuref("there is no Service %.63q in namespace %s. To list all: kubectl presence check -n %s", service, c.Namespace, c.Namespace)
 	}
-	r := &Protections{Namespace: c.Namespace}
-	if len(o.services.Items) > 0 {
-		if err := c.Get(ctx, client.ObjectKey{Name: c.Namespace}, &o.namespace); err != nil {
-			r.Warnings = append(r.Warnings, "Can't tell whether the namespace has the label "+v1alpha1.ModeLabel+": "+err.Error())
-		}
+	r := &Protections{Namespace: c.Namespace, Services: []ServiceProtection{}}
+	byNamespace := all.splitByNamespace()
+	if err := readNamespaces(ctx, c, byNamespace); err != nil {
+		r.Warnings = append(r.Warnings, "Can't tell whether the namespace has the label "+v1alpha1.ModeLabel+": "+err.Error())
 	}
-	if len(o.presences.Items) > 0 && in.ForPresence(&o.presences.Items[0]).LacksController(ctx, c) {
+	if len(all.presences.Items) > 0 && in.ForPresence(&all.presences.Items[0]).LacksController(ctx, c) {
 		r.Warnings = append(r.Warnings, "No controller runs, so nothing of this holds now.")
 	}
-	r.describe(&o, service)
+	for _, name := range slices.Sorted(maps.Keys(byNamespace)) {
+		r.describe(byNamespace[name], service)
+	}
 	return r, nil
 }
 
+// splitByNamespace leaves out the namespaces without a Service.
+func (o *namespaceObjects) splitByNamespace() map[string]*namespaceObjects {
+	parts := map[string]*namespaceObjects{}
+	for _, s := range o.services.Items {
+		if parts[s.Namespace] == nil {
+			parts[s.Namespace] = &namespaceObjects{}
+		}
+		parts[s.Namespace].services.Items = append(parts[s.Namespace].services.Items, s)
+	}
+	for _, p := range o.presences.Items {
+		if part := parts[p.Namespace]; part != nil {
+			part.presences.Items = append(part.presences.Items, p)
+		}
+	}
+	for _, p := range o.pods.Items {
+		if part := parts[p.Namespace]; part != nil {
+			part.pods.Items = append(part.pods.Items, p)
+		}
+	}
+	return parts
+}
+
+// readNamespaces adds the Namespace objects. The role view may get its own, but not list them.
+func readNamespaces(ctx context.Context, c *cluster.Client, parts map[string]*namespaceObjects) error {
+	if part := parts[c.Namespace]; part != nil {
+		return c.Get(ctx, client.ObjectKey{Name: c.Namespace}, &part.namespace)
+	} else if len(parts) == 0 {
+		return nil
+	}
+	var list corev1.NamespaceList
+	err := c.List(ctx, &list)
+	for _, n := range list.Items {
+		if part := parts[n.Name]; part != nil {
+			part.namespace = n
+		}
+	}
+	return err
+}
+
+// describe adds the Services of one namespace.
 func (r *Protections) describe(o *namespaceObjects, only string) {
+	slices.SortFunc(o.services.Items, func(a, b corev1.Service) int { return strings.Compare(a.Name, b.Name) })
 	presences := cluster.PodPresences(&o.presences)
-	r.Services = make([]ServiceProtection, 0, len(o.services.Items))
 	for i := range o.services.Items {
 		s := &o.services.Items[i]
 		if only != "" && s.Name != only {
 			continue
 		}
 		row := ServiceProtection{Service: s.Name}
+		if r.Namespace == "" {
+			row.Namespace = s.Namespace
+		}
 		members := o.podsOf(s)
 		mode := optout.Of(s).Within(optout.Of(&o.namespace)).Mode
 		switch p := presenceOfService(presences, s, members); {
@@ -98,12 +156,11 @@ func (r *Protections) describe(o *namespaceObjects, only string) {
 				row.Protection = p.Status.Protection
 			}
 			if row.Protection != nil && p.IsDerived() && mode == v1alpha1.ModeAutomatic && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
-				r.Warnings = append(r.Warnings, "Service "+s.Name+" has the label, but its Presence only advises. If this lasts, the Service's Events say why.")
+				r.Warnings = append(r.Warnings, "Service "+row.title()+" has the label, but its Presence only advises. If this lasts, the Service's Events say why.")
 			}
 		}
 		r.Services = append(r.Services, row)
 	}
-	slices.SortFunc(r.Services, func(a, b ServiceProtection) int { return strings.Compare(a.Service, b.Service) })
 }
 
 const whyNoPresence = "no Presence"
@@ -116,15 +173,36 @@ func (o *namespaceObjects) hasPodLabelledOff(members []*corev1.Pod) bool {
 
 // podsOf includes the pods that are out of service.
 func (o *namespaceObjects) podsOf(s *corev1.Service) (members []*corev1.Pod) {
+	if o.podsByLabel == nil {
+		o.indexPods()
+	}
 	set := labels.Merge(s.Spec.Selector, nil)
 	delete(set, v1alpha1.AcceptingLabel)
+	var candidates [][]*corev1.Pod
+	for key, value := range set {
+		candidates = append(candidates, o.podsByLabel[[2]string{key, value}])
+	}
+	if len(candidates) == 0 {
+		return nil
+	}
 	selector := labels.SelectorFromValidatedSet(set)
-	for i := range o.pods.Items {
-		if p := &o.pods.Items[i]; len(set) > 0 && p.DeletionTimestamp == nil && !pods.IsFinished(p) && selector.Matches(labels.Set(p.Labels)) {
+	for _, p := range slices.MinFunc(candidates, func(a, b []*corev1.Pod) int { return len(a) - len(b) }) {
+		if selector.Matches(labels.Set(p.Labels)) {
 			members = append(members, p)
 		}
 	}
 	return members
+}
+
+func (o *namespaceObjects) indexPods() {
+	o.podsByLabel = map[[2]string][]*corev1.Pod{}
+	for i := range o.pods.Items {
+		if p := &o.pods.Items[i]; p.DeletionTimestamp == nil && !pods.IsFinished(p) {
+			for key, value := range p.Labels {
+				o.podsByLabel[[2]string{key, value}] = append(o.podsByLabel[[2]string{key, value}], p)
+			}
+		}
+	}
 }
 
 // presenceOfService returns the Presence that names a Service, or else one that has its pods, or nil.

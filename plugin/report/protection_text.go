@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -13,7 +14,11 @@ import (
 // has its whole line instead of a row.
 func (r *Protections) Text(isWide bool) string {
 	if len(r.Services) == 0 {
-		return asLines("Namespace "+r.Namespace+" has no Service.", installationHint)
+		scope := "Namespace " + r.Namespace
+		if r.Namespace == "" {
+			scope = "The cluster"
+		}
+		return asLines(scope+" has no Service.", installationHint)
 	}
 	var blocks []string
 	for _, w := range r.Warnings {
@@ -23,7 +28,7 @@ func (r *Protections) Text(isWide bool) string {
 	var steps []string
 	for _, s := range r.Services {
 		if s.Protection == nil {
-			unknown = append(unknown, []string{s.Service, s.WhyUnknown})
+			unknown = append(unknown, []string{s.title(), s.WhyUnknown})
 			continue
 		}
 		byCondition[s.OnlyWith] = append(byCondition[s.OnlyWith], s)
@@ -51,7 +56,7 @@ func (r *Protections) Text(isWide bool) string {
 func protectionLines(services []ServiceProtection) string {
 	var b strings.Builder
 	for _, s := range services {
-		b.WriteString(asLines(s.Service + ": " + s.Message))
+		b.WriteString(asLines(s.title() + ": " + s.Message))
 	}
 	return b.String()
 }
@@ -63,7 +68,7 @@ func protectionTable(onlyWith string, services []ServiceProtection) string {
 	}
 	rows := [][]string{{"SERVICE", "IN A HANG", "IN A ROLLOUT", "NEXT STEP"}}
 	for _, s := range services {
-		rows = append(rows, []string{s.Service, s.Hang, s.Rollout, output.DashIfEmpty(s.NextStep)})
+		rows = append(rows, []string{s.title(), s.Hang, s.Rollout, output.DashIfEmpty(s.NextStep)})
 	}
 	return asLines(heading) + output.Table("", rows...)
 }
@@ -92,7 +97,7 @@ func (r *Protections) hints(isWide bool) (hints []string) {
 			service = r.Services[0].Service
 		}
 		hints = append(hints, "To label a Service:",
-			"  kubectl label service "+service+" "+v1alpha1.ModeLabel+"=Automatic --overwrite -n "+r.Namespace)
+			"  kubectl label service "+service+" "+v1alpha1.ModeLabel+"=Automatic --overwrite -n "+cmp.Or(r.Namespace, "NAMESPACE"))
 	}
 	return append(hints, installationHint)
 }

@@ -2,7 +2,6 @@ package report
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"time"
 
@@ -77,19 +76,11 @@ func forHowLong(since, now time.Time) string {
 	return " (since " + output.Age(since, now) + " ago)"
 }
 
-// hangThresholdPattern finds the time after which a probe counts as unanswered. It stays the same during a hang.
-var hangThresholdPattern = regexp.MustCompile(`\b(waits?) ([0-9.hms]+ for an answer, although)`)
-
-// clarifyWaits keeps a threshold in the evidence from reading like the present wait.
-func clarifyWaits(message string) string {
-	return hangThresholdPattern.ReplaceAllString(message, "$1 more than $2")
-}
-
 // describeEvidence returns the message of a troubled pod. A pod that is out of service gets no requests, so the
 // figures about its requests are old.
 func describeEvidence(t *v1alpha1.TroubledPod) string {
 	if t.Message != "" && t.OutOfService && (t.Symptom == v1alpha1.SymptomSlow || t.Symptom == v1alpha1.SymptomRequestsFail) {
 		return "Last measured: " + t.Message
 	}
-	return clarifyWaits(t.Message)
+	return t.Message
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"regexp"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/plugin/drain"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 	"github.com/rollcall-dev/rollcall/plugin/report"
@@ -22,14 +24,17 @@ import (
 
 // Action is a request from the web UI to run a kubectl presence subcommand on one object.
 type Action struct {
-	// Verb is drain, pause, resume or adopt. Kind is pod, presence or service.
+	// Verb is drain, undrain, pause, resume or adopt. Kind is pod, failover, presence or service.
 	Verb      string `json:"verb"`
 	Kind      string `json:"kind"`
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
 }
 
-// commandArgs returns the command line for the action. It rejects names that could be read as flags.
+// undrainVerb deletes the Failover of a drain. The plugin has no command for that, because kubectl does.
+const undrainVerb = "undrain"
+
+// commandArgs returns the arguments of kubectl for the action. It rejects names that could be read as flags.
 func (a Action) commandArgs() ([]string, error) {
 	if len(validation.ValidateNamespaceName(a.Namespace, false)) > 0 || len(validation.NameIsDNSSubdomain(a.Name, false)) > 0 {
 		return nil, fmt.Errorf("%q in namespace %q can't be the name of an object", a.Name, a.Namespace)
@@ -39,10 +44,12 @@ func (a Action) commandArgs() ([]string, error) {
 	case "drain pod", "pause presence", "resume presence", "adopt service":
 	case "pause pod", "resume pod":
 		target = "pod/" + a.Name
+	case undrainVerb + " failover":
+		return []string{"delete", "failover", a.Name, "-n", a.Namespace}, nil
 	default:
 		return nil, fmt.Errorf("the page can't %s a %s", a.Verb, a.Kind)
 	}
-	return []string{a.Verb, target, "-n", a.Namespace}, nil
+	return []string{"presence", a.Verb, target, "-n", a.Namespace}, nil
 }
 
 // ActionPreview describes what an action will do, so that the user can confirm it.
@@ -65,6 +72,8 @@ func (d *Backend) PreviewAction(ctx context.Context, a Action) (*ActionPreview, 
 	switch a.Verb {
 	case "drain":
 		preview.Consequences, err = d.describeDrainConsequences(ctx, key)
+	case undrainVerb:
+		preview.Consequences = []string{"Services send new clients to the pod again.", "The clients that have moved stay where they are."}
 	case "pause":
 		preview.Consequences, err = d.describePauseConsequences(ctx, a.Kind, key)
 	case "resume":
@@ -72,7 +81,7 @@ func (d *Backend) PreviewAction(ctx context.Context, a Action) (*ActionPreview, 
 	case "adopt":
 		var notes bytes.Buffer
 		var changes bytes.Buffer
-		err = d.RunCommand(ctx, append(args, "--dry-run"), &changes, &notes)
+		err = d.RunCommand(ctx, append(args[1:], "--dry-run"), &changes, &notes)
 		preview.AdoptionDiff = changes.String()
 		preview.Consequences = append([]string{"Rollcall can take the pods of this Service out of service. These are the changes:"}, parseNoteLines(notes.String())...)
 	}
@@ -88,15 +97,20 @@ func (d *Backend) describeDrainConsequences(ctx context.Context, key client.Obje
 	if err != nil {
 		return nil, err
 	}
-	clients := "Its clients"
-	if o, err := d.Installation.ForPresence(presence).FetchOverview(ctx, d.KubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
+	clients, happens := "Its clients", []string{"Services send no new clients to " + key.Name + "."}
+	// If the controller doesn't answer, the dialog says less.
+	if o, err := d.Installation.ForPresence(presence).FetchOverview(ctx, d.KubeClient); err == nil {
+		hasPeer := false
 		for _, s := range o.Pods {
 			if s.Name == key.String() && s.Clients > 1 {
 				clients = fmt.Sprintf("Its %d clients", s.Clients)
 			}
+			hasPeer = hasPeer || s.Presence == keyOf(presence) && s.Name != key.String() && s.State == string(verdict.Alive) && !s.Out
+		}
+		if !hasPeer {
+			happens = []string{"No other pod is in service and alive. The drain waits until there is one, and only then begins.", happens[0]}
 		}
 	}
-	happens := []string{"Services send no new clients to " + key.Name + "."}
 	if presence.Spec.Servers.Probe.Heartbeats() {
 		return append(happens, clients+" move to other servers, at a rate that those can handle.",
 			"It stays out of service until its process restarts, or until you delete the Failover."), nil
@@ -144,7 +158,7 @@ var secretFlagPattern = regexp.MustCompile(`^--(token|password|username|controll
 // shellCommand returns a command line that the user can paste into a shell. It leaves out secret flags.
 func (d *Backend) shellCommand(args []string) string {
 	shown := slices.DeleteFunc(slices.Clone(d.ClusterFlags), secretFlagPattern.MatchString)
-	words := append([]string{"kubectl", "presence"}, append(slices.Clone(args), shown...)...)
+	words := append([]string{"kubectl"}, append(slices.Clone(args), shown...)...)
 	for i, w := range words {
 		if regexp.MustCompile(`[^\w@%+=:,./-]`).MatchString(w) {
 			words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
@@ -173,9 +187,29 @@ func (d *Backend) handleAction(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	out := jsonLinesWriter{w}
-	if err := d.RunCommand(context.WithoutCancel(r.Context()), args, out, out); err != nil {
+	if ctx := context.WithoutCancel(r.Context()); a.Verb == undrainVerb {
+		err = d.undrain(ctx, client.ObjectKey{Namespace: a.Namespace, Name: a.Name}, out)
+	} else {
+		err = d.RunCommand(ctx, args[1:], out, out)
+	}
+	if err != nil {
 		out.writeLine("error", formatErrorAsSentence(err))
 	}
+}
+
+func (d *Backend) undrain(ctx context.Context, key client.ObjectKey, out io.Writer) error {
+	var fo v1alpha1.Failover
+	err := d.KubeClient.Get(ctx, key, &fo)
+	if err == nil && fo.Spec.Reason != v1alpha1.FailoverDrain {
+		return fmt.Errorf("the Failover %s is no drain, so Rollcall puts its pod back by itself", key.Name)
+	}
+	if err == nil {
+		err = d.KubeClient.Delete(ctx, &fo, client.Preconditions{UID: &fo.UID})
+	}
+	if err == nil {
+		fmt.Fprintf(out, "failover.rollcall.dev/%s deleted\n", key.Name)
+	}
+	return d.KubeClient.WrapAPIError("deleting Failover "+key.Name, err)
 }
 
 // jsonLinesWriter sends each write to the browser as one line of JSON, and flushes it.

@@ -92,6 +92,9 @@ func (d *Backend) Handler() http.Handler {
 		v, err := d.readCalls(r.Context(), r.URL.Query().Get("namespace"))
 		writeJSONResponse(w, v, err)
 	})
+	mux.HandleFunc("GET /permissions", func(w http.ResponseWriter, r *http.Request) {
+		writeJSONResponse(w, d.readPermissions(r.Context(), r.URL.Query().Get("namespace")), nil)
+	})
 	mux.HandleFunc("GET /hangs", d.handleHangs)
 	mux.HandleFunc("POST /act", d.handleAction)
 	return mux
@@ -102,7 +105,7 @@ func (d *Backend) Handler() http.Handler {
 func (d *Backend) recordingHandler(respond func(*replay.Recording, url.Values) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var v any
-		recording, err := d.RecordingCache.get(r.Context(), d.Now())
+		recording, err := d.RecordingCache.get(r.Context(), d.Now(), r.URL.Query().Has("refresh"))
 		if err == nil {
 			v, err = respond(recording, r.URL.Query())
 		}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -13,6 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/problem"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 )
 
 // maxNamedCulprits is how many pods a headline names.
@@ -56,6 +58,18 @@ func isWaiting(t v1alpha1.TroubledPod) bool { return t.WaitsFor != nil }
 // culpritsOf returns the troubled pods that wait for no callee.
 func culpritsOf(p *v1alpha1.Presence) []v1alpha1.TroubledPod {
 	return slices.DeleteFunc(slices.Clone(p.Status.TroubledPods), isWaiting)
+}
+
+// describeRemainingClients returns the account of the only culprit, if it is out of service and still has clients. The
+// text has no countdown, because screen readers would announce each change.
+func describeRemainingClients(p *v1alpha1.Presence) string {
+	culprits := culpritsOf(p)
+	if len(culprits) != 1 || !culprits[0].OutOfService || culprits[0].Clients.Remaining == 0 {
+		return ""
+	}
+	account := culprits[0].Clients
+	account.Until = nil
+	return cluster.DescribeClients(account, time.Time{})
 }
 
 // withoutWaitingPods returns a Presence whose status doesn't report the pods that wait for a callee, and whether p
@@ -118,6 +132,7 @@ func nameCulprits(p *v1alpha1.Presence, c *presenceIssue) *presenceIssue {
 		if len(culprits) > 1 {
 			c.RollcallAction = "Rollcall keeps these pods out of service, so new clients go to the other pods."
 		}
+		c.RollcallAction = strings.TrimSpace(c.RollcallAction + " " + describeRemainingClients(p))
 	}
 	var members []v1alpha1.MemberStatus
 	var names []string

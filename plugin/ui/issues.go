@@ -339,9 +339,12 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	cause := cluster.CauseOfFailure(p, failedMembers, failovers)
 	nextStep := cause
 	undone := findUndoneMove(p, failedMembers, failovers)
+	clients := describeRemainingClients(p)
 	switch {
 	case p.Spec.Clients != nil:
 		c.RollcallAction = "The Presence of their servers says whether Rollcall moves them."
+	case clients != "":
+		c.RollcallAction = "The pod is out of service. " + clients
 	case moving > 0:
 		c.RollcallAction = fmt.Sprintf("Rollcall is moving %s clients to other servers.", possessive)
 	case undone != nil:

@@ -163,9 +163,10 @@ func TestPageActionsRejectInvalidArguments(t *testing.T) {
 		a    Action
 		want string
 	}{
-		{Action{"drain", "pod", "im", "server-2"}, "drain server-2 -n im"},
-		{Action{"pause", "pod", "im", "server-2"}, "pause pod/server-2 -n im"},
-		{Action{"resume", "presence", "im", "servers"}, "resume servers -n im"},
+		{Action{"drain", "pod", "im", "server-2"}, "presence drain server-2 -n im"},
+		{Action{"pause", "pod", "im", "server-2"}, "presence pause pod/server-2 -n im"},
+		{Action{"resume", "presence", "im", "servers"}, "presence resume servers -n im"},
+		{Action{undrainVerb, "failover", "im", "server-2-abcde"}, "delete failover server-2-abcde -n im"},
 		{Action{"drain", "presence", "im", "servers"}, ""},
 		{Action{"why", "pod", "im", "server-2"}, ""},
 		{Action{"drain", "pod", "im", "--presence=x"}, ""},
@@ -181,7 +182,7 @@ func TestPageActionsRejectInvalidArguments(t *testing.T) {
 
 func TestShownCommandIsQuotedAndHidesToken(t *testing.T) {
 	d := Backend{ClusterFlags: []string{"--context=my cluster", "--token=abc", "--kubeconfig=/tmp/it's"}}
-	if got, want := d.shellCommand([]string{"drain", "server-2"}), `kubectl presence drain server-2 '--context=my cluster' '--kubeconfig=/tmp/it'\''s'`; got != want {
+	if got, want := d.shellCommand([]string{"presence", "drain", "server-2"}), `kubectl presence drain server-2 '--context=my cluster' '--kubeconfig=/tmp/it'\''s'`; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }

@@ -24,10 +24,11 @@ type RecordingCache struct {
 	loadedAt  time.Time
 }
 
-func (h *RecordingCache) get(ctx context.Context, now time.Time) (*replay.Recording, error) {
+// get returns the recording. With isRefresh, the user has asked for a new one.
+func (h *RecordingCache) get(ctx context.Context, now time.Time, isRefresh bool) (*replay.Recording, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.recording == nil || h.TTL > 0 && now.Sub(h.loadedAt) >= h.TTL {
+	if h.recording == nil || h.TTL > 0 && (isRefresh || now.Sub(h.loadedAt) >= h.TTL) {
 		r, err := h.Load(ctx)
 		if err != nil {
 			return nil, err

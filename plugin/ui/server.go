@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"os/user"
@@ -22,6 +23,8 @@ import (
 type Server struct {
 	Port      int // 0: a free one
 	NoBrowser bool
+	// Namespace is the one that the page begins with. Empty: it follows the worst fault.
+	Namespace string
 }
 
 // Serve serves the page until the user ends the command.
@@ -35,13 +38,16 @@ func (o Server) Serve(ctx context.Context, api http.Handler, stdout, stderr io.W
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Serve(l) }()
 
-	host := l.Addr().String()
-	fmt.Fprintf(stdout, "The page is at %s\n", web.URL(host))
+	host, choice := l.Addr().String(), ""
+	if o.Namespace != "" {
+		choice = "&namespace=" + url.QueryEscape(o.Namespace)
+	}
+	fmt.Fprintf(stdout, "The page is at %s\n", web.URL(host)+choice)
 	switch sshConnection := os.Getenv("SSH_CONNECTION"); {
 	case sshConnection != "":
 		fmt.Fprintf(stdout, "You are logged in over SSH. Run this on your own computer, and open the address there:\n  %s\n", sshTunnelCommand(sshConnection, host))
 	case !o.NoBrowser:
-		if err := openBrowser(ctx, web.OneTimeURL(host)); err != nil {
+		if err := openBrowser(ctx, web.OneTimeURL(host)+choice); err != nil {
 			fmt.Fprintf(stderr, "note: no browser was opened (%v). Open the address yourself\n", err)
 		}
 	}

@@ -33,6 +33,8 @@ type service struct {
 	WaitsFor []string `json:"waitsFor,omitempty"`
 	// Remarks says what is wrong with each pod that the status lists, by the pod's name.
 	Remarks map[string]string `json:"remarks,omitempty"`
+	// AreHeartbeatServers is true if Rollcall chooses where their clients go. Otherwise a Service does.
+	AreHeartbeatServers bool `json:"heartbeats,omitempty"`
 	// IsUnreadable is true if the service is only known as the callee of another.
 	IsUnreadable bool `json:"unreadable,omitempty"`
 }
@@ -55,10 +57,15 @@ func listServices(presences []v1alpha1.Presence, judgedPods []explain.Pod, issue
 			byID[keyOf(p)] = serviceOf(p)
 		}
 	}
-	for id, pods := range countPods(judgedPods) {
-		if byID[id] == nil {
+	for id, count := range countPods(judgedPods) {
+		switch s := byID[id]; {
+		case s == nil:
 			namespace, name, _ := strings.Cut(id, "/")
-			byID[id] = &service{ID: id, Namespace: namespace, Name: name, Pods: pods, State: "unknown"}
+			byID[id] = &service{ID: id, Namespace: namespace, Name: name, Pods: count.all, State: "unknown"}
+		case s.State == "" && count.out == 1:
+			s.State = s.describePods(1, "is out of service")
+		case s.State == "" && count.out > 1:
+			s.State = s.describePods(count.out, "are out of service")
 		}
 	}
 	for i := range presences {
@@ -84,16 +91,23 @@ func listServices(presences []v1alpha1.Presence, judgedPods []explain.Pod, issue
 	return all
 }
 
-func countPods(judgedPods []explain.Pod) map[string]int {
-	counts := map[string]int{}
+type podCount struct{ all, out int }
+
+func countPods(judgedPods []explain.Pod) map[string]podCount {
+	counts := map[string]podCount{}
 	for i := range judgedPods {
-		counts[judgedPods[i].Presence]++
+		count := counts[judgedPods[i].Presence]
+		if count.all++; judgedPods[i].Out {
+			count.out++
+		}
+		counts[judgedPods[i].Presence] = count
 	}
 	return counts
 }
 
 func serviceOf(p *v1alpha1.Presence) *service {
 	s := &service{ID: keyOf(p), Namespace: p.Namespace, Name: serviceName(p), Pods: int(p.Status.Counts.Members), Remarks: map[string]string{}}
+	s.AreHeartbeatServers = p.Resolved().Spec.Servers.Probe.Heartbeats()
 	for _, m := range p.Status.NotAlive {
 		s.Remarks[m.Name] = "is " + strings.ToLower(m.State)
 	}

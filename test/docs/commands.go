@@ -74,6 +74,7 @@ var CommandPages = []CommandPage{
 	{Path: "docs/runbooks/RollcallActed.md"},
 	{Path: "docs/runbooks/RollcallMoveUndone.md"},
 	{Path: "docs/runbooks/RollcallNoRoom.md"},
+	{Path: "docs/runbooks/RollcallClientsStranded.md"},
 	{Path: "docs/runbooks/RollcallPaused.md"},
 	{Path: "docs/runbooks/RollcallFailoverAdvised.md", Placeholders: map[string]string{"NAME": "servers", "SERVER": "rollcall-server-0"}},
 	{Path: "docs/runbooks/RollcallFailoversFail.md", Placeholders: map[string]string{"NAME": "drained"}},

@@ -129,7 +129,17 @@ func (c *fakeCluster) slowDown(chain ...string) string {
 // serve returns the address of the page of the real plugin, which looks at this cluster.
 func (c *fakeCluster) serve(t *testing.T) string {
 	t.Helper()
+	return startUI(t, c.start(t))
+}
+
+// start returns the kubeconfig of this cluster.
+func (c *fakeCluster) start(t testing.TB) string {
+	t.Helper()
 	mux := http.NewServeMux()
+	mux.HandleFunc("POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "status": {"allowed": %t}}`, c.onlyNamespace == "")
+	})
 	handle := func(pattern string, respond func(*http.Request) any) {
 		mux.HandleFunc("GET "+pattern, func(w http.ResponseWriter, r *http.Request) {
 			c.mu.Lock()
@@ -151,6 +161,7 @@ func (c *fakeCluster) serve(t *testing.T) string {
 	}
 	handle("/api/v1/namespaces/{namespace}/pods", c.listPods)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}", getPod)
+	handle("/api/v1/namespaces/{namespace}/services", c.listServices)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+explain.OverviewPath, c.overview)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+wire.TrafficRelayPath("{severer}"), c.trafficOfNode)
 	server := httptest.NewServer(mux)
@@ -160,7 +171,7 @@ func (c *fakeCluster) serve(t *testing.T) string {
 	if err := os.WriteFile(kubeconfig, fmt.Appendf(nil, "---\n"+format, server.URL), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return startUI(t, kubeconfig)
+	return kubeconfig
 }
 
 func (c *fakeCluster) listPresences(r *http.Request) any {
@@ -192,18 +203,31 @@ func (c *fakeCluster) listPods(r *http.Request) any {
 	for _, p := range c.pods {
 		if name, ok := strings.CutPrefix(p.Name, namespace+"/"); ok {
 			list.Items = append(list.Items, corev1.Pod{
-				Namespace: namespace, Name: name, Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: p.IP}, {IP: p.ipv6.String()}}},
+				Namespace: namespace, Name: name, Labels: labelsOf(name), Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: p.IP}, {IP: p.ipv6.String()}}},
 			})
 		}
 	}
 	return list
 }
 
-// getPod returns a pod of an application, with the label that its Service selects.
+func (c *fakeCluster) listServices(r *http.Request) any {
+	list := corev1.ServiceList{APIVersion: "v1", Kind: "ServiceList"}
+	for _, s := range c.services {
+		if p := &s.presence; p.Namespace == r.PathValue("namespace") {
+			list.Items = append(list.Items, corev1.Service{Namespace: p.Namespace, Name: p.Spec.Servers.Service, Spec: corev1.ServiceSpec{Selector: p.Status.FromService.Selector}})
+		}
+	}
+	return list
+}
+
+// getPod returns a pod of an application.
 func getPod(r *http.Request) any {
-	name := r.PathValue("pod")
-	return corev1.Pod{
-		Namespace: r.PathValue("namespace"), Name: name, Labels: map[string]string{"app": name[:strings.LastIndex(name, "-")]}}
+	return corev1.Pod{Namespace: r.PathValue("namespace"), Name: r.PathValue("pod"), Labels: labelsOf(r.PathValue("pod"))}
+}
+
+// labelsOf returns the label that the Service of a pod selects.
+func labelsOf(pod string) map[string]string {
+	return map[string]string{"app": pod[:strings.LastIndex(pod, "-")]}
 }
 
 func (c *fakeCluster) overview(*http.Request) any {

@@ -97,7 +97,7 @@ func TestAPersonFindsAHangAmongHundredsOfServices(t *testing.T) {
 	p.click("See 32 hangs")
 	p.waitForText("32 hangs in 31 Presences")
 	first := runAction(p, "reading the first Presence", chromedp.Text("section.hangs"))
-	for _, want := range []string{"still hangs", "1,840", "waits for postgres.shop:5432", "would move clients", markup, "kubectl label service web rollcall.dev/mode=Automatic"} {
+	for _, want := range []string{"still hangs", "1,840", "waits for postgres.shop:5432", "would act", markup, "kubectl label service web rollcall.dev/mode=Automatic"} {
 		if !strings.Contains(first, want) {
 			t.Errorf("%q is missing in\n%s", want, first)
 		}

@@ -25,7 +25,7 @@ func endedFailover(name, reason, message string, impact v1alpha1.FailoverImpact)
 	}
 }
 
-func TestAPersonSeesThatAMoveWasUndone(t *testing.T) {
+func TestAPersonSeesWhetherAMoveHasHelped(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a browser")
 	}
@@ -37,9 +37,14 @@ func TestAPersonSeesThatAMoveWasUndone(t *testing.T) {
 		}),
 		endedFailover("web-1-moved", v1alpha1.ReasonMoved, "", v1alpha1.FailoverImpact{Before: v1alpha1.ClientExperience{Waiting: 12}}),
 	}
+	trial := endedFailover("web-1-trial", v1alpha1.ReasonMoved, "", v1alpha1.FailoverImpact{
+		Before: v1alpha1.ClientExperience{Requests: 100, Wait: metav1.Duration{Duration: 202 * time.Millisecond}}, After: &v1alpha1.ClientExperience{Requests: 300},
+	})
+	trial.Spec.Targets = []v1alpha1.FailoverTarget{{Server: "web-2", Weight: 1}}
+	overview := map[string]any{"servers": []any{map[string]string{"name": "shop/web-1", "state": "Alive"}}, "zones": []any{}, "moves": []any{}}
 	p, api := newBrowserSession(t), http.NewServeMux()
 	for path, response := range map[string]map[string]any{
-		"/now":      {"at": time.Now(), "failovers": failovers, "overviews": []any{}, "concerns": []any{}, "missing": []any{}},
+		"/now":      {"at": time.Now(), "failovers": append(failovers, trial), "overviews": []any{overview}, "concerns": []any{}, "missing": []any{}},
 		"/server":   {"status": map[string]string{"state": "Overloaded", "message": "It answers late."}, "failovers": failovers, "doing": []any{}},
 		"/requests": {"pods": []any{}, "notes": []any{}},
 	} {
@@ -63,9 +68,16 @@ func TestAPersonSeesThatAMoveWasUndone(t *testing.T) {
 	runAction(p, "opening the page", chromedp.Navigate(web.URL(s.Listener.Addr().String())+"#/server/shop/web-1"))
 	p.waitForText("Failovers of its clients")
 	expect("The move from web-1 was undone", figures, "none ended not measured", "Clients still waiting 12")
+	p.expectAll(".headline button") // the pod is gone
 	p.click("web-1-undone")
 	p.waitForText("What clients got")
 	if text := expect("The move from web-1 was undone", message, figures); strings.Contains(text, "have left") || strings.Contains(text, "have reached") {
 		t.Errorf("the page calls the move a success: %s", text)
+	}
+
+	runAction(p, "opening a trial", chromedp.Evaluate[string](`location.hash = '#/failover/shop/web-1-trial'`))
+	p.waitForText("The move has helped")
+	if text := expect("Typical wait 202 ms under 1 ms", "Now, web-1 is Alive, and in service."); strings.Contains(text, "Where they go") {
+		t.Errorf("the page says where a Service has sent its clients: %s", text)
 	}
 }

@@ -142,6 +142,13 @@ func TestAPersonDrainsAServer(t *testing.T) {
 		t.Errorf("the Failover is %+v", fo)
 	}
 
+	p.click("Put back")
+	p.waitForText("kubectl delete failover " + all.Items[0].Name)
+	p.click("End the drain")
+	p.waitForText("deleted")
+	p.click("Close")
+	runAction(p, "waiting for the pod to return", chromedp.WaitVisible(`//button[starts-with(., "Drain")]`))
+
 	inst.Kill("page")
 	p.waitForText("kubectl presence ui has ended")
 }

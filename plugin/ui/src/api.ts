@@ -66,6 +66,7 @@ export interface Service {
   state?: string
   waitsFor?: string[]
   remarks?: Record<string, string>
+  heartbeats?: boolean
   unreadable?: boolean
 }
 
@@ -182,8 +183,16 @@ export interface Report {
 /** When each observer got answers, and how long they took, in milliseconds. */
 export interface AnswerTimes { began: string; ended: string; observers: Record<string, [at: number, ms: number][]> }
 
-/** A command that the page can run. target is a pod, a Presence or a Service. */
-export interface Action { verb: 'drain' | 'pause' | 'resume' | 'adopt'; kind: 'pod' | 'presence' | 'service'; namespace: string; name: string }
+/** A command that the page can run. */
+export interface Action {
+  verb: 'drain' | 'undrain' | 'pause' | 'resume' | 'adopt'
+  kind: 'pod' | 'failover' | 'presence' | 'service'
+  namespace: string
+  name: string
+}
+
+/** What the user may do with the pods of a namespace. */
+export interface Permissions { drain: boolean; putBack: boolean; pause: boolean }
 
 export interface Preview { command: string; happens: string[]; changes?: string }
 

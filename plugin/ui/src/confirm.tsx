@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { act, get, type Action, type Preview } from './api'
 import { Command } from './parts'
 
-const titles: Record<Action['verb'], string> = { drain: 'Drain', pause: 'Pause', resume: 'Resume', adopt: 'Adopt' }
+const titles: Record<Action['verb'], string> = { drain: 'Drain', undrain: 'End the drain', pause: 'Pause', resume: 'Resume', adopt: 'Adopt' }
 
 export function Confirm({ action, done }: { action: Action; done: () => void }) {
   const dialog = useRef<HTMLDialogElement>(null)

@@ -33,6 +33,9 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
   const ofNode = f.spec.scope === 'Node'
   const stuck = f.spec.reason === 'Stuck'
   const seen = samples.get(name) ?? []
+  const pod = now.overviews.flatMap(o => o.servers).find(s => s.name === `${f.metadata.namespace}/${f.spec.server}`)
+  // A Service chooses where the clients of its pods go, whatever the Failover has planned.
+  const choosesReceivers = now.services?.some(s => s.id === `${f.metadata.namespace}/${f.spec.presence}` && s.heartbeats)
   return (
     <>
       <p class="back"><a href="#/">← Overview</a></p>
@@ -53,8 +56,9 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
         </>}
         {processing?.message && <p><Advice text={processing.message} run={run} /></p>}
         {undone && <p class="quiet">{many(s?.moved ?? 0, 'client')} had moved by then.</p>}
+        {!open && pod && <p>Now, <a href={`#/server/${pod.name}`}>{f.spec.server}</a> is {pod.state}, and {pod.out ? 'out of service' : 'in service'}.</p>}
       </section>
-      {s?.impact && <section><h2>What clients got</h2><Impact failover={f} /></section>}
+      {s?.impact && <section><h2>What clients got</h2>{hasHelped(f) && <p>The move has helped.</p>}<Impact failover={f} /></section>}
       {!ofNode && (open || seen.length > 2) && <section>
         <h2>Pace</h2>
         <Pace failover={f} now={now} />
@@ -63,7 +67,7 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
           { name: 'arriving', points: rates(seen, s => s.moved) },
         ]} />}
       </section>}
-      {!stuck && !undone && <Receivers failover={f} now={now} />}
+      {choosesReceivers && !undone && <Receivers failover={f} now={now} />}
       <Severed failover={f} />
       <Times failover={f} />
     </>
@@ -88,9 +92,17 @@ export const LastFailovers = ({ all }: { all: Type[] }) => (
 
 const figures: [name: string, format: (e: Experience) => string][] = [
   ['Failed requests', e => e.requests ? `${count(e.failed)} of ${count(e.requests)}` : 'none ended'],
-  ['Typical wait', e => took(milliseconds(e.wait))],
+  ['Typical wait', e => e.requests && milliseconds(e.wait) < 1 ? 'under 1 ms' : took(milliseconds(e.wait))],
   ['Clients still waiting', e => count(e.waiting)],
 ]
+
+/** Reports whether one figure has at least halved, and none has doubled. */
+function hasHelped(f: Type): boolean {
+  const { before, after } = f.status?.impact ?? {}
+  if (!before || !after?.requests || isUndone(f)) return false
+  const measures: ((e: Experience) => number)[] = [e => e.failed / (e.requests || 1), e => Math.max(milliseconds(e.wait), 10), e => e.waiting]
+  return measures.some(of => of(after) < of(before) / 2) && !measures.some(of => of(after) > 2 * of(before))
+}
 
 /** Compares what clients got before and after a Failover. */
 function Impact({ failover: f }: { failover: Type }) {

@@ -2,25 +2,26 @@
 
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { get } from './api'
-import { Sign } from './parts'
+import { groupBy, Sign, usePages } from './parts'
 import { PastServers } from './servers'
-import { complete, eventsOf, Player, type Event, type Fault, type Story } from './story'
-import { between, many, span, split, time } from './text'
+import { complete, eventsOf, Player, type Event, type Story } from './story'
+import { between, many, matches, span, split, time } from './text'
 
 export function History({ file }: { file: string }) {
   const [story, setStory] = useState<Story>()
   const [fault, setFault] = useState('')
-  const load = () => {
+  const load = (query: Record<string, string>) => {
     setStory(undefined)
     setFault('')
-    get<Story>('story').then(s => setStory(complete(s)), (e: Error) => setFault(e.message))
+    get<Story>('story', query).then(s => setStory(complete(s)), (e: Error) => setFault(e.message))
   }
-  useEffect(load, [])
+  const refresh = () => load({ refresh: '1' })
+  useEffect(() => load({}), [])
   if (!story) {
     return (
       <header class="headline">
         <h1 tabIndex={-1}>{file || 'The last hour'}</h1>
-        {fault ? <p class="notice" role="alert">{fault} {!file && <button type="button" onClick={load}>Try again</button>}</p> : <p class="quiet">{file ? 'Reading the recording …' : 'Downloading the recording of the controller …'}</p>}
+        {fault ? <p class="notice" role="alert">{fault} {!file && <button type="button" onClick={refresh}>Try again</button>}</p> : <p class="quiet">{file ? 'Reading the recording …' : 'Downloading the recording of the controller …'}</p>}
       </header>
     )
   }
@@ -33,7 +34,7 @@ export function History({ file }: { file: string }) {
     <>
       <header class="headline">
         <h1 tabIndex={-1}>{failed || 'Nothing'} failed in {length}{alarms > 0 && `, with ${many(alarms, 'false alarm')}`}</h1>
-        <p>{between(story.began, story.ended)}, {file ? `from the recording ${file}.` : <>from the memory of a controller. <button type="button" onClick={load}>Refresh</button></>}</p>
+        <p>{between(story.began, story.ended)}, {file ? `from the recording ${file}.` : <>from the memory of a controller. <button type="button" onClick={refresh}>Refresh</button></>}</p>
         {story.missing && <p class="notice">{story.missing}</p>}
       </header>
       <Timeline story={story} />
@@ -42,35 +43,44 @@ export function History({ file }: { file: string }) {
 }
 
 const lanesShown = 8
+const maxLaneLabel = 22
+
+/** Names a lane. The end of a pod's name tells it from its peers, and its namespace from a namesake. */
+function labelOf(about: string, hasNamesake: boolean): string {
+  const name = hasNamesake ? about : split(about)[1]
+  return name.length > maxLaneLabel ? `${name.slice(0, maxLaneLabel / 2 - 1)}…${name.slice(-maxLaneLabel / 2)}` : name
+}
 
 function Timeline({ story }: { story: Story }) {
   const from = Date.parse(story.began)
   const to = Math.max(from + 1, Date.parse(story.ended))
   const events = useMemo(() => eventsOf(story), [story])
   const player = useMemo(() => new Player(story), [story])
-  const [at, setAt] = useState(() => story.faults[0] ? Date.parse(story.faults[0].found) : to)
+  const newestFirst = useMemo(() => story.faults.toSorted((a, b) => Date.parse(b.found) - Date.parse(a.found)), [story])
+  const [at, setAt] = useState(() => newestFirst[0] ? Date.parse(newestFirst[0].found) : to)
   const servers = useMemo(() => player.at(at), [player, at])
-  const lanes = useMemo(() => {
-    const all = new Map<string, Fault[]>()
-    for (const f of story.faults) all.set(f.about, [...all.get(f.about) ?? [], f])
-    return [...all]
-  }, [story])
+  const lanes = useMemo(() => [...groupBy(newestFirst, f => f.about)], [newestFirst])
+  const byName = useMemo(() => groupBy(lanes, ([about]) => split(about)[1]), [lanes])
+  const [filter, setFilter] = useState('')
+  const [shown, more] = usePages(lanes.filter(([about]) => matches(about, filter)), lanesShown)
   const place = (t: number) => `${(t - from) / (to - from) * 100}%`
   const previous = events.findLast(e => e.at < at)
   const next = events.find(e => e.at > at)
   return (
     <>
       <section class="timeline">
-        {lanes.slice(0, lanesShown).map(([about, faults]) => (
+        {lanes.length > lanesShown &&
+          <input type="search" placeholder="Pod, node or namespace" aria-label="Filter the faults" value={filter} onInput={e => setFilter(e.currentTarget.value)} />}
+        {shown.map(([about, faults]) => (
           <div class="lane" key={about}>
-            <span>{split(about)[1]}</span>
+            <span title={about}>{labelOf(about, byName.get(split(about)[1])!.length > 1)}</span>
             <div>{faults.map(f => {
               const end = f.ended ? Date.parse(f.ended) : to
               return <button type="button" key={f.found} class={f.falseAlarm ? 'fault brief' : 'fault'} style={{ left: place(Date.parse(f.began)), width: `${(end - Date.parse(f.began)) / (to - from) * 100}%` }}
                 aria-label={`${about} was ${f.state} from ${time(Date.parse(f.found))} for ${span(end - Date.parse(f.found))}`} onClick={() => setAt(Date.parse(f.found))} />
             })}<i style={{ left: place(at) }} /></div>
           </div>))}
-        {lanes.length > lanesShown && <p class="quiet">and {many(lanes.length - lanesShown, 'other')}</p>}
+        {more}
         <div class="lane">
           <strong>{time(at)}</strong>
           <input type="range" min={from} max={to} step={Math.max(1, Math.round((to - from) / 2000))} value={at} aria-label="Time" aria-valuetext={time(at)} onInput={e => setAt(e.currentTarget.valueAsNumber)} />

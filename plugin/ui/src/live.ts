@@ -60,3 +60,26 @@ export function useRoute(): string {
   }, [])
   return route
 }
+
+/** The namespace that the user has chosen, or ''. It is in the query of the address, which the links of the page keep. */
+export function useNamespace(): [string, (namespace: string) => void] {
+  const read = () => new URLSearchParams(location.search).get('namespace') ?? ''
+  const [namespace, setNamespace] = useState(read)
+  useEffect(() => {
+    const changed = () => setNamespace(read())
+    addEventListener('popstate', changed)
+    return () => removeEventListener('popstate', changed)
+  }, [])
+  return [namespace, chosen => {
+    setQuery('namespace', chosen)
+    setNamespace(chosen)
+  }]
+}
+
+/** Changes a parameter of the address. An empty value removes it. */
+export function setQuery(name: string, value: string) {
+  const address = new URL(location.href)
+  if (value) address.searchParams.set(name, value)
+  else address.searchParams.delete(name)
+  history.replaceState(null, '', address)
+}

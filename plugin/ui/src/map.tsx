@@ -15,8 +15,8 @@ interface Props {
   open: (id: string) => void
 }
 
-/** found has the Services that match the filter, if there is one. */
-export function ServiceMap({ found, ...props }: Props & { found: string[] | undefined }) {
+/** found has the Services that match the filter, if there is one. knowsPods is false if no controller has answered. */
+export function ServiceMap({ found, knowsPods, ...props }: Props & { found: string[] | undefined; knowsPods: boolean }) {
   const { namespace, services, traffic } = props
   const [wantsAll, setWantsAll] = useState(false)
   const all = [...services.values()]
@@ -25,8 +25,8 @@ export function ServiceMap({ found, ...props }: Props & { found: string[] | unde
   const faults = faultsOf(namespace, all)
   const whole = withCallsOf(own, faults, calls)
   if (!whole.calls.length) {
-    return own.length > 1 && !traffic.isLoading
-      ? <p class="footnote">There is no map, because no calls are known. The severers of this release report them while they count requests.</p> : null
+    const why = knowsPods ? 'no calls are known. The severers report them while they count requests' : "the page can't ask a controller. The notice above says why"
+    return own.length > 1 && !traffic.isLoading ? <p class="footnote">There is no map, because {why}.</p> : null
   }
   let excerpt: Part | undefined
   if (whole.ids.length > maxDetailed && found?.length) {

@@ -3,6 +3,7 @@
 import { useMemo, useState } from 'preact/hooks'
 import type { Action, Concern, Failover, Member, Presence, Server, Situation, Zone } from './api'
 import { inProgress } from './failover'
+import { useNamespace } from './live'
 import { Advice, Command, groupBy, levelOf, Sign, usePages, type Level } from './parts'
 import { Services } from './services'
 import { count, list, many, matches, nameIn, span, split, stop } from './text'
@@ -12,20 +13,25 @@ type Run = (a: Action) => void
 export function Now({ now, run }: { now: Situation; run: Run }) {
   const servers = useMemo(() => now.overviews.flatMap(o => o.servers), [now.overviews])
   const zones = useMemo(() => merge(now.overviews.flatMap(o => o.zones)), [now.overviews])
+  const [namespace, choose] = useNamespace()
+  const isHere = (c: Concern) => !namespace || c.nodes || [c.presence, ...c.sufferers ?? []].some(id => split(id)[0] === namespace)
   const urgent = now.concerns.filter(c => c.level !== 'idle')
-  const idle = now.concerns.filter(c => c.level === 'idle')
+  const here = urgent.filter(isHere)
+  const further = urgent.filter(c => c !== here[0])
+  const idle = now.concerns.filter(c => c.level === 'idle' && isHere(c))
   const moving = (now.failovers ?? []).filter(inProgress)
   const others = moving.filter(f => !urgent.some(c => concerns(c, f)))
-  const [furtherShown, moreFurther] = usePages(urgent.slice(1), 5)
+  const [furtherShown, moreFurther] = usePages(further, 5)
   const [idleShown, moreIdle] = usePages([...groupBy(idle, c => `${c.reason ?? c.what} ${c.does}`)], 5)
   const problem = (c: Concern) => <Problem key={c.presence} concern={c} run={run} at={now.at} moving={moving.filter(f => concerns(c, f))} />
   return (
     <>
-      <Headline now={now} urgent={urgent} idle={idle} servers={servers} zones={zones} />
-      {urgent[0] && problem(urgent[0])}
-      {urgent.length > 1 &&
+      {namespace && <p class="back"><button type="button" onClick={() => choose('')}>← All namespaces</button></p>}
+      <Headline now={now} namespace={namespace} urgent={here} idle={idle} servers={servers} zones={zones} />
+      {here[0] && problem(here[0])}
+      {further.length > 0 &&
         <section class="further">
-          <h2>{many(urgent.length - 1, 'more problem')}</h2>
+          <h2>{here[0] ? many(further.length, 'more problem') : `${many(further.length, 'problem')} in other namespaces`}</h2>
           {furtherShown.map(c => (
             <details key={c.presence}>
               <summary><Sign level={c.level} />{c.what} <span class="quiet">{suffering(c, now)}</span></summary>
@@ -39,7 +45,7 @@ export function Now({ now, run }: { now: Situation; run: Run }) {
           <ul class="rows">{others.map(f => <Progress key={f.metadata.namespace + f.metadata.name} failover={f} />)}</ul>
         </section>}
       {now.missing.map(m => <p class="notice" key={m}>{m}</p>)}
-      {!!now.services?.length && <Services key="services" services={now.services} servers={servers} urgent={urgent} at={now.at} />}
+      {!!now.services?.length && <Services key="services" services={now.services} servers={servers} urgent={urgent} at={now.at} chosen={namespace} choose={choose} />}
       {idle.length > 0 &&
         <section>
           <h2>What keeps Rollcall from acting</h2>
@@ -71,26 +77,37 @@ function merge(all: Zone[]): Zone[] {
   return [...zones.values()]
 }
 
-function Headline({ now, urgent, idle, servers, zones }: { now: Situation; urgent: Concern[]; idle: Concern[]; servers: Server[]; zones: Zone[] }) {
-  const nodes = zones.reduce((n, z) => n + z.nodes, 0)
+interface HeadlineProps { now: Situation; namespace: string; urgent: Concern[]; idle: Concern[]; servers: Server[]; zones: Zone[] }
+
+/** Sums up a namespace, or all if that is ''. */
+function Headline({ now, namespace, urgent, idle, servers: allServers, zones }: HeadlineProps) {
+  const isHere = (key: string) => !namespace || split(key)[0] === namespace
+  const servers = allServers.filter(s => isHere(s.name))
+  const ownServices = (now.services ?? []).filter(s => isHere(s.id))
+  const isAlive = namespace ? !now.missing.length && ownServices.every(s => s.state !== 'unknown') : now.alive
+  const where = namespace && ` in ${namespace}`
+  const out = servers.filter(s => s.out).length
+  const nodes = namespace ? 0 : zones.reduce((n, z) => n + z.nodes, 0)
   const clients = servers.reduce((n, s) => n + s.clients, 0)
-  const services = now.services?.length ?? 0
+  const services = ownServices.length
   const watched = list([services > 1 && many(services, 'Service'), servers.length > 0 && many(servers.length, 'server'), nodes > 0 && many(nodes, 'node')].filter(s => s !== false), 3)
   const facts = watched && `Rollcall watches ${watched}. ${clients > 0 ? `${many(clients, 'client')} ${clients === 1 ? 'is' : 'are'} connected.` : ''}`
   const dead = zones.flatMap(z => z.notAlive ?? []).filter(m => levelOf(m.state) === 'failed').length // perhaps no Presence selects them
-  const advising = (now.presences ?? []).filter(p => isDerived(p) && p.status?.mode === 'Advise' && p.status.counts?.members).length
+  const advising = (now.presences ?? []).filter(p => isHere(`${p.metadata.namespace}/`) && isDerived(p) && p.status?.mode === 'Advise' && p.status.counts?.members).length
   let level: Level = 'idle'
   let text = 'The state is unknown'
   if (urgent.length > 0) [level, text] = [urgent[0]!.level, urgent[0]!.what]
   else if (dead > 0) [level, text] = ['failed', `${many(dead, 'node')} ${dead === 1 ? 'is' : 'are'} dead`]
   else if (now.presences?.length === 0) text = 'There is no Presence yet'
-  else if (now.alive) [level, text] = ['well', 'Everything is alive']
-  else if (now.presences) [level, text] = ['suspect', 'Nothing is known to have failed']
+  else if (namespace && now.presences && !services) text = `Rollcall watches no pod${where}`
+  else if (isAlive && out > 0) text = `${many(out, 'pod')}${where} ${out === 1 ? 'is' : 'are'} out of service`
+  else if (isAlive) [level, text] = ['well', `Everything${where} is alive`]
+  else if (now.presences) [level, text] = ['suspect', `Nothing${where} is known to have failed`]
   return (
     <header class="headline" aria-live="polite">
       <h1 tabIndex={-1}><Sign level={level} />{text}</h1>
       {urgent[0]?.sufferers && <p class="big">{suffering(urgent[0], now)}.</p>}
-      {urgent.length === 0 && <p>{facts} {!!now.presences?.length && !now.alive && 'Part of the state is unknown or old. The reasons are below.'} {idle.length > 0 && "Rollcall wouldn't act on every failure."}</p>}
+      {urgent.length === 0 && <p>{facts} {!!now.presences?.length && !isAlive && 'Part of the state is unknown or old. The reasons are below.'} {idle.length > 0 && "Rollcall wouldn't act on every failure."}</p>}
       {urgent.length === 0 && (advising > 0 || now.hangs > 0) &&
         <p>{advising > 0 && `For ${many(advising, 'Service')}, Rollcall only says what it would do.`} {now.hangs > 0 && <a href="#/hangs">See {many(now.hangs, 'hang')}</a>}</p>}
       {now.presences?.length === 0 && <><p>Create one that selects your servers. Rollcall then moves their clients when a server fails. This explains the fields:</p><Command text="kubectl explain presence.spec.servers" /></>}

@@ -7,7 +7,7 @@ import { Confirm } from './confirm'
 import { Failover } from './failover'
 import { Hangs } from './hangs'
 import { History } from './history'
-import { useLive, useRoute } from './live'
+import { setQuery, useLive, useRoute } from './live'
 import { Now } from './now'
 import { useSamples } from './samples'
 import { Server } from './server'
@@ -74,5 +74,5 @@ function Age({ at, late }: { at: number; late: boolean }) {
 }
 
 // The address with the token would let others in, for example if somebody shares it.
-if (location.search) history.replaceState(null, '', location.pathname + location.hash)
+setQuery('token', '')
 render(<Page />, document.body)

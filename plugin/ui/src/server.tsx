@@ -1,7 +1,7 @@
 // One server: its state, the evidence, and what would change it.
 
 import { useEffect, useState } from 'preact/hooks'
-import { get, type Action, type AnswerTimes, type Observer, type Report, type Service } from './api'
+import { get, type Action, type AnswerTimes, type Observer, type Permissions, type Report, type Service } from './api'
 import { Chart } from './chart'
 import { LastFailovers } from './failover'
 import { useLive } from './live'
@@ -19,17 +19,13 @@ export function Server({ name, services, run }: { name: string; services: Servic
   const since = j ? Date.parse(j.at) - Date.parse(j.since) : 0
   // A pod that is slow, or that waits for a callee, can still have the state Alive.
   const trouble = services.filter(s => s.namespace === namespace).flatMap(s => Object.entries(s.remarks ?? {})).find(([troubled]) => troubled === pod)?.[1]
-  const paused = r.exempt?.includes(`pod/${pod}`)
   return (
     <>
       <p class="back"><a href="#/">← Overview</a></p>
       <header class="headline">
         <h1 tabIndex={-1}><Sign level={trouble && state === 'Alive' ? 'suspect' : levelOf(state)} />{pod} {trouble ?? `is ${state}`}</h1>
         <p>{since > 0 && `${trouble ? `${state} for` : 'For'} ${span(since)}. `}{stop(j?.message ?? r.status?.message ?? '')}</p>
-        <p class="actions">
-          <button type="button" onClick={() => run({ verb: 'drain', kind: 'pod', namespace, name: pod })}>Drain …</button>
-          <button type="button" onClick={() => run({ verb: paused ? 'resume' : 'pause', kind: 'pod', namespace, name: pod })}>{paused ? 'Resume' : 'Pause'} …</button>
-        </p>
+        <Actions report={r} namespace={namespace} pod={pod} run={run} />
       </header>
       {live.fault && <p class="notice" role="alert">{live.fault.message} Below is the last known state.</p>}
       {r.outdated && <p class="notice">{r.outdated}</p>}
@@ -49,6 +45,24 @@ export function Server({ name, services, run }: { name: string; services: Servic
       {j && <Observers all={j.evidence.observers} at={j.at} />}
       {j && <Evidence of={j.evidence} />}
     </>
+  )
+}
+
+/** Offers what the user may do with a pod that exists. */
+function Actions({ report: r, namespace, pod, run }: { report: Report; namespace: string; pod: string; run: (a: Action) => void }) {
+  const may = useLive(() => get<Permissions>('permissions', { namespace }), namespace, 60_000).data
+  if (!r.pod || !may) return null
+  const { drained } = r.pod
+  const paused = r.exempt?.includes(`pod/${pod}`)
+  const lacks = [drained ? !may.putBack && 'delete failovers' : !may.drain && 'create failovers', !may.pause && 'patch pods'].filter(s => s !== false)
+  return (
+    <p class="actions">
+      {drained
+        ? may.putBack && <button type="button" onClick={() => run({ verb: 'undrain', kind: 'failover', namespace, name: drained })}>Put back …</button>
+        : may.drain && <button type="button" onClick={() => run({ verb: 'drain', kind: 'pod', namespace, name: pod })}>Drain …</button>}
+      {may.pause && <button type="button" onClick={() => run({ verb: paused ? 'resume' : 'pause', kind: 'pod', namespace, name: pod })}>{paused ? 'Resume' : 'Pause'} …</button>}
+      {lacks.length > 0 && <span class="quiet">To drain or pause this pod, you need the permission to {lacks.join(' and to ')}.</span>}
+    </p>
   )
 }
 

@@ -15,13 +15,14 @@ const rank = (s: Service): number => s.role === 'cause' ? Number(s.level !== 'fa
 /** Puts api-2 before api-10. */
 const byName = new Intl.Collator('en', { numeric: true })
 
-export function Services({ services, servers, urgent, at }: { services: Service[]; servers: Server[]; urgent: Concern[]; at: string }) {
+interface Props { services: Service[]; servers: Server[]; urgent: Concern[]; at: string; chosen: string; choose: (namespace: string) => void }
+
+export function Services({ services, servers, urgent, at, chosen, choose }: Props) {
   const byID = useMemo(() => new Map(services.map(s => [s.id, s])), [services])
   const byNamespace = useMemo(() => groupBy(services.filter(s => !s.unreadable).sort((a, b) => rank(a) - rank(b) || byName.compare(a.name, b.name)), s => s.namespace), [services])
   const podsByID = useMemo(() => groupBy(servers, s => s.presence), [servers])
 
   // Until the user chooses a namespace, the page follows the worst fault, and stays there when it ends.
-  const [chosen, choose] = useState<string>()
   const last = useRef<string | undefined>(undefined)
   const troubled = urgent.flatMap(c => [c.presence, ...c.sufferers ?? []]).map(id => byID.get(id)?.namespace)
   const largest = [...byNamespace].sort((a, b) => b[1].length - a[1].length)[0]?.[0]
@@ -61,7 +62,7 @@ export function Services({ services, servers, urgent, at }: { services: Service[
         {Math.max(services.length, servers.length) > 10 &&
           <input type="search" placeholder="Service, pod, state, zone or node" aria-label="Filter the Services of all namespaces" value={filter} onInput={e => setFilter(e.currentTarget.value)} />}
       </div>
-      <ServiceMap key={namespace} namespace={namespace} services={byID} traffic={traffic} found={found?.map(s => s.id)} open={open} />
+      <ServiceMap key={namespace} namespace={namespace} services={byID} traffic={traffic} found={found?.map(s => s.id)} open={open} knowsPods={servers.length > 0} />
       {traffic.notes.map(n => <p class="footnote" key={n}>{n}</p>)}
       <table aria-labelledby="services">
         <thead><tr><th scope="col">Service</th><th scope="col">State</th><th scope="col" class="number">Pods</th>{hasFigures && <RequestHeaders />}</tr></thead>
