@@ -68,3 +68,20 @@ func TestUnauthorizedFiltersShareOneRefusal(t *testing.T) {
 		t.Errorf("got %v, want the same refusal twice", refused)
 	}
 }
+
+func TestARefusedFilterSaysWhatIsWrong(t *testing.T) {
+	t.Parallel()
+	p, _ := newConnectedPeer(t)
+	for topic, want := range map[string]*refusal{
+		"$rollcall/users/im/web/ann@example.com":  invalidNameRefusal,
+		"$rollcall/users/im/web/j%c3%a4ger":       invalidNameRefusal,
+		"$rollcall/presence/im/web/ann%2Eexample": invalidNameRefusal,
+		"$rollcall/presence/im/web/ann/web":       invalidFilterRefusal,
+		"$rollcall/presence/im/web":               invalidFilterRefusal,
+		"chat":                                    invalidFilterRefusal,
+	} {
+		if _, refused := p.checkFilters([]mqtt.TopicFilter{{Topic: topic}}); refused[0] != want {
+			t.Errorf("%s: got %+v, want %+v", topic, refused[0], want)
+		}
+	}
+}

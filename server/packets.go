@@ -272,7 +272,8 @@ func (p *clientPeer) checkHeartbeatInterval(rules *presences.Presence, requested
 	interval := rules.Interval(requested, p.isProbeOrSubscribeOnly)
 	if requested <= 0 || requested > interval {
 		return 0, &refusal{
-			cause: refusals.Payload, reasonCode: mqtt.PayloadFormatInvalid, detail: fmt.Sprintf("the longest interval here is %v", rules.Interval(0, p.isProbeOrSubscribeOnly)),
+			cause: refusals.Payload, reasonCode: mqtt.PayloadFormatInvalid,
+			detail:              fmt.Sprintf("the interval must be above 0, and at most %v", rules.Interval(0, p.isProbeOrSubscribeOnly)),
 			mustNotLookAccepted: rules.KeepsLeaseOnDisconnect, // the client would sleep for longer than its lease
 		}
 	}

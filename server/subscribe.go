@@ -59,6 +59,13 @@ func parsePresenceFilter(topic string) (f presenceFilter, ok bool) {
 	return f, ok && f.client != wire.EndOfClientList
 }
 
+// hasOnlyInvalidName reports whether an invalid filter would be valid with another last level.
+func hasOnlyInvalidName(topic string) bool {
+	parent, _, _ := strings.CutLast(topic, "/")
+	_, ok := parsePresenceFilter(parent + "/+")
+	return ok
+}
+
 // The refusals of a topic filter.
 var (
 	sharedFilterRefusal = &refusal{
@@ -68,6 +75,10 @@ var (
 	invalidFilterRefusal = &refusal{
 		cause: refusals.Filter, reasonCode: mqtt.TopicFilterInvalid,
 		detail: "only " + wire.TopicPresence + "NAMESPACE/PRESENCE/CLIENT and " + wire.TopicUsers + "NAMESPACE/PRESENCE/USER can be subscribed to, with + for all",
+	}
+	invalidNameRefusal = &refusal{
+		cause: refusals.Filter, reasonCode: mqtt.TopicFilterInvalid,
+		detail: "the name at the end of the topic is invalid: percent-encode exactly its bytes other than A-Z a-z 0-9 . _ : - in upper case, such as %40 for @",
 	}
 	tooManyFiltersRefusal = &refusal{
 		cause: refusals.Subscriptions, reasonCode: mqtt.QuotaExceeded,
@@ -149,6 +160,8 @@ func (p *clientPeer) checkFilters(requested []mqtt.TopicFilter) ([]presenceFilte
 		switch {
 		case strings.HasPrefix(request.Topic, "$share/"):
 			refused[i] = sharedFilterRefusal
+		case !ok && hasOnlyInvalidName(request.Topic):
+			refused[i] = invalidNameRefusal
 		case !ok:
 			refused[i] = invalidFilterRefusal
 		case i > 0 && filters[i-1].subscriptionKey == f.subscriptionKey, p.mayWatch(f.namespace, f.presence):

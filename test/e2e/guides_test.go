@@ -78,6 +78,7 @@ var guideSteps = []guideStep{
 	{"mqtt-clients.md", "kubectl get secret", ""},
 	startWorker,
 	{"mqtt-clients.md", "kubectl get presence", "(?i)online"},
+	{"mqtt-clients.md", "kubectl presence who worker\n", workerPod},
 	{code: "kubectl delete namespace im"},
 	{"services.md", "kubectl presence hangs", ""},
 	{"services.md", "kubectl presence check -n", `What would hold(?s:.*)\nweb +(HTTP|reset at)`},
@@ -121,8 +122,8 @@ var onlyNamedPattern = regexp.MustCompile(`^(helm \w+|kubectl drain|kubectl pres
 
 func TestEachCommandOfTheGuidesHasAStep(t *testing.T) {
 	// hack/e2e builds the image and the plugin itself. The taint is Kubernetes' own, for a machine that is off.
-	// test/clients runs curl, and the plugin's tests look up a user.
-	leftOut := regexp.MustCompile(`^(REPOSITORY=|kubectl taint |curl |kubectl presence who alice)`)
+	// test/clients runs curl.
+	leftOut := regexp.MustCompile(`^(REPOSITORY=|kubectl taint |curl )`)
 	guides := regexp.MustCompile(`^docs/(install|gitops|services|settings|liveness-probes|nodes|chains|alerts|mqtt-clients)\.md$`)
 	blocks, err := docs.ReadCodeBlocks("../..")
 	if err != nil {

@@ -104,6 +104,10 @@ func TestFriendsSeeClosedTabButNoHungServer(t *testing.T) {
 		}
 	}
 
+	dana := site.openTab("sso:o'dea@example.com")
+	alice.waitForText("Dana is online")
+	closeTab(dana)
+
 	secondTab := site.openTab("bob")
 	harness.Eventually(t, "Bob has two tabs", func() bool { return len(site.serversOf(t, "bob")) == 2 })
 	closeTab(secondTab)

@@ -23,7 +23,7 @@ type user struct {
 }
 
 // users stands for your database. They are all friends. Eve has chosen a name that looks like HTML.
-var users = []user{{"alice", "Alice"}, {"bob", "Bob"}, {"carol", "Carol"}, {"eve", "<b>Eve</b>"}}
+var users = []user{{"alice", "Alice"}, {"bob", "Bob"}, {"carol", "Carol"}, {"sso:o'dea@example.com", "Dana"}, {"eve", "<b>Eve</b>"}}
 
 // signedInUser stands for your login. It believes ?user=alice, so anybody can be any user.
 func signedInUser(r *http.Request) (user, bool) {

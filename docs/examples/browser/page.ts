@@ -5,8 +5,12 @@ type User = { id: string; name: string }
 type Session = { user: User; friends: User[]; token: string }
 
 const tab = crypto.randomUUID()
-const topicOf = (user: User) => `$rollcall/users/chat/web/${user.id}`
 let client: MqttClient | undefined
+
+// A client ID and a topic each escape some characters, so that any user ID works.
+const percentEncode = (character: string) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`
+const nameOf = (user: User) => user.id.replace(/[%/:]/g, percentEncode)
+const topicOf = (user: User) => `$rollcall/users/chat/web/${encodeURIComponent(nameOf(user)).replace(/[!'()*~]/g, percentEncode)}`
 
 async function connect() {
   const response = await fetch(`session${location.search}`, { signal: AbortSignal.timeout(5000) })
@@ -15,7 +19,7 @@ async function connect() {
   friends.forEach(ensureListItem)
 
   const connection = mqtt.connect('wss://presence.example.com:8084', {
-    protocolVersion: 5, username: 'chat/web', password: token, clientId: `${user.id}:${tab}`,
+    protocolVersion: 5, username: 'chat/web', password: token, clientId: `${nameOf(user)}:${tab}`,
     keepalive: 5, connectTimeout: 5000,
     reconnectPeriod: 0, // stayConnected reconnects, with a new token
   })
