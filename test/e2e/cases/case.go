@@ -101,7 +101,7 @@ func (c *testCase) lab() string {
 
 // expectations returns those of the case, and the one that all cases have.
 func (c *testCase) expectations() []expectation {
-	return append([]expectation{noNeedlessFailover(c.spareFailovers)}, c.want...)
+	return append([]expectation{noNeedlessFailover(c.spareFailovers), truthful}, c.want...)
 }
 
 // A rival is another way to protect a Service.

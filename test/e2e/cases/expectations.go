@@ -51,6 +51,8 @@ type sideOutcome struct {
 	mostMoves int
 	// clientsByServer is where the clients were at the end.
 	clientsByServer map[string]int
+	// visits are by pod, and cover the clients that are countable.
+	visits map[string]visit
 }
 
 type groupScore struct {

@@ -167,6 +167,7 @@ func (s *side) outcome(ctx context.Context, until time.Time) (o sideOutcome, err
 	}
 	var ofAllGroups []event
 	var requests []request
+	o.visits = map[string]visit{}
 	for i, group := range s.spec.clients {
 		all, err := s.events(i)
 		if err != nil {
@@ -186,6 +187,9 @@ func (s *side) outcome(ctx context.Context, until time.Time) (o sideOutcome, err
 		}
 		if group.keepsConnection && proxyAddresses[group.route] == "" {
 			o.mostMoves = max(o.mostMoves, g.mostMoves)
+		}
+		if group.isCountable() {
+			sc.addVisits(o.visits, all)
 		}
 	}
 	o.tail = sc.tailOf(requests)
