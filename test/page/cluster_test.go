@@ -33,7 +33,10 @@ type fakeCluster struct {
 	services map[string]*fakeService // by "namespace/name"
 	pods     []*fakePod
 	// onlyNamespace restricts the user to the role view in one namespace, unless it is empty.
-	onlyNamespace string
+	onlyNamespace   string
+	deadNodes       []explain.Member
+	lacksController bool
+	apiServer       *httptest.Server
 }
 
 type fakeService struct {
@@ -164,11 +167,11 @@ func (c *fakeCluster) start(t testing.TB) string {
 	handle("/api/v1/namespaces/{namespace}/services", c.listServices)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+explain.OverviewPath, c.overview)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+wire.TrafficRelayPath("{severer}"), c.trafficOfNode)
-	server := httptest.NewServer(mux)
-	t.Cleanup(server.Close)
+	c.apiServer = httptest.NewServer(mux)
+	t.Cleanup(c.apiServer.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "config")
 	const format = `{current-context: example, contexts: [{name: example, context: {cluster: example, namespace: shop}}], clusters: [{name: example, cluster: {server: %q}}]}`
-	if err := os.WriteFile(kubeconfig, fmt.Appendf(nil, "---\n"+format, server.URL), 0o600); err != nil {
+	if err := os.WriteFile(kubeconfig, fmt.Appendf(nil, "---\n"+format, c.apiServer.URL), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return kubeconfig
@@ -190,7 +193,7 @@ func (c *fakeCluster) listPresences(r *http.Request) any {
 // listPods lists the pods of an application, or else one of Rollcall's. A severer has the name of its node.
 func (c *fakeCluster) listPods(r *http.Request) any {
 	list, namespace := corev1.PodList{APIVersion: "v1", Kind: "PodList"}, r.PathValue("namespace")
-	if r.URL.Query().Has("labelSelector") {
+	if r.URL.Query().Has("labelSelector") && !c.lacksController {
 		name := "controller"
 		if node, ok := strings.CutPrefix(r.URL.Query().Get("fieldSelector"), "spec.nodeName="); ok {
 			name = node
@@ -231,7 +234,7 @@ func labelsOf(pod string) map[string]string {
 }
 
 func (c *fakeCluster) overview(*http.Request) any {
-	o := explain.Overview{At: time.Now(), Leading: true, Zones: []explain.Zone{{Nodes: 3}}}
+	o := explain.Overview{At: time.Now(), Leading: true, Zones: []explain.Zone{{Nodes: 3, NotAlive: c.deadNodes}}}
 	for _, p := range c.pods {
 		o.Pods = append(o.Pods, p.Pod)
 	}

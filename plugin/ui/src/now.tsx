@@ -10,7 +10,8 @@ import { count, list, many, matches, nameIn, span, split, stop } from './text'
 
 type Run = (a: Action) => void
 
-export function Now({ now, run }: { now: Situation; run: Run }) {
+/** The main view. isOld is true while the cluster can't be read. */
+export function Now({ now, isOld, run }: { now: Situation; isOld: boolean; run: Run }) {
   const servers = useMemo(() => now.overviews.flatMap(o => o.servers), [now.overviews])
   const zones = useMemo(() => merge(now.overviews.flatMap(o => o.zones)), [now.overviews])
   const [namespace, choose] = useNamespace()
@@ -27,7 +28,7 @@ export function Now({ now, run }: { now: Situation; run: Run }) {
   return (
     <>
       {namespace && <p class="back"><button type="button" onClick={() => choose('')}>← All namespaces</button></p>}
-      <Headline now={now} namespace={namespace} urgent={here} idle={idle} servers={servers} zones={zones} />
+      <Headline now={now} isOld={isOld} namespace={namespace} urgent={here} idle={idle} servers={servers} zones={zones} />
       {here[0] && problem(here[0])}
       {further.length > 0 &&
         <section class="further">
@@ -77,10 +78,10 @@ function merge(all: Zone[]): Zone[] {
   return [...zones.values()]
 }
 
-interface HeadlineProps { now: Situation; namespace: string; urgent: Concern[]; idle: Concern[]; servers: Server[]; zones: Zone[] }
+interface HeadlineProps { now: Situation; isOld: boolean; namespace: string; urgent: Concern[]; idle: Concern[]; servers: Server[]; zones: Zone[] }
 
 /** Sums up a namespace, or all if that is ''. */
-function Headline({ now, namespace, urgent, idle, servers: allServers, zones }: HeadlineProps) {
+function Headline({ now, isOld, namespace, urgent, idle, servers: allServers, zones }: HeadlineProps) {
   const isHere = (key: string) => !namespace || split(key)[0] === namespace
   const servers = allServers.filter(s => isHere(s.name))
   const ownServices = (now.services ?? []).filter(s => isHere(s.id))
@@ -98,6 +99,7 @@ function Headline({ now, namespace, urgent, idle, servers: allServers, zones }: 
   let text = 'The state is unknown'
   if (urgent.length > 0) [level, text] = [urgent[0]!.level, urgent[0]!.what]
   else if (dead > 0) [level, text] = ['failed', `${many(dead, 'node')} ${dead === 1 ? 'is' : 'are'} dead`]
+  else if (isOld) level = 'suspect'
   else if (now.presences?.length === 0) text = 'There is no Presence yet'
   else if (namespace && now.presences && !services) text = `Rollcall watches no pod${where}`
   else if (isAlive && out > 0) text = `${many(out, 'pod')}${where} ${out === 1 ? 'is' : 'are'} out of service`

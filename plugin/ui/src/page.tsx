@@ -47,7 +47,7 @@ function Page() {
           : view === 'hangs' ? <Hangs run={run} />
           : view === 'server' ? <Server name={name} services={now.data?.services ?? []} run={run} />
           : now.data && view === 'failover' ? <Failover name={name} now={now.data} samples={samples} run={run} />
-          : now.data ? <Now now={now.data} run={run} />
+          : now.data ? <Now now={now.data} isOld={!!now.fault} run={run} />
           : !now.fault && <p class="quiet">Loading …</p>}</View>
       </main>
       {action && <Confirm action={action} done={() => { run(undefined); now.refresh() }} />}
