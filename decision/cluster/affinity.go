@@ -100,7 +100,7 @@ func (idx *labelIndex) findAffinity(s *corev1.Service) affinity.Finding {
 // findAffinity returns what a Service, its Ingresses, its routes and their policies do to its clients.
 func (o *ObjectCache) findAffinity(s *corev1.Service, ofIngresses affinity.Finding) affinity.Finding {
 	if own, exists := affinity.OfService(s); exists {
-		return affinity.Finding{Effect: affinity.Binds, Affinity: own}
+		return affinity.Finding{Effect: affinity.Binds, Affinity: own, UsesALB: ofIngresses.UsesALB}
 	}
 	found := o.gatewayObjects.Find(affinity.ServiceRef(s.Namespace, s.Name), ofIngresses)
 	if found.Effect == affinity.Balances && (o.areIngressesDenied || affinity.FindHint(s.Annotations) != "") {
@@ -120,7 +120,7 @@ func (d *Diversion) detectAffinities(members []*corev1.Pod, services []*corev1.S
 		}
 		d.HasHeadlessService = d.HasHeadlessService || s.Spec.ClusterIP == corev1.ClusterIPNone
 		found := find(s)
-		mayBind = mayBind || found.Effect >= affinity.MayBind
+		mayBind, d.UsesAWSLoadBalancer = mayBind || found.Effect >= affinity.MayBind, d.UsesAWSLoadBalancer || found.UsesALB
 		if found.Effect == affinity.Balances {
 			d.RoutedServices = append(d.RoutedServices, s.Name)
 		}

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -102,6 +103,16 @@ func TestTheStatusSaysThatAnIngressKeepsClients(t *testing.T) {
 	w.apply(core.IngressUpdate{Namespace: "shop", Name: "front", Ingress: &affinity.Ingress{Annotation: "cookie", Backends: []affinity.Backend{{Service: "app"}}}})
 	w.runFor(time.Second)
 	w.wantCondition("", v1alpha1.ConditionClientsFollow, "of Ingress front, so its clients stay")
+}
+
+func TestTheStatusKnowsTheLoadBalancerOfAnIngress(t *testing.T) {
+	w := newFollowingCluster(t, 3)
+	w.apply(core.IngressUpdate{Namespace: "shop", Name: "front", Ingress: affinity.OfIngress(&networkingv1.Ingress{
+		Annotations: map[string]string{"alb.ingress.kubernetes.io/target-type": "ip"},
+		Spec:        networkingv1.IngressSpec{DefaultBackend: &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "app"}}},
+	})})
+	w.runFor(time.Second)
+	w.wantCondition("", v1alpha1.ConditionDiverted, "AWS")
 }
 
 func TestFollowingEndpointsNeedsASeverer(t *testing.T) {

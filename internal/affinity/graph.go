@@ -28,11 +28,15 @@ type Finding struct {
 	Effect Effect
 	// Affinity is set if Effect is Binds.
 	Affinity v1alpha1.SessionAffinity
+	// UsesALB is that of any Ingress of the Service.
+	UsesALB bool
 }
 
 // Strongest returns the Finding with the greatest Effect. Of several, it returns the first.
 func Strongest(findings ...Finding) Finding {
-	return slices.MaxFunc(findings, func(a, b Finding) int { return cmp.Compare(a.Effect, b.Effect) })
+	strongest := slices.MaxFunc(findings, func(a, b Finding) int { return cmp.Compare(a.Effect, b.Effect) })
+	strongest.UsesALB = slices.ContainsFunc(findings, func(f Finding) bool { return f.UsesALB })
+	return strongest
 }
 
 // Ref names an object. As a target, it stands for all names if Name is empty, and for all namespaces if Namespace is too.
@@ -125,7 +129,7 @@ func (g *Graph) Find(service Ref, ofIngresses Finding) Finding {
 		switch effect := g.effectOn(service, source); {
 		case effect <= found.Effect:
 		case effect == Binds:
-			found = Finding{Binds, v1alpha1.SessionAffinity{Service: service.Name, GatewayObject: describeRef(source, service.Namespace)}}
+			found.Effect, found.Affinity = Binds, v1alpha1.SessionAffinity{Service: service.Name, GatewayObject: describeRef(source, service.Namespace)}
 		default:
 			found.Effect = effect
 		}

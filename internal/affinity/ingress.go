@@ -21,6 +21,8 @@ type Ingress struct {
 	// IsPrimary is false for a canary of ingress-nginx, which has the affinity of the Ingress with the same host and path.
 	IsPrimary bool      `json:"IsPrimary,omitempty"`
 	Backends  []Backend `json:"Backends,omitempty"`
+	// UsesALB is true if a load balancer of AWS routes straight to the pods.
+	UsesALB bool `json:"UsesALB,omitempty"`
 }
 
 // Effect returns what the Ingress does to its Services by itself.
@@ -45,6 +47,7 @@ type Backend struct {
 func OfIngress(object *networkingv1.Ingress) *Ingress {
 	isCanary, _ := strconv.ParseBool(object.Annotations[nginxPrefix+"/canary"])
 	in := &Ingress{Annotation: FindAnnotation(object.Annotations), HasHint: FindHint(object.Annotations) != "", IsPrimary: !isCanary}
+	in.UsesALB = object.Annotations[albPrefix+"/target-type"] == "ip"
 	add := func(route string, backend *networkingv1.IngressBackend) {
 		for _, service := range servicesOf(backend, object.Annotations) {
 			in.Backends = append(in.Backends, Backend{service, crc32.ChecksumIEEE([]byte(route))})
@@ -92,7 +95,7 @@ func ByService(ingresses map[string]*Ingress) map[string]Finding {
 		if in.Effect() != Binds {
 			return Finding{Effect: in.Effect()}
 		}
-		return Finding{Binds, v1alpha1.SessionAffinity{Ingress: name, Annotation: in.Annotation}}
+		return Finding{Effect: Binds, Affinity: v1alpha1.SessionAffinity{Ingress: name, Annotation: in.Annotation}}
 	}
 	for _, name := range names {
 		for _, b := range ingresses[name].Backends {
@@ -109,6 +112,7 @@ func ByService(ingresses map[string]*Ingress) map[string]Finding {
 			if found.Effect == Binds {
 				found.Affinity.Service = b.Service
 			}
+			found.UsesALB = ingresses[name].UsesALB
 			all[b.Service] = Strongest(found, all[b.Service])
 		}
 	}
