@@ -23,8 +23,8 @@ const (
 	callerMemory = time.Minute
 )
 
-// carrierRange is where many clusters put their pods when the private ranges run out (RFC 6598).
-var carrierRange = netip.MustParsePrefix("100.64.0.0/10")
+// Clusters put their pods into these ranges when the private ones run out. The internet routes neither.
+var carrierRange, reservedRange = netip.MustParsePrefix("100.64.0.0/10"), netip.MustParsePrefix("240.0.0.0/4")
 
 // callerList follows the addresses that have connections to a pod.
 type callerList struct {
@@ -84,7 +84,7 @@ func mayBePod(a, own netip.Addr) bool {
 		bits = 16
 	}
 	network, _ := own.Prefix(bits) // an invalid prefix contains nothing
-	return !a.IsLoopback() && (a.IsPrivate() || carrierRange.Contains(a) || network.Contains(a))
+	return !a.IsLoopback() && (a.IsPrivate() || carrierRange.Contains(a) || reservedRange.Contains(a) || network.Contains(a))
 }
 
 // areCallersOutdated asks for a full scan before bad counts are reported, and while a user looks at the map or runs

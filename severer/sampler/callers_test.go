@@ -16,6 +16,7 @@ func TestOnlyAddressesInTheClusterAreCallers(t *testing.T) {
 	}{
 		{"10.1.2.3", "10.0.0.1", true},
 		{"100.64.2.3", "10.0.0.1", true},
+		{"240.11.2.3", "240.10.0.1", true},
 		{"fd00::7", "fd00:1::1", true},
 		{"2001:db8:1:2::7", "2001:db8:1:3::1", true},
 		{"2001:db8:2::7", "2001:db8:1::1", false},
