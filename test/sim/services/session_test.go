@@ -123,18 +123,28 @@ func TestPodsThatAreUnreadyFromOverloadShedSessionsAfterAScaleUp(t *testing.T) {
 	t.Parallel()
 	busy := askers
 	busy.Count, busy.Compute, busy.Concurrency = 32, 100*time.Millisecond, 1
-	w := chat(1, Fault{Kind: NoFault}, 2*time.Minute, busy)
-	w.Pods = 2
-	s := withRollcall(t, w)
-	s.runUntil(40 * time.Second)
-	before := s.longestWaitSince(30 * time.Second)
-	for range 4 {
-		s.startPod(1)
+	halved := 0
+	for seed := range uint64(8) {
+		w := chat(seed+1, Fault{Kind: NoFault}, 2*time.Minute, busy)
+		w.Pods = 2
+		s := withRollcall(t, w)
+		s.runUntil(40 * time.Second)
+		before := s.longestWaitSince(30 * time.Second)
+		for range 4 {
+			s.startPod(1)
+		}
+		s.runUntil(100 * time.Second)
+		after := s.longestWaitSince(90 * time.Second)
+		if closed, most := s.countClosedSessions(); after >= before || most > 2 {
+			t.Errorf("seed %d: clients wait for up to %v instead of %v. %d sessions were closed, and up to %d of one client", w.Seed, after, before, closed, most)
+		}
+		if after <= before/2 {
+			halved++
+		}
 	}
-	s.runUntil(100 * time.Second)
-	after := s.longestWaitSince(90 * time.Second)
-	if closed, most := s.countClosedSessions(); after > before/2 || most > 2 {
-		t.Errorf("clients wait for up to %v instead of %v. %d sessions were closed, and up to %d of one client", after, before, closed, most)
+	// The Service picks pods at random, so one pod can get twice its share of so few clients.
+	if halved < 6 {
+		t.Errorf("the longest wait was halved in only %d of 8 runs", halved)
 	}
 }
 
