@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/problem"
 )
 
 // ReasonWithoutCondition returns status.reason if it names a problem that is the reason of no condition. Otherwise it
@@ -40,4 +41,15 @@ func AutomaticModeCommand(p *v1alpha1.Presence) string {
 		return automaticLabelCommand(p.Namespace, service)
 	}
 	return fmt.Sprintf(`kubectl patch presence %s -n %s --type=merge -p '{"spec":{"servers":{"failover":{"mode":"Automatic"}}}}'`, p.Name, p.Namespace)
+}
+
+// DerivedSettingsNote says how to change a setting of a derived Presence, because an edit would be lost with the
+// Presence. It returns "" unless the Presence is derived, and a setting may fix the reason. The note begins with a
+// space.
+func DerivedSettingsNote(p *v1alpha1.Presence, reason string) string {
+	service := DerivedFrom(p)
+	if service == "" || problem.IsOfInstallation(reason) {
+		return ""
+	}
+	return " Rollcall manages this Presence. To change a setting, write your own with servers.service: " + service + "."
 }

@@ -60,6 +60,9 @@ func ForScope(ctx context.Context, c *cluster.Client, in cluster.Installation, s
 	return diagnose(s, scope, warnings, now), nil
 }
 
+// Faults returns the faults of all namespaces, the worst first.
+func Faults(s *cluster.Statuses, now time.Time) []Fault { return diagnose(s, Scope{}, nil, now).Faults }
+
 func diagnose(s *cluster.Statuses, scope Scope, warnings []string, now time.Time) *Diagnosis {
 	r := &Diagnosis{At: now, Namespace: scope.Namespace, Presences: scope.Presences, Faults: []Fault{}}
 	d := faultDescriber{callGraph: newCallGraph(s), home: scope.Namespace, now: now}

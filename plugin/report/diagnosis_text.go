@@ -96,9 +96,9 @@ func (s PartyStatus) describeTrouble() string {
 	case s.Symptom == "":
 		return "keeps pods waiting"
 	case s.OutOfService:
-		return describeSymptom(s.Symptom) + ", out of service"
+		return WordsFor(s.Symptom).Singular + ", out of service"
 	}
-	return describeSymptom(s.Symptom)
+	return WordsFor(s.Symptom).Singular
 }
 
 func (r *Diagnosis) writeOtherFaults(b *strings.Builder) {

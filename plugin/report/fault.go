@@ -93,7 +93,7 @@ func (d faultDescriber) describe(root *node) Fault {
 func (d faultDescriber) describePod(f *Fault, n *node) {
 	p, t := n.presence, n.trouble
 	f.IsStale = !cluster.IsPresenceReady(p)
-	f.Summary = fmt.Sprintf("%s %s%s.", output.Capitalize(n.describe(d.home)), describeSymptom(t.Symptom), forHowLong(t.Since.Time, d.now))
+	f.Summary = fmt.Sprintf("%s %s%s.", output.Capitalize(n.describe(d.home)), WordsFor(t.Symptom).Singular, forHowLong(t.Since.Time, d.now))
 	if t.Message != "" {
 		f.Evidence = append(f.Evidence, describeEvidence(t))
 	}
@@ -112,6 +112,8 @@ func (d faultDescriber) describePod(f *Fault, n *node) {
 	case n.answersAgain():
 		f.Summary = output.Capitalize(n.describe(d.home)) + " hung, and answers again."
 		f.NextStep, f.Command = "Nothing is urgent. Find out why it hung.", podCommand("presence why", n)
+	case p.Status.Reason == v1alpha1.ReasonBadRevision:
+		f.NextStep, f.Command = problem.UsualFix(v1alpha1.ReasonBadRevision), podCommand("logs", n)
 	case cause != nil:
 		f.Evidence = append(f.Evidence, cause.Message)
 		f.NextStep, f.Command = problem.OfHang(cause).Fix+" This command shows its history, and any saved stacks.", podCommand("presence why", n)
@@ -257,7 +259,7 @@ func explainInaction(n *node) string {
 	case isObservedOnly(p):
 		return "Nothing. " + problem.Usual(v1alpha1.ReasonObserveOnly).Message()
 	case problem.Obstacle(s).Exists():
-		return problem.Obstacle(s).Message()
+		return problem.Obstacle(s).Message() + cluster.DerivedSettingsNote(p, problem.Obstacle(s).Reason)
 	case mode != v1alpha1.ModeAutomatic:
 		return "Nothing, because the mode is Advise. To have clients moved, " + cluster.AutomaticModeStep(p.Namespace, p.Name, cluster.DerivedFrom(p))
 	case problem.DueRestart(s).Exists():
@@ -265,7 +267,7 @@ func explainInaction(n *node) string {
 	case frozen != nil && frozen.Status == metav1.ConditionTrue:
 		return fmt.Sprintf("Failover is stopped (%s): %s", frozen.Reason, frozen.Message)
 	case diverted != nil && diverted.Status == metav1.ConditionFalse:
-		return fmt.Sprintf("Rollcall can't take the pod out of service (%s): %s", diverted.Reason, diverted.Message)
+		return fmt.Sprintf("Rollcall can't take the pod out of service (%s): %s", diverted.Reason, problem.OfCondition(s, diverted).Message())
 	}
 	return n.trouble.HeldBack
 }

@@ -90,7 +90,7 @@ func (r *Pod) writeHeadline(b *strings.Builder, now time.Time) {
 	var headline string
 	switch {
 	case t != nil && t.Culprit != nil:
-		headline = fmt.Sprintf("Server %s %s%s, because %s.", name, describeSymptom(t.Symptom), forHowLong(t.Since, now), t.describeWait())
+		headline = fmt.Sprintf("Server %s %s%s, because %s.", name, WordsFor(t.Symptom).Singular, forHowLong(t.Since, now), t.describeWait())
 	case r.judgedCallee() != "":
 		headline = fmt.Sprintf("Server %s waits for %s.", name, r.judgedCallee())
 	case t != nil && t.IsOnTrial:
@@ -98,9 +98,9 @@ func (r *Pod) writeHeadline(b *strings.Builder, now time.Time) {
 	case t != nil && t.answersAgain:
 		headline = fmt.Sprintf("Server %s hung, and answers again. Its state is %s.", name, state.State)
 	case symptom != "" && state.State == string(verdict.Alive): // the probes don't show the trouble
-		headline = fmt.Sprintf("Server %s %s%s.", name, describeSymptom(symptom), forHowLong(since, now))
+		headline = fmt.Sprintf("Server %s %s%s.", name, WordsFor(symptom).Singular, forHowLong(since, now))
 	case symptom != "":
-		headline = fmt.Sprintf("Server %s %s%s. Its state is %s.", name, describeSymptom(symptom), forHowLong(since, now), state.State)
+		headline = fmt.Sprintf("Server %s %s%s. Its state is %s.", name, WordsFor(symptom).Singular, forHowLong(since, now), state.State)
 	default:
 		headline = fmt.Sprintf("Server %s is %s%s.", name, state.State, forHowLong(since, now))
 	}
@@ -119,7 +119,7 @@ func (t *podTrouble) describeWait() string {
 	if t.Culprit.Symptom == "" {
 		return t.Culprit.describe(t.Namespace) + " keeps it waiting"
 	}
-	return t.Culprit.describe(t.Namespace) + " " + describeSymptom(t.Culprit.Symptom)
+	return t.Culprit.describe(t.Namespace) + " " + WordsFor(t.Culprit.Symptom).Singular
 }
 
 // symptomOfReason returns SymptomHangs for a verdict that says so, because the state Overloaded also stands for a

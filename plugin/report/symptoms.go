@@ -10,35 +10,39 @@ import (
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
-type symptomWords struct {
+// SymptomWords describe a symptom.
+type SymptomWords struct {
 	symptom v1alpha1.Symptom
-	words   string
+	// State is an adjective. Singular and Plural are predicates, such as "is slow".
+	State, Singular, Plural string
+	// ServesNobody is true if clients can't use such a pod at all.
+	ServesNobody bool
 }
 
 // symptomsBySeverity has the worst symptom first.
-var symptomsBySeverity = []symptomWords{
-	{v1alpha1.SymptomDead, "is down"},
-	{v1alpha1.SymptomHangs, "hangs"},
-	{cluster.SymptomOverloaded, "answers late or not at all"},
-	{v1alpha1.SymptomRequestsFail, "fails requests"},
-	{v1alpha1.SymptomSlow, "is slow"},
-	{cluster.SymptomSuspect, "may be failing"},
+var symptomsBySeverity = []SymptomWords{
+	{v1alpha1.SymptomDead, "Dead", "is down", "are down", true},
+	{v1alpha1.SymptomHangs, "Hung", "hangs", "hang", true},
+	{cluster.SymptomOverloaded, "Overloaded", "answers late or not at all", "answer late or not at all", true},
+	{v1alpha1.SymptomRequestsFail, "Failing", "fails requests", "fail requests", false},
+	{v1alpha1.SymptomSlow, "Slow", "is slow", "are slow", false},
+	{cluster.SymptomSuspect, "Suspect", "may be failing", "may be failing", false},
 }
 
 // severityRank is 0 for the worst symptom. A symptom of a later release comes last.
 func severityRank(s v1alpha1.Symptom) int {
-	if i := slices.IndexFunc(symptomsBySeverity, func(w symptomWords) bool { return w.symptom == s }); i >= 0 {
+	if i := slices.IndexFunc(symptomsBySeverity, func(w SymptomWords) bool { return w.symptom == s }); i >= 0 {
 		return i
 	}
 	return len(symptomsBySeverity)
 }
 
-// describeSymptom returns what a pod does, such as "is slow".
-func describeSymptom(s v1alpha1.Symptom) string {
+// WordsFor also has words for a symptom of a later release.
+func WordsFor(s v1alpha1.Symptom) SymptomWords {
 	if i := severityRank(s); i < len(symptomsBySeverity) {
-		return symptomsBySeverity[i].words
+		return symptomsBySeverity[i]
 	}
-	return "has the symptom " + string(s)
+	return SymptomWords{s, "Troubled", "has the symptom " + string(s), "have the symptom " + string(s), false}
 }
 
 // describe names a party for a reader in the namespace home, such as "pod cart-0 of Service cart".

@@ -45,7 +45,7 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 					Reason: tt.reason, Conditions: append(tt.conditions, plugintest.NewCondition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "")),
 				},
 			}
-			all := findIssues([]v1alpha1.Presence{p}, nil, func(*v1alpha1.Presence) bool { return false })
+			all := issuesOf([]v1alpha1.Presence{p})
 			if len(all) != 1 || !strings.Contains(all[0].Problem+all[0].RollcallAction, tt.wantProblem) || !strings.Contains(all[0].NextStep, tt.wantNextStep) {
 				t.Errorf("the page shows %+v", all)
 			}
@@ -73,7 +73,7 @@ func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 	if p := cluster.PresenceForPod(all, pod); p == nil || p.Name != "web" || cluster.PresenceForPod(all, &corev1.Pod{}) != nil {
 		t.Errorf("got %+v, want the user's Presence, and only for the pods of the Service", p)
 	}
-	if issues := findIssues(all, nil, nil); len(issues) != 1 || issues[0].PresenceName != "shop/web" {
+	if issues := issuesOf(all); len(issues) != 1 || issues[0].PresenceName != "shop/web" {
 		t.Errorf("got the issues %+v, want only that of the user's Presence", issues)
 	}
 	const want = "To have it act, label the Service: kubectl label service web rollcall.dev/mode=Automatic --overwrite -n shop"
@@ -84,33 +84,28 @@ func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 
 func TestPageShowsTheCauseOfThePresentHang(t *testing.T) {
 	throttled := &v1alpha1.HangCause{Reason: v1alpha1.CauseThrottled, Message: "The pod is throttled."}
-	p := &v1alpha1.Presence{Namespace: "shop", Name: "web", Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}}
-	p.Status.Counts.Overloaded, p.Status.NotAlive = new(int32(1)), []v1alpha1.MemberStatus{{Name: "web-0", State: "Overloaded", Since: metav1.NewMicroTime(plugintest.HangBegan)}}
+	p := troubledPresence("shop/web", v1alpha1.TroubledPod{Name: "web-0", Symptom: v1alpha1.SymptomHangs, Since: metav1.NewMicroTime(plugintest.HangBegan)})
 	for _, c := range []struct {
-		name     string
-		failover v1alpha1.Failover
-		inactive *presenceIssue
-		want     string
+		name                       string
+		failover                   v1alpha1.Failover
+		wantEvidence, wantNextStep string
 	}{
-		{"a cause comes with advice", plugintest.FailoverWithCause(plugintest.HangBegan, throttled), nil, "The pod is throttled. Raise its CPU limit, or add pods."},
-		{"a reason of a later release gets general advice", plugintest.FailoverWithCause(plugintest.HangBegan, &v1alpha1.HangCause{Reason: "New", Message: "It naps."}), nil, "It naps. Look at the pod's logs. If this lasts, restart the pod."},
-		{"the cause isn't known yet", plugintest.FailoverWithCause(plugintest.HangBegan, nil), nil, "Find out why the server failed. If this lasts, restart the pod."},
-		{"an earlier hang doesn't count", plugintest.FailoverWithCause(plugintest.HangBegan.Add(-time.Hour), throttled), &presenceIssue{NextStep: "Check postgres."}, "Check postgres."},
+		{"a cause comes with advice", plugintest.FailoverWithCause(plugintest.HangBegan, throttled), "The pod is throttled.", "Raise its CPU limit, or add pods."},
+		{"a reason of a later release gets general advice", plugintest.FailoverWithCause(plugintest.HangBegan, &v1alpha1.HangCause{Reason: "New", Message: "It naps."}), "It naps.", "Look at the pod's logs."},
+		{"the cause isn't known yet", plugintest.FailoverWithCause(plugintest.HangBegan, nil), "", "Read the pod's log: kubectl logs web-0 -n shop"},
+		{"an earlier hang doesn't count", plugintest.FailoverWithCause(plugintest.HangBegan.Add(-time.Hour), throttled), "", "Read the pod's log"},
 	} {
-		if got := unhealthyIssue(p, &metav1.Condition{Reason: "Overloaded"}, c.inactive, []v1alpha1.Failover{c.failover}).NextStep; got != c.want {
-			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		got := issuesOf([]v1alpha1.Presence{p}, c.failover)[0]
+		if got.NotAliveMembers[0].Message != c.wantEvidence || !strings.HasPrefix(got.NextStep, c.wantNextStep) {
+			t.Errorf("%s: got %+v", c.name, got)
 		}
 	}
 }
 
-func TestPageShowsWhyAProcessHangs(t *testing.T) {
-	p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{}}}
-	p.Status.Hangs = []v1alpha1.Hang{
-		{Server: "web-0", Cause: &v1alpha1.HangCause{Reason: v1alpha1.CauseThrottled, Message: "The process is throttled."}},
-		{Server: "web-1", Cause: &v1alpha1.HangCause{Reason: v1alpha1.CauseIdle}, EndedAt: &metav1.MicroTime{}},
-	}
-	got := unhealthyIssue(p, &metav1.Condition{Reason: v1alpha1.ReasonStuckConnections}, nil, nil).NextStep
-	if want := "web-0: The process is throttled. Raise its CPU limit, or add pods."; got != want {
-		t.Errorf("got %q, want %q", got, want)
+func TestPageAdvisesToRollABadRevisionBack(t *testing.T) {
+	p := troubledPresence("shop/web", slow("web-0"))
+	p.Status.Reason = v1alpha1.ReasonBadRevision
+	if got := issuesOf([]v1alpha1.Presence{p})[0]; !strings.Contains(got.NextStep, "roll the release back") {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -200,7 +200,11 @@ func (d *Backend) ReadSnapshot(ctx context.Context) (*Snapshot, error) {
 			s.Warnings = append(s.Warnings, warning)
 		}
 	}
-	s.Issues = findIssues(s.Presences, s.Failovers, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
+	statuses := &cluster.Statuses{Presences: slices.Clip(s.Presences), Failovers: slices.Clip(s.Failovers)}
+	if apierrors.IsForbidden(errs[0]) {
+		d.KubeClient.ReadCallees(ctx, statuses, d.KubeClient.Namespace)
+	}
+	s.Issues = findIssues(statuses, s.ReadAt, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
 	s.Services = listServices(s.Presences, s.pods(), s.Issues)
 	s.replaceHangsByCount()
 	s.AllMembersAlive = s.AreAllMembersAlive()

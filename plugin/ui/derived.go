@@ -6,7 +6,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 )
 
@@ -30,15 +29,4 @@ func isDerivedWithoutPods(p *v1alpha1.Presence) bool {
 	accepted, healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionAccepted), meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
 	return accepted != nil && (accepted.Reason == v1alpha1.ReasonConflict || accepted.Reason == v1alpha1.ReasonServiceUnusable) ||
 		healthy != nil && healthy.Reason == v1alpha1.ReasonNoMembers
-}
-
-// derivedSettingsNote says how to change a setting of a derived Presence, because an edit would be lost with the
-// Presence. It returns "" unless the Presence is derived, and a setting may fix the reason. The note begins with a
-// space.
-func derivedSettingsNote(p *v1alpha1.Presence, reason string) string {
-	service := cluster.DerivedFrom(p)
-	if service == "" || problem.IsOfInstallation(reason) {
-		return ""
-	}
-	return " Rollcall manages this Presence. To change a setting, write your own with servers.service: " + service + "."
 }

@@ -38,7 +38,7 @@ func TestThePageNeverAdvisesToEditADerivedPresence(t *testing.T) {
 			p.Status.Reason = c.reason
 			meta.SetStatusCondition(&p.Status.Conditions, c.condition)
 			s := Snapshot{Presences: []v1alpha1.Presence{*p}}
-			s.Issues = findIssues(s.Presences, nil, func(*v1alpha1.Presence) bool { return false })
+			s.Issues = issuesOf(s.Presences)
 			if (len(s.Issues) > 0) != (c.wantAdvice != "") || s.AreAllMembersAlive() != c.wantAlive {
 				t.Fatalf("got the issues %+v, and alive is %t", s.Issues, s.AreAllMembersAlive())
 			}
@@ -63,7 +63,7 @@ func TestAnObstacleOfADerivedPresenceHasTheNoteOnSettingsInEachMode(t *testing.T
 			plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded, ""),
 			plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, ""))
 		p.Status.Problems = []v1alpha1.Problem{{Condition: v1alpha1.ConditionFrozen, Reason: v1alpha1.ReasonOnlyServer, Cause: "It is alone.", Fix: "Set a restart."}}
-		issues := findIssues([]v1alpha1.Presence{*p}, nil, func(*v1alpha1.Presence) bool { return false })
+		issues := issuesOf([]v1alpha1.Presence{*p})
 		if len(issues) != 1 || issues[0].NextStep != "Set a restart." || !strings.Contains(issues[0].RollcallAction, "It is alone. Rollcall manages this Presence.") {
 			t.Errorf("%s: got %+v, want the obstacle, its fix and the note", mode, issues)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 // Severities of a presenceIssue, the most urgent first.
@@ -28,7 +29,7 @@ const (
 // presenceIssue is a problem with a Presence, which the web page shows at the top.
 type presenceIssue struct {
 	Severity     string `json:"level"`
-	PresenceName string `json:"presence"` // "namespace/name"
+	PresenceName string `json:"presence"` // "namespace/name", or the name of a dependency
 	// Problem is what is wrong, RollcallAction is what Rollcall does about it, and NextStep is what the user
 	// should do. NextStep can end in a command.
 	Problem        string `json:"what"`
@@ -51,59 +52,53 @@ type presenceIssue struct {
 
 // findIssues returns at most one issue for each Presence, the most urgent first. A Presence whose pods only wait
 // for a callee has none: the issue of the culprit names it.
-func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, lacksController func(*v1alpha1.Presence) bool) []presenceIssue {
-	issues := []presenceIssue{}
-	for i := range presences {
-		p, hasWaitingPods := withoutWaitingPods(&presences[i])
-		if hasWaitingPods && len(p.Status.TroubledPods) == 0 && len(p.Status.NotAlive) == 0 {
-			continue
-		}
-		if issue := nameCulprits(p, issueOfConditions(p, failovers, lacksController)); issue != nil {
-			issues = append(issues, *issue)
+func findIssues(s *cluster.Statuses, now time.Time, lacksController func(*v1alpha1.Presence) bool) []presenceIssue {
+	issues, indexes := append([]presenceIssue{}, issuesOfFaults(report.Faults(s, now))...), map[string]int{}
+	suffers := map[string]bool{}
+	for i, c := range issues {
+		indexes[c.PresenceName] = i
+		for _, key := range c.Sufferers {
+			suffers[key] = true
 		}
 	}
-	issues = addSufferers(issues, indexPresences(presences))
+	for i := range s.Presences {
+		p := &s.Presences[i]
+		index, hasIssue := indexes[keyOf(p)]
+		if !hasIssue && !suffers[keyOf(p)] {
+			if c := issueOfConditions(p, s.Failovers); c != nil {
+				index, hasIssue, issues = len(issues), true, append(issues, *c)
+			}
+		}
+		if hasIssue && issues[index].Severity != severityFailoverBlocked && lacksController(p) {
+			issues[index].RollcallAction, issues[index].NextStep = "Nothing. There is no controller.", checkControllerHint
+		}
+	}
 	slices.SortStableFunc(issues, func(a, b presenceIssue) int {
 		return cmp.Or(cmp.Compare(severityRank(a), severityRank(b)), cmp.Compare(len(b.Sufferers), len(a.Sufferers)))
 	})
 	return issues
 }
 
-// issueOfConditions returns the issue that the conditions of a Presence report, or nil.
-func issueOfConditions(p *v1alpha1.Presence, failovers []v1alpha1.Failover, lacksController func(*v1alpha1.Presence) bool) *presenceIssue {
+func keyOf(p *v1alpha1.Presence) string { return p.Namespace + "/" + p.Name }
+
+// issueOfConditions returns what the conditions of a Presence without a fault report, or nil.
+func issueOfConditions(p *v1alpha1.Presence, failovers []v1alpha1.Failover) *presenceIssue {
 	healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
 	inactive := failoverBlockedIssue(p)
 	switch {
-	case healthy != nil && healthy.Reason == v1alpha1.ReasonBadRevision:
-		return livePodIssue(p, healthy.Reason, "belongs to a bad revision")
-	case healthy != nil && healthy.Reason == v1alpha1.ReasonRequestsFail:
-		return livePodIssue(p, healthy.Reason, "fails its clients")
 	case healthy != nil && healthy.Status == metav1.ConditionFalse && cluster.IsPresenceAccepted(p):
-		if lacksController(p) {
-			inactive = &presenceIssue{Problem: "There is no controller.", NextStep: checkControllerHint}
-		}
 		return new(unhealthyIssue(p, healthy, inactive, failovers))
-	case p.Status.Reason == v1alpha1.ReasonSlowAnswers:
-		return livePodIssue(p, p.Status.Reason, "answers slowly")
 	case p.Status.Reason == v1alpha1.ReasonUnreadyWithClients:
-		return livePodIssue(p, p.Status.Reason, "isn't ready, but still has clients")
+		found := problem.OfReason(&p.Status, p.Status.Reason)
+		return &presenceIssue{
+			Severity: severitySuspect, PresenceName: keyOf(p), Problem: "A pod of " + serviceTitle(p) + " isn't ready, but still has clients",
+			Evidence: found.Cause, NextStep: found.Fix + cluster.DerivedSettingsNote(p, found.Reason),
+		}
 	case inactive == nil, isUsualForDerived(p), inactive.Reason == v1alpha1.ReasonOnlyServer: // a single replica is normal
 		return nil
 	}
 	inactive.RollcallAction = strings.TrimSpace(inactive.RollcallAction + inactive.settingsNote)
 	return inactive
-}
-
-// livePodIssue returns the issue for a pod that hasn't failed, but serves its clients badly.
-func livePodIssue(p *v1alpha1.Presence, reason, symptom string) *presenceIssue {
-	found := problem.OfReason(&p.Status, reason)
-	c := &presenceIssue{
-		Severity: severitySuspect, PresenceName: keyOf(p), Problem: "A pod of " + serviceTitle(p) + " " + symptom, Evidence: found.Cause, NextStep: found.Fix,
-	}
-	if reason == v1alpha1.ReasonUnreadyWithClients || found.Fix != problem.UsualFix(reason) { // the others name no setting
-		c.NextStep += derivedSettingsNote(p, found.Reason)
-	}
-	return c
 }
 
 func severityRank(c presenceIssue) int {
@@ -124,7 +119,7 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 	}
 	if obstacle := problem.Obstacle(&p.Status); obstacle.Exists() && (reason == "" || reason != p.Status.Reason) {
 		c.show(obstacle)
-		c.settingsNote = derivedSettingsNote(p, obstacle.Reason)
+		c.settingsNote = cluster.DerivedSettingsNote(p, obstacle.Reason)
 		return c
 	}
 	enableHint := "To have it act, " + cluster.AutomaticModeStep(p.Namespace, p.Name, cluster.DerivedFrom(p))
@@ -155,7 +150,7 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 			c.Problem, c.NextStep = "Rollcall is paused for this Presence.", fmt.Sprintf("To resume: kubectl presence resume %s -n %s", p.Name, p.Namespace)
 		}
 	default:
-		c.settingsNote = derivedSettingsNote(p, reason)
+		c.settingsNote = cluster.DerivedSettingsNote(p, reason)
 	}
 	if presence.IsPartlyDiverted(reason) {
 		c.RollcallAction = "Rollcall would move the other clients."
@@ -215,9 +210,8 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 	case healthy.Reason == v1alpha1.ReasonNoEndpoints, healthy.Reason == v1alpha1.ReasonOrphaned:
 		c.Severity = severityFailed
 		c.show(problem.OfCondition(&p.Status, healthy))
-	case healthy.Reason == v1alpha1.ReasonStuckConnections:
-		c.fillFromStuckConnections(p, healthy, inactive, failovers)
-		return c
+	case len(c.NotAliveMembers) == 0 && healthy.Message != "":
+		c.show(problem.OfCondition(&p.Status, healthy))
 	case len(c.NotAliveMembers) == 1:
 		c.Problem = describeMemberState(kind, owner, c.NotAliveMembers[0])
 	default:
@@ -228,32 +222,9 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 	} else if slices.Contains(runningNodeReasons, healthy.Reason) {
 		c.RollcallAction, c.NextStep = "Nothing. Rollcall acts only on nodes that are dead, frozen or cut off.", problem.UsualFix(healthy.Reason)
 	} else {
-		c.setActionAndNextStep(p, failedMembers, inactive, failovers)
+		c.setAction(p, inactive)
 	}
 	return c
-}
-
-// fillFromStuckConnections sets the issue's severity and texts for connections that wait for one hung process
-// of a pod.
-func (c *presenceIssue) fillFromStuckConnections(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) {
-	c.Severity = severityFailed
-	c.show(problem.OfCondition(&p.Status, healthy))
-	if cause := cluster.CauseOfStuckProcess(p); cause != "" && c.NextStep == problem.UsualFix(healthy.Reason) {
-		c.NextStep = cause
-	} else if cause != "" {
-		c.NextStep = cause + " " + c.NextStep
-	}
-	isClosing := slices.ContainsFunc(failovers, func(fo v1alpha1.Failover) bool {
-		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && cluster.IsFailoverInProgress(&fo)
-	})
-	switch {
-	case isClosing:
-		c.RollcallAction = "Rollcall is closing only these connections. The pod stays in service."
-	case inactive != nil:
-		c.RollcallAction = "The pod stays in service. " + inactive.Problem
-	default:
-		c.RollcallAction = "The pod stays in service, because its other processes work."
-	}
 }
 
 // activeNodeFailover returns the first Failover of a Presence that keeps the pods of a node out of service, or nil.
@@ -317,47 +288,13 @@ func describeMemberState(kind, owner string, m v1alpha1.MemberStatus) string {
 	return fmt.Sprintf("%s %s%s %s", output.Capitalize(kind), m.Name, owner, predicate)
 }
 
-// setActionAndNextStep fills in what Rollcall does about the failed pods or nodes, and what the user
-// should do next.
-func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers []v1alpha1.MemberStatus, inactive *presenceIssue, failovers []v1alpha1.Failover) {
-	moving, moved := 0, 0
-	for i := range failovers {
-		fo := &failovers[i]
-		failed := slices.IndexFunc(failedMembers, func(m v1alpha1.MemberStatus) bool { return m.Name == fo.Spec.Server })
-		switch {
-		case fo.Namespace != p.Namespace || fo.Spec.Presence != p.Name || failed < 0 || fo.ClosesStuckConnections():
-		case cluster.IsFailoverInProgress(fo):
-			moving++
-		case meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded) && !fo.CreationTimestamp.Time.Before(failedMembers[failed].Since.Truncate(time.Second)):
-			moved++
-		}
-	}
-	possessive, noun := "its", "the server"
-	if len(failedMembers) > 1 {
-		possessive, noun = "their", "the servers"
-	}
-	cause := cluster.CauseOfFailure(p, failedMembers, failovers)
-	nextStep := cause
-	undone := findUndoneMove(p, failedMembers, failovers)
-	clients := describeRemainingClients(p)
+// setAction fills in what Rollcall does about members that no fault and no Failover of a node covers.
+func (c *presenceIssue) setAction(p *v1alpha1.Presence, inactive *presenceIssue) {
 	switch {
 	case p.Spec.Clients != nil:
 		c.RollcallAction = "The Presence of their servers says whether Rollcall moves them."
-	case clients != "":
-		c.RollcallAction = "The pod is out of service. " + clients
-	case moving > 0:
-		c.RollcallAction = fmt.Sprintf("Rollcall is moving %s clients to other servers.", possessive)
-	case undone != nil:
-		c.RollcallAction = fmt.Sprintf("Rollcall has undone its move of the clients of %s, because it didn't help them. The pod gets clients again.", undone.Spec.Server)
-		c.RollcallAction = strings.TrimSpace(c.RollcallAction + " " + problem.DueRestart(&p.Status).Cause)
-		nextStep = strings.TrimSpace(problem.UsualFix(v1alpha1.ReasonUndone) + " " + cause)
-	case moved > 0 && moved >= len(failedMembers):
-		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Once %s can answer again, new clients can go there.", output.Capitalize(possessive), noun)
-		nextStep = cmp.Or(cause, fmt.Sprintf("Find out why %s failed. If this lasts, restart the pod.", noun))
-	case problem.DueRestart(&p.Status).Exists():
-		c.RollcallAction = problem.DueRestart(&p.Status).Cause
 	case inactive != nil:
-		c.RollcallAction, nextStep = "Nothing.", strings.TrimSpace(cause+" "+inactive.NextStep)
+		c.RollcallAction, c.NextStep = "Nothing.", cmp.Or(c.NextStep, inactive.NextStep)
 		if inactive.Problem != c.Problem {
 			c.RollcallAction += " " + inactive.Problem
 		}
@@ -366,23 +303,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 		c.RollcallAction = "Nothing yet, because the evidence isn't enough to act."
 	case p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		c.RollcallAction = describeTaintPolicy(p)
-	case p.Spec.Servers != nil && p.Spec.Servers.Failover.Restart != nil && p.Status.Counts.Members == 1:
-		c.RollcallAction = fmt.Sprintf("No other pod can take its clients. Rollcall evicts the pod once it has hung for %v.", p.Spec.Servers.Failover.Restart.After.Duration)
 	default:
-		c.RollcallAction = fmt.Sprintf("Rollcall is about to move %s clients.", possessive)
+		c.RollcallAction = "No Failover moves clients now."
 	}
-	c.NextStep = cmp.Or(c.NextStep, nextStep)
-}
-
-// findUndoneMove returns the last Failover of a failed pod if it was undone during the present failure, or nil.
-func findUndoneMove(p *v1alpha1.Presence, failedMembers []v1alpha1.MemberStatus, failovers []v1alpha1.Failover) *v1alpha1.Failover {
-	for _, m := range failedMembers {
-		fo := cluster.LastMoveIfUndone(failovers, func(fo *v1alpha1.Failover) bool {
-			return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.Spec.Server == m.Name && !fo.ClosesStuckConnections()
-		})
-		if fo != nil && !fo.Status.CompletedAt.Before(&m.Since) {
-			return fo
-		}
-	}
-	return nil
 }

@@ -8,8 +8,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/plugintest"
 )
+
+func issuesOf(presences []v1alpha1.Presence, failovers ...v1alpha1.Failover) []presenceIssue {
+	return findIssues(&cluster.Statuses{Presences: presences, Failovers: failovers}, plugintest.Now, func(*v1alpha1.Presence) bool { return false })
+}
 
 func TestConcernsIncludeNextStep(t *testing.T) {
 	const adopt = "Run: kubectl presence adopt web -n shop"
@@ -59,20 +64,20 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 		{"a single replica is no issue", v1alpha1.ModeAutomatic, append(healthy[:3:3], plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "")), nil, false,
 			"", "", "", ""},
 		{"a restart is due", v1alpha1.ModeAutomatic, append(withHealth(overloaded), plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonTooFewHealthy, "")), nil, false,
-			severityFailed, "doesn't answer in time", "Rollcall restarts shop/web-1", ""},
+			severityFailed, "answers late", "Rollcall restarts shop/web-1", ""},
 		{"no controller has seen it", v1alpha1.ModeAutomatic, nil, nil, false, severityFailoverBlocked, "doesn't watch", "", "kubectl get pods"},
 		{"clients move", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""), 3, 4), false, severityFailed,
-			"Server web-1 of shop/web doesn't answer in time", "is moving its clients", ""},
+			"Pod web-1 of shop/web answers late or not at all", "is moving its clients", ""},
 		{"clients have moved", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, ""), 7, 0), false, severityFailed,
-			"Server web-1 of shop/web doesn't answer in time", "Its clients have moved", "Find out why"},
+			"Pod web-1 of shop/web answers late or not at all", "as Moved", "kubectl logs"},
 		{"the last move is undone", v1alpha1.ModeAutomatic, withHealth(overloaded), []v1alpha1.Failover{ended(v1alpha1.ReasonMoved, 0), undone}, false, severityFailed,
-			"Server web-1", "has undone its move of the clients of web-1", "Add pods"},
+			"Pod web-1", "as Undone", ""},
 		{"a second move stays", v1alpha1.ModeAutomatic, withHealth(overloaded), []v1alpha1.Failover{undone, ended(v1alpha1.ReasonMoved, time.Hour)}, false, severityFailed,
-			"Server web-1", "Its clients have moved", "Find out why"},
+			"Pod web-1", "as Moved", "kubectl logs"},
 		{"the undo belongs to an earlier failure", v1alpha1.ModeAutomatic, withHealth(overloaded), []v1alpha1.Failover{ended(v1alpha1.ReasonUndone, -time.Hour)}, false, severityFailed,
-			"Server web-1", "is about to move", ""},
-		{"clients can't move", v1alpha1.ModeAutomatic, append(withHealth(overloaded), stuck), nil, false, severityFailed, "Server web-1 of shop/web doesn't answer in time", "Nothing. Service shop/web", adopt},
-		{"clients can't move without a controller", v1alpha1.ModeAutomatic, withHealth(overloaded), nil, true, severityFailed, "Server web-1 of shop/web doesn't answer in time", "Nothing. There is no controller.", "kubectl get pods"},
+			"Pod web-1", "no Failover moves its clients now", ""},
+		{"clients can't move", v1alpha1.ModeAutomatic, append(withHealth(overloaded), stuck), nil, false, severityFailed, "Pod web-1 of shop/web answers late or not at all", "doesn't select the label. " + adopt, ""},
+		{"clients can't move without a controller", v1alpha1.ModeAutomatic, withHealth(overloaded), nil, true, severityFailed, "Pod web-1 of shop/web answers late or not at all", "Nothing. There is no controller.", "kubectl get pods"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			one := int32(1)
@@ -91,7 +96,7 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 				p.Status.Counts = v1alpha1.PresenceCounts{Members: 3, Alive: 2, Overloaded: &one}
 				p.Status.NotAlive = []v1alpha1.MemberStatus{{Name: "web-1", State: "Overloaded", Since: metav1.NewMicroTime(failedAt)}}
 			}
-			all := findIssues([]v1alpha1.Presence{p}, tt.failovers, func(*v1alpha1.Presence) bool { return tt.noController })
+			all := findIssues(&cluster.Statuses{Presences: []v1alpha1.Presence{p}, Failovers: tt.failovers}, failedAt.Add(2*time.Hour), func(*v1alpha1.Presence) bool { return tt.noController })
 			if tt.wantSeverity == "" {
 				if len(all) > 0 {
 					t.Errorf("%+v", all)
@@ -127,7 +132,7 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 		Status: v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
 	}
 	firstIssue := func() presenceIssue {
-		return findIssues([]v1alpha1.Presence{nodes}, []v1alpha1.Failover{frozen}, func(*v1alpha1.Presence) bool { return false })[0]
+		return issuesOf([]v1alpha1.Presence{nodes}, frozen)[0]
 	}
 	if c := firstIssue(); c.Severity != severityFailed || c.Problem != "Node node-2 is frozen" || c.RollcallAction != summary || !strings.Contains(c.NextStep, "replace node node-2") {
 		t.Errorf("while its pods are out of service: %+v", c)
@@ -152,7 +157,7 @@ func TestConcernsBlameAgentIfNodeRuns(t *testing.T) {
 			Conditions: []metav1.Condition{plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, "")},
 		},
 	}
-	c := findIssues([]v1alpha1.Presence{p}, nil, func(*v1alpha1.Presence) bool { return false })[0]
+	c := issuesOf([]v1alpha1.Presence{p})[0]
 	if c.Severity != severitySuspect || c.Problem != "Node node-1 runs, but its agent doesn't work" || !strings.Contains(c.NextStep, "component=agent") {
 		t.Errorf("%+v", c)
 	}
@@ -198,9 +203,9 @@ func TestASlowPodIsAConcernAlsoInModeAdvise(t *testing.T) {
 	p := plugintest.ServicePresence("web.derived", v1alpha1.ModeAdvise)
 	p.Status.Reason = v1alpha1.ReasonSlowAnswers
 	p.Status.Conditions = append(p.Status.Conditions, plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, p.Status.Reason, ""))
-	p.Status.Problems = []v1alpha1.Problem{{Condition: v1alpha1.ConditionHealthy, Reason: p.Status.Reason, Cause: "The pod is slow.", Fix: "Check its node."}}
-	all := findIssues([]v1alpha1.Presence{*p}, nil, func(*v1alpha1.Presence) bool { return false })
-	if len(all) != 1 || all[0].Severity != severitySuspect || all[0].Evidence != "The pod is slow." || !strings.HasPrefix(all[0].NextStep, "Check its node.") {
+	p.Status.TroubledPods = []v1alpha1.TroubledPod{{Name: "web-0", Symptom: v1alpha1.SymptomSlow, Message: "The pod is slow."}}
+	all := issuesOf([]v1alpha1.Presence{*p})
+	if len(all) != 1 || all[0].Severity != severitySuspect || all[0].NotAliveMembers[0].Message != "The pod is slow." || !strings.Contains(all[0].RollcallAction, "the mode is Advise") {
 		t.Errorf("%+v", all)
 	}
 }

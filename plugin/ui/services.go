@@ -9,6 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
 // Roles of a service in a fault.
@@ -47,6 +48,8 @@ func serviceName(p *v1alpha1.Presence) string {
 }
 
 func serviceTitle(p *v1alpha1.Presence) string { return p.Namespace + "/" + serviceName(p) }
+
+func keyOfCallee(c v1alpha1.Callee) string { return c.Namespace + "/" + c.Presence }
 
 // listServices returns the services that the Presences or the controllers tell of. Either source can be missing,
 // because they need different permissions.
@@ -112,9 +115,10 @@ func serviceOf(p *v1alpha1.Presence) *service {
 		s.Remarks[m.Name] = "is " + strings.ToLower(m.State)
 	}
 	var callees []string
+	var symptoms []v1alpha1.Symptom // of the culprits
 	for _, t := range p.Status.TroubledPods {
-		if !isWaiting(t) {
-			s.Remarks[t.Name] = textOfSymptom(t.Symptom).singular
+		if t.WaitsFor == nil {
+			s.Remarks[t.Name], symptoms = report.WordsFor(t.Symptom).Singular, append(symptoms, t.Symptom)
 			continue
 		}
 		callee := cmp.Or(t.WaitsFor.Service, t.WaitsFor.Presence)
@@ -126,9 +130,9 @@ func serviceOf(p *v1alpha1.Presence) *service {
 			s.WaitsFor, callees = append(s.WaitsFor, id), append(callees, callee)
 		}
 	}
-	switch culprits := culpritsOf(p); {
-	case len(culprits) > 0:
-		s.State = s.describePods(len(culprits), predicateOf(culprits))
+	switch {
+	case len(symptoms) > 0:
+		s.State = s.describePods(len(symptoms), predicateOf(symptoms))
 	case len(callees) > 0:
 		s.Role, s.Severity, s.State = roleWaits, severitySuspect, "waits for "+strings.Join(callees, ", ")
 	case len(p.Status.NotAlive) == 1:

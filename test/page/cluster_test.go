@@ -162,6 +162,9 @@ func (c *fakeCluster) start(t testing.TB) string {
 		handle("/apis/rollcall.dev/v1alpha1"+scope+"/presences", c.listPresences)
 		handle("/apis/rollcall.dev/v1alpha1"+scope+"/failovers", func(*http.Request) any { return v1alpha1.FailoverList{} })
 	}
+	handle("/apis/rollcall.dev/v1alpha1/namespaces/{namespace}/presences/{name}", func(r *http.Request) any {
+		return c.services[r.PathValue("namespace")+"/"+strings.TrimSuffix(r.PathValue("name"), ".derived")].presence
+	})
 	handle("/api/v1/namespaces/{namespace}/pods", c.listPods)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}", getPod)
 	handle("/api/v1/namespaces/{namespace}/services", c.listServices)

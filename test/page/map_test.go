@@ -102,6 +102,7 @@ func TestAUserOfOneNamespaceSeesThePathWithoutSeverers(t *testing.T) {
 	c.onlyNamespace = "shop"
 	p := openCluster(t, c)
 	p.waitForText("A pod of bank/ledger holds up its callers")
+	p.waitForText("Ask the owners of namespace bank")
 	p.expectAll(".box strong", "checkout", "payment", "bank/ledger")
 	p.waitUntil(`document.querySelectorAll('.notice').length === 2`) // one for the namespace, and one for the controller
 	p.click("payment")

@@ -115,7 +115,7 @@ func TestAPersonDrainsAServer(t *testing.T) {
 
 	const text = `<img src="x" onerror="document.title='attacked'"> hangs`
 	createForeignPresence(t, inst.API, text)
-	p.waitForText("Server broker-0 of default/brokers doesn't answer in time")
+	p.waitForText("broker-0 of default/brokers")
 	evidence, title := runAction(p, "reading the evidence", chromedp.Text(".evidence")), runAction(p, "reading the title", chromedp.Title())
 	if !strings.Contains(evidence, text) || title != "Rollcall" {
 		t.Errorf("the page titled %q shows %s", title, evidence)

@@ -134,7 +134,7 @@ function Problem({ concern: c, run, at, moving }: { concern: Concern; run: Run; 
       <dl class="answers">
         {(c.does || moving.length > 0) && <>
           <dt>What Rollcall does</dt>
-          <dd>{c.does}{moving.length > 0 && <ul class="rows">{moving.map(f => <Progress key={f.metadata.name} failover={f} />)}</ul>}</dd>
+          <dd><Advice text={c.does} run={run} />{moving.length > 0 && <ul class="rows">{moving.map(f => <Progress key={f.metadata.name} failover={f} />)}</ul>}</dd>
         </>}
         <dt>What you can do</dt>
         <dd>{c.todo ? <Advice text={c.todo} run={run} /> : 'Nothing now.'}</dd>
