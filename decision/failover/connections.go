@@ -146,8 +146,9 @@ func (s podStep) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && s.pod.NodeSweep.NodeFailoverName == "" {
 		return s.handleUnknownConnCount(fo, in)
 	}
-	// More clients may have connected since the connections were last counted.
-	clients := max(s.Progress.ClientsToMove, left+in.severedConnections())
+	// More clients may have connected since the Failover began. The remaining and the closed connections are counted at
+	// different moments, so their sum can have a connection twice.
+	clients := max(s.Progress.ClientsToMove, left, in.severedConnections())
 	hasNewClients := clients > s.Progress.ClientsToMove
 	s.Progress.ClientsToMove = clients
 	justStarted := in.Now.Sub(s.Progress.StartedAt) < maxInitialConnCountAge && in.severedConnections() == 0 && s.Status.Moved == 0

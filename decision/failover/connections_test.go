@@ -43,6 +43,12 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			{after: policy.ResetTrackingTime, onPod: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
 				message: "The server has no connections left. It had 100: the severer closed 100, and the other servers gained 100."},
 		}},
+		{"a connection counts once if the count of the remaining ones is older than its handover", []countStep{
+			withoutReport(countStep{onPod: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: time.Second, onPod: 100, onOthers: 200, closed: 100, remaining: 100, outcome: v1alpha1.ReasonMoving, moved: 100, pending: 100, severed: 100},
+			{after: time.Second, onOthers: 300, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: policy.ResetTrackingTime, onOthers: 300, closed: 100, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100, message: "It had 100"},
+		}},
 		{"closed connections count, although the other servers don't show all of them", []countStep{
 			withoutReport(countStep{onPod: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
