@@ -90,8 +90,8 @@ func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explai
 		if presence != "" {
 			scope = "Presence " + presence
 		}
-		return nil, output.Failuref("%s has no client %s. Check the ID. A client whose credential doesn't prove its ID can only watch, and isn't listed. "+
-			"Nor is one that has been offline for longer than clients.retention", scope, output.SingleLine(id))
+		return nil, output.Failuref("%s has no client %s. Check the ID. Rollcall lists a client only if its credential proves that ID. "+
+			"It forgets clients that have been offline for longer than clients.retention", scope, output.SingleLine(id))
 	}
 	return &s, nil
 }

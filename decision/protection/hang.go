@@ -95,7 +95,7 @@ func (f *Facts) afterLeavingService() outcome {
 	return outcome{brief: briefHandover, clause: handsOver + ". Others can fail, also those that a proxy in the pod has read" + f.forSessions()}
 }
 
-// withSessions returns the outcome for a pod whose clients can't be handed over, but reconnect.
+// withSessions returns the outcome for a pod with mostly sessions. A session can't be handed over, so it gets a reset.
 func (f *Facts) withSessions() outcome {
 	deadline, next := f.deadline(), turnOnMoveSessions
 	if f.movesSessions() {

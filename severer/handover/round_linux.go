@@ -114,7 +114,7 @@ func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
 	return begun, p.checkStandstill(len(requests)+len(queues) > 0)
 }
 
-// findDue returns up to limit of the requests, with their sockets. A later round tries those whose socket it can't find.
+// findDue returns up to limit of the requests, with their sockets. If a socket is missing, a later round tries again.
 func (p *pod) findDue(requests []request, limit int) (due []dueRequest) {
 	for _, r := range requests {
 		if len(due) >= limit {

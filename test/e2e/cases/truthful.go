@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// lastAnswerDelay is how long an answer may be on its way to a client whose connection the pod has closed.
+// lastAnswerDelay is how long after the end of a Failover a client may log the pod's last answer.
 const lastAnswerDelay = 2 * time.Second
 
 // visit is what the clients have seen of one pod since the scoring began.

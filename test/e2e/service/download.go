@@ -30,7 +30,7 @@ func (c *client) downloadSlowly(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	response, err := conn.send(http.MethodGet, downloadPath, true) //nolint:bodyclose // that would read the rest
+	response, err := conn.send(http.MethodGet, downloadPath, true) //nolint:bodyclose // Close would wait for the rest of the download, so conn.close ends it
 	defer conn.close()
 	if err != nil {
 		return err
