@@ -20,6 +20,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
 const audience, loopback = "rollcall-routes", "127.0.0.1"
@@ -60,6 +61,11 @@ func (in *installation) addPod(namespace, component, node, address, audience str
 	}, metav1.CreateOptions{}))
 	pod.Status = corev1.PodStatus{Phase: corev1.PodRunning, PodIP: address, PodIPs: []corev1.PodIP{{IP: address}}}
 	must(core.Pods(namespace).UpdateStatus(ctx, pod, metav1.UpdateOptions{}))
+	// A severer looks for the others in the API server's cache, which gets a change a moment later.
+	harness.Eventually(in, "the API server's cache has the running pod", func() bool {
+		cached, err := core.Pods(namespace).Get(ctx, pod.Name, metav1.GetOptions{ResourceVersion: "0"})
+		return err == nil && cached.Status.Phase == corev1.PodRunning
+	})
 	bound := &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: pod.UID}
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{Audiences: []string{audience}, BoundObjectRef: bound}}
 	return must(core.ServiceAccounts(namespace).CreateToken(ctx, account.Name, request, metav1.CreateOptions{})).Status.Token
