@@ -91,7 +91,7 @@ func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drai
 	var busy []sockets.Socket
 	for len(conns) > 0 && len(drained)+len(goAways) < o.Limit {
 		var current []sockets.Socket
-		count := min(len(conns), o.Limit-len(drained)-len(goAways))
+		count := min(len(conns), o.Limit-len(drained)-len(goAways), splicesPerRefresh)
 		if err := p.diag.Refresh(ctx, conns[:count], func(s sockets.Socket) { current = append(current, s) }); err != nil {
 			return drained, err
 		}

@@ -110,7 +110,7 @@ func (h *Hop) release() {
 // newPath returns a path whose sockets the slot conceals.
 func (p *pod) newPath(client netip.Addr, app netip.AddrPort, slot *slot) *lasthop.Path {
 	return p.router.NewPath(client.WithZone(""), app, func() (int, error) {
-		fd, err := p.newTCPSocket(app)
+		fd, err := p.newSockets.takeTCP(app)
 		if err == nil {
 			slot.concealSockets(socketCookie(fd))
 		}

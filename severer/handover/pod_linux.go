@@ -19,13 +19,9 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/takeover"
 )
 
-const (
-	// maxEndedFlows is by how many entries a pod's httpflow table may exceed the pod's number of sockets. Beyond that,
-	// update lists the sockets, and removes the entries of connections that have ended.
-	maxEndedFlows = 64
-	// threadIdleTime is how long the thread of newSocket waits in a pod's namespace for more work before it ends.
-	threadIdleTime = time.Second
-)
+// maxEndedFlows is by how many entries a pod's httpflow table may exceed the pod's number of sockets. Beyond that,
+// update lists the sockets, and removes the entries of connections that have ended.
+const maxEndedFlows = 64
 
 // pod is the severer's state for one target, and its access to the target's network namespace.
 type pod struct {
@@ -43,11 +39,8 @@ type pod struct {
 	// returns has the *returned of each *lasthop.Path that leads a connection back to this pod.
 	returns sync.Map
 
-	// namespaceMu keeps concurrent relays from starting a thread each.
-	namespaceMu sync.Mutex
-	namespace   *os.File
-	// calls passes a function to the thread that waits in the namespace, if there is one.
-	calls chan func()
+	namespace  *os.File
+	newSockets *socketStock
 	// roundMu is held during a round, which is one call of Round, Drain or Refuse. It guards holders and lifetimes.
 	roundMu sync.Mutex
 	holders *takeover.Holders
@@ -79,7 +72,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}, lifetimes: map[int]lifetimes{}}
+	p := &pod{node: n, target: t, namespace: ns, newSockets: newSocketStock(ns), busy: map[uint64]bool{}, lifetimes: map[int]lifetimes{}}
 	p.suspender.procDir = n.procDir
 	p.addresses, p.router = t.Addresses, lasthop.NewRouter(ns)
 	if p.diag, err = sockets.Open(ns); err != nil {
@@ -113,7 +106,7 @@ func (p *pod) openTap() (*tap, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.fd, err = p.newSocket(unix.AF_PACKET, unix.SOCK_DGRAM); err != nil {
+	if t.fd, err = p.newSockets.take(unix.AF_PACKET, unix.SOCK_DGRAM); err != nil {
 		return nil, fmt.Errorf("a packet socket needs CAP_NET_RAW: %w", err)
 	}
 	return t, p.node.capture.addTap(t, p.target)
@@ -158,56 +151,12 @@ func (p *pod) leave() {
 	p.router.Close()
 	p.roundMu.Lock()
 	defer p.roundMu.Unlock()
-	p.namespaceMu.Lock()
-	defer p.namespaceMu.Unlock()
 	p.repeats.listMu.Lock()
 	defer p.repeats.listMu.Unlock()
 	p.node.capture.removeTap(p.tap)
-	_, _ = p.diag.Close(), p.namespace.Close() // nothing was written to them
+	_, _ = p.diag.Close(), p.newSockets.close() // nothing was written to them
 }
 
 func (p *pod) withFlows(use func(*httpflow.Table)) { p.node.capture.withFlows(p.tap, use) }
 
 func keyOf(s sockets.Socket) httpflow.Key { return httpflow.Key{Local: s.Local, Remote: s.Remote} }
-
-// newSocket creates a socket in the pod's network namespace, which takes a thread in that namespace. Starting such a
-// thread costs more than the rest of a handover, so newSocket reuses the last one if that is still waiting.
-func (p *pod) newSocket(family, kind int) (fd int, err error) {
-	p.namespaceMu.Lock()
-	defer p.namespaceMu.Unlock()
-	done := make(chan error, 1)
-	open := func() {
-		var err error
-		fd, err = unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
-		done <- os.NewSyscallError("socket", err)
-	}
-	select {
-	case p.calls <- open:
-	default:
-		go func() {
-			if err := sockets.RunInNamespace(p.namespace, func() error { p.serveCalls(open); return nil }); err != nil {
-				done <- err
-			}
-		}()
-	}
-	err = <-done
-	return fd, err
-}
-
-func (p *pod) serveCalls(next func()) {
-	for {
-		next()
-		select {
-		case next = <-p.calls:
-		case <-time.After(threadIdleTime):
-			return
-		}
-	}
-}
-
-func (p *pod) newTCPSocket(remote netip.AddrPort) (int, error) {
-	if remote.Addr().Is4() {
-		return p.newSocket(unix.AF_INET, unix.SOCK_STREAM)
-	}
-	return p.newSocket(unix.AF_INET6, unix.SOCK_STREAM)
-}

@@ -274,6 +274,12 @@ func withoutHeaders(head []byte, names ...string) (kept []byte) {
 
 // copyMessage writes a head, and streams the body that follows it in the reader.
 func copyMessage(to io.Writer, head []byte, in *bufio.Reader, bodyLength int64) error {
+	// A small message leaves in one packet.
+	if bodyLength > 0 && bodyLength <= int64(in.Buffered()) {
+		body, _ := in.Peek(int(bodyLength))
+		_, _ = in.Discard(len(body)) // neither call can fail for buffered bytes
+		head, bodyLength = append(head, body...), 0
+	}
 	if _, err := to.Write(head); err != nil || bodyLength == 0 {
 		return err
 	}
@@ -297,9 +303,13 @@ func copyMessage(to io.Writer, head []byte, in *bufio.Reader, bodyLength int64) 
 	return io.ErrUnexpectedEOF
 }
 
+var copyBuffers = sync.Pool{New: func() any { return new([copyBufferSize]byte) }}
+
 // copyAll is io.Copy with a small buffer. It hides the methods ReadFrom and WriteTo, which would ignore that buffer and
 // allocate 32 KiB.
 func copyAll(to io.Writer, from io.Reader) error {
-	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, copyBufferSize))
+	buffer := copyBuffers.Get().(*[copyBufferSize]byte)
+	defer copyBuffers.Put(buffer)
+	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, buffer[:])
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -19,6 +20,11 @@ const (
 	// filterRetryDelay is how long a connection gets no socket filter after one has delayed its data in vain. A
 	// terminating pod gets no such rest, because its requests would otherwise fail.
 	filterRetryDelay = 10 * time.Second
+	// splicePatience is how long the severer tries to splice a connection whose filter has discarded data. It outlasts the
+	// client's retransmission, so that a severer that is late can still splice the connection while its request runs.
+	splicePatience = 2 * takeover.DiscardTime
+	// splicesPerRefresh keeps the state of a socket fresh. A splice with an old state fails, and costs as much as another.
+	splicesPerRefresh = 16
 )
 
 // filtering has the HTTP/1.x connections that the severer splices when their next request arrives. roundMu guards it.
@@ -68,7 +74,7 @@ func (p *pod) filterBusy(o Order, conns []sockets.Socket, limit int) (filtered [
 		if len(filtered) >= limit {
 			break
 		}
-		if p.shouldHold(o, s) || !p.mayFilter(s) {
+		if p.shouldHold(o, s) || !p.mayFilter(o, s) {
 			continue
 		}
 		if filterErr := p.attachSocketFilter(o, s); filterErr == nil {
@@ -81,10 +87,11 @@ func (p *pod) filterBusy(o Order, conns []sockets.Socket, limit int) (filtered [
 }
 
 // mayFilter reports whether the next data of a connection probably follows the answer to an ordinary request.
-func (p *pod) mayFilter(s sockets.Socket) bool {
+func (p *pod) mayFilter(o Order, s sockets.Socket) bool {
 	var b httpflow.Boundary
 	p.withFlows(func(flows *httpflow.Table) { b, _ = flows.Boundary(keyOf(s)) })
-	return s.Inode != 0 && cmp.Or(b.Next.Kind, b.Last) == httpflow.ForService && !b.IsClientSending && p.filtering.failedAt[s.Cookie].IsZero()
+	isResting := o.PodEndsAt.IsZero() && !p.filtering.failedAt[s.Cookie].IsZero()
+	return s.Inode != 0 && cmp.Or(b.Next.Kind, b.Last) == httpflow.ForService && !b.IsClientSending && !isResting
 }
 
 func (p *pod) attachSocketFilter(o Order, s sockets.Socket) (err error) {
@@ -130,7 +137,7 @@ func (p *pod) checkSocketFilters(includesIdle bool) {
 	var due []sockets.Socket
 	for _, c := range p.filtersToCheck(includesIdle, isOver) {
 		if !c.hasDiscarded && f.filters.HasDiscarded(c.Cookie) {
-			c.hasDiscarded, c.giveUpAt, f.waiting[c.Cookie] = true, now.Add(takeover.DiscardTime), c
+			c.hasDiscarded, c.giveUpAt, f.waiting[c.Cookie] = true, now.Add(splicePatience), c
 		}
 		if isOver {
 			p.detachSocketFilter(c)
@@ -138,11 +145,17 @@ func (p *pod) checkSocketFilters(includesIdle bool) {
 			due = append(due, c.Socket)
 		}
 	}
-	current := map[uint64]sockets.Socket{}
+	for some := range slices.Chunk(due, splicesPerRefresh) {
+		p.spliceFiltered(some)
+	}
+}
+
+func (p *pod) spliceFiltered(conns []sockets.Socket) {
+	current, now := map[uint64]sockets.Socket{}, time.Now()
 	// After an error, the application keeps the connections that are missing. Drain gets the same error.
-	_ = p.diag.Refresh(p.lifetime, due, func(s sockets.Socket) { current[s.Cookie] = s })
-	for _, old := range due {
-		c := f.conns[old.Cookie]
+	_ = p.diag.Refresh(p.lifetime, conns, func(s sockets.Socket) { current[s.Cookie] = s })
+	for _, old := range conns {
+		c := p.filtering.conns[old.Cookie]
 		if s, isOpen := current[c.Cookie]; !isOpen || !p.trySplice(c, s, now) {
 			p.detachSocketFilter(c)
 		}
@@ -191,7 +204,7 @@ func (p *pod) filtersToCheck(includesIdle, needsAll bool) map[uint64]*filteredCo
 // detachSocketFilter leaves a connection to the application.
 func (p *pod) detachSocketFilter(c *filteredConn) {
 	p.filtering.filters.Detach(c.holder, c.Cookie)
-	if c.wasRefused && c.order.PodEndsAt.IsZero() {
+	if c.wasRefused {
 		p.filtering.failedAt[c.Cookie] = time.Now()
 	}
 	p.forgetSocketFilter(c)

@@ -138,7 +138,7 @@ func TestASocketFilterExpiresWithoutTheSeverer(t *testing.T) {
 	s.awaitNoSocketFilters()
 }
 
-func TestASocketFilterDelaysAPipeliningClientOnce(t *testing.T) {
+func TestASocketFilterDelaysAPipeliningClientOnceUnlessItsPodTerminates(t *testing.T) {
 	s := newBusyScript(t)
 	client, app := s.busy(podAddress)
 	s.drainOne()
@@ -146,6 +146,8 @@ func TestASocketFilterDelaysAPipeliningClientOnce(t *testing.T) {
 	s.awaitNoSocketFilters()
 	app.tell(client, restOfAnswer+strings.TrimSuffix(answer, restOfAnswer))
 	s.expectDrained(0)
+	s.order.PodEndsAt = time.Now().Add(time.Hour) // another delay is better than a failed request
+	s.expectDrained(1)
 }
 
 func TestASocketFilterEndsWithItsOrder(t *testing.T) {

@@ -159,7 +159,7 @@ func (p *pod) newLink(old takeover.Socket, at takeover.Point, slot *slot) (_ *ta
 		return nil, err
 	}
 	for _, fd := range []*int{&spare.Client, &spare.App} {
-		if *fd, err = p.newTCPSocket(at.Remote); err != nil {
+		if *fd, err = p.newSockets.takeTCP(at.Remote); err != nil {
 			return nil, err
 		}
 		defer unix.Close(*fd)
@@ -173,7 +173,7 @@ func (p *pod) renewRoutes(k httpflow.Key) error {
 	if k.Local.Addr().Is4() {
 		return nil
 	}
-	netlink, err := p.newSocket(unix.AF_NETLINK, unix.SOCK_RAW)
+	netlink, err := p.newSockets.take(unix.AF_NETLINK, unix.SOCK_RAW)
 	if err != nil {
 		return err
 	}
@@ -207,6 +207,9 @@ func (x *splice) run(relays context.Context) {
 	x.finishClient()
 	// The application gets the time to close its end, because it would otherwise see a reset.
 	_ = copyAll(io.Discard, x.app) // the client has its answer
+	// The client can come back from the same port. A socket in TIME_WAIT would then prevent its next splice for a minute.
+	inner := sockets.Path{Source: x.key.Remote, Destination: x.key.Local}
+	_ = x.pod.diag.EndTimeWait(inner, takeover.LoopbackInterface, x.link.AppCookie) // that is rare, so an old kernel's error does little harm
 }
 
 type writerFunc func([]byte) (int, error)

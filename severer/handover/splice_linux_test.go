@@ -201,6 +201,23 @@ func TestARunningRequestIsTheLastOne(t *testing.T) {
 	}
 }
 
+func TestAClientThatComesBackFromTheSamePortIsSplicedAgain(t *testing.T) {
+	s := newScript(t)
+	for _, address := range []string{podAddress, podAddressIPv6} {
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: 40000}, Timeout: patience}
+		for range 2 {
+			client := peer{n: s.network}
+			s.must(sockets.RunInNamespace(s.outside, func() (err error) { client.Conn, err = dialer.Dial("tcp", address); return err }))
+			client.SetDeadline(time.Now().Add(patience))
+			app := s.accept(s.hung)
+			client.tell(app, post)
+			s.drainOne()
+			s.finish(client, app)
+			s.awaitNoSocketFilters()
+		}
+	}
+}
+
 func TestASpliceWorksForClientsBehindAGatewayWithAStrictReversePathFilter(t *testing.T) {
 	s := newScript(t)
 	s.must(sockets.RunInNamespace(s.pod, func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/all/rp_filter", []byte("1"), 0) }))

@@ -62,7 +62,7 @@ func (p *pod) take(s sockets.Socket, old appConnection, at takeover.Point, slot 
 	// during the switch.
 	var spare [2]int
 	for i := range spare {
-		if spare[i], err = p.newTCPSocket(s.Remote); err != nil {
+		if spare[i], err = p.newSockets.takeTCP(s.Remote); err != nil {
 			return nil, nil, err
 		}
 		defer unix.Close(spare[i])

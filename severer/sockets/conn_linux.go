@@ -2,6 +2,7 @@ package sockets
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -247,6 +248,15 @@ func (c *DiagConn) Destroy(ctx context.Context, s Socket) error {
 		return fmt.Errorf("destroy the connection of %v: %w", s.Remote, err)
 	}
 	return nil
+}
+
+// EndTimeWait removes a socket that is bound to an interface, and has ended in the state TIME_WAIT. Its addresses are then
+// free at once. That needs Linux 6.0.
+func (c *DiagConn) EndTimeWait(p Path, interfaceIndex int, cookie uint64) error {
+	id := socketIDOf(p)
+	binary.NativeEndian.PutUint32(id.raw[socketIDSize-12:], uint32(interfaceIndex))
+	binary.NativeEndian.PutUint64(id.raw[socketIDSize-8:], cookie)
+	return c.destroy(id)
 }
 
 // destroy asks the kernel to close a socket.

@@ -30,7 +30,7 @@ func RouteThroughLoopback(netlink int, to netip.Addr) error {
 	number := func(kind uint16, n uint32) []byte { return attribute(kind, binary.NativeEndian.AppendUint32(nil, n)) }
 	_, err = requestRoute(netlink, unix.NlMsghdr{Type: unix.RTM_NEWROUTE, Flags: unix.NLM_F_CREATE | unix.NLM_F_ACK},
 		unix.RtMsg{Family: unix.AF_INET6, Dst_len: found.Dst_len, Table: found.Table, Protocol: unix.RTPROT_STATIC, Type: unix.RTN_LOCAL},
-		slices.Concat(destination, number(unix.RTA_OIF, loopbackInterface), number(unix.RTA_PRIORITY, math.MaxInt32), number(unix.RTA_EXPIRES, uint32(RouteLifetime/time.Second))))
+		slices.Concat(destination, number(unix.RTA_OIF, LoopbackInterface), number(unix.RTA_PRIORITY, math.MaxInt32), number(unix.RTA_EXPIRES, uint32(RouteLifetime/time.Second))))
 	// If the route exists, the kernel has renewed it. NLM_F_REPLACE would shrink the segments of the sockets that use it.
 	if err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("add an IPv6 route to the pod: %w", err)

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// loopbackInterface is the index of lo in every network namespace.
-	loopbackInterface = 1
+	// LoopbackInterface is the index of lo in every network namespace.
+	LoopbackInterface = 1
 	// maxLoopbackDelay is how long a packet may take through lo and back. It usually returns within its system call.
 	maxLoopbackDelay = 50 * time.Millisecond
 	// minQuietTime is how long a connection must have been silent for Undo. The next packet is then unlikely to meet the
@@ -34,6 +34,8 @@ var ErrNoLoopback = errors.New("the pod drops packets on its interface lo, so ch
 type Splice struct {
 	// Client leads to the client, and App to the application.
 	Client, App *net.TCPConn
+	// AppCookie is the kernel's number for the socket of App.
+	AppCookie uint64
 
 	old Socket
 	at  Point
@@ -70,6 +72,10 @@ func NewSplice(old Socket, spare SpliceSockets, at Point) (*Splice, error) {
 		func() error { return checkLoopback(spare.App) },
 		func() (err error) { s.Client, err = NewConn(spare.Client); return err },
 		func() (err error) { s.App, err = NewConn(spare.App); return err },
+		func() (err error) {
+			s.AppCookie, err = unix.GetsockoptUint64(spare.App, unix.SOL_SOCKET, unix.SO_COOKIE)
+			return os.NewSyscallError("getsockopt", err)
+		},
 		func() error { return old.withCopy(func(fd int) error { return s.divert(fd, spare) }) },
 		func() error { return errors.Join(detachFilter(spare.Client), detachFilter(spare.App)) },
 	)
@@ -91,9 +97,9 @@ func (s *Splice) bind(spare SpliceSockets) error {
 		level, transparent = unix.SOL_IPV6, unix.IPV6_TRANSPARENT
 	}
 	return os.NewSyscallError("bind the sockets of a splice", errors.Join(
-		setRepair(spare.Client, unix.TCP_REPAIR_ON), bindToInterface(spare.Client, loopbackInterface), unix.Bind(spare.Client, socketAddress(s.at.Local)),
+		setRepair(spare.Client, unix.TCP_REPAIR_ON), bindToInterface(spare.Client, LoopbackInterface), unix.Bind(spare.Client, socketAddress(s.at.Local)),
 		unix.SetsockoptInt(spare.App, level, transparent, 1),
-		setRepair(spare.App, unix.TCP_REPAIR_ON), bindToInterface(spare.App, loopbackInterface), unix.Bind(spare.App, socketAddress(s.at.Remote))))
+		setRepair(spare.App, unix.TCP_REPAIR_ON), bindToInterface(spare.App, LoopbackInterface), unix.Bind(spare.App, socketAddress(s.at.Remote))))
 }
 
 // connect connects the new sockets to each other through lo. The old socket makes room for them there, and goes on
@@ -141,7 +147,7 @@ func (s *Splice) divert(old int, spare SpliceSockets) error {
 		func() error { return errors.Join(dropPackets(spare.Client), dropPackets(spare.App)) },
 		check,
 		func() error { return bindToInterface(spare.Client, s.podInterface) },
-		func() error { return bindToInterface(old, loopbackInterface) },
+		func() error { return bindToInterface(old, LoopbackInterface) },
 		check,
 	)
 }
