@@ -3,6 +3,7 @@ package controllers
 import (
 	"bytes"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 )
 
 // createProbedPod creates a pod of the Service web. Its readiness probe has a secret header.
@@ -216,6 +218,46 @@ func TestAnotherServiceOverrulesAPresence(t *testing.T) {
 	waitFor("web", "Advise", "ModeOverruled", "Presence", "on the Service primary")
 	env.mustDelete(primary)
 	env.eventually("the mode is Automatic", func() bool { return env.getPresence("web").Status.Mode == "Automatic" })
+}
+
+func TestAPresenceStartsFromTheSettingsOfItsServicesLabel(t *testing.T) {
+	env := newTestEnv(t, 0)
+	_, service := env.createWatchedService()
+	// Each field that has a default in the schema gets another value.
+	env.derivedSettings = `{"failover": {"onErrors": true, "onSlowAnswers": true, "clientsPerSecond": 7}, "followEndpoints": {},
+		"overload": {"answerTime": "9s", "window": "9s", "recovery": "9s", "observers": 2}, "rebalance": {"clientsPerSecond": 7}}`
+	env.setLabel(service, v1alpha1.ModeLabel, "Automatic")
+	env.createProbedPod("web-0", "/ready", "secret")
+	env.startController("first")
+	want := env.waitForProbe("web.derived", "/ready secret").Resolved().Spec.Servers
+	waitForSettings := func(what string) {
+		t.Helper()
+		env.eventually(what, func() bool {
+			p := env.getPresence("web")
+			return reflect.DeepEqual(p.Resolved().Spec.Servers, want) && p.Status.Mode == string(want.Failover.Mode)
+		})
+	}
+
+	env.create(&v1alpha1.Presence{Namespace: env.namespace, Name: "web", Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web"}}})
+	waitForSettings("the Presence has the settings of the derived one")
+
+	env.patchPresence("web", fmt.Sprintf(`{"servers": {"failover": {"onErrors": false, "sever": {"after": %q}}, "rebalance": {}}}`, policy.DefaultDeadline))
+	want.Failover.OnErrors = false
+	waitForSettings("false turns one setting off, and defaults change nothing")
+
+	env.patchPresence("web", `{"servers": {"failover": {"mode": "Advise"}, "followEndpoints": {"disabled": true}}}`)
+	want.Failover.Mode, want.FollowEndpoints = v1alpha1.ModeAdvise, nil
+	waitForSettings("the Presence's own mode wins")
+
+	env.patchPresence("web", `{"servers": {"failover": {"mode": null}}}`)
+	want.Failover.Mode = v1alpha1.ModeAutomatic
+	waitForSettings("the label's mode is back")
+
+	env.setLabel(service, v1alpha1.ModeLabel, "Advise")
+	env.eventually("the settings have gone with the label", func() bool {
+		p := env.getPresence("web")
+		return p.Status.Mode == "Advise" && !p.Resolved().Spec.Servers.Failover.OnSlowAnswers
+	})
 }
 
 func (env *testEnv) patchPresence(name, spec string) {

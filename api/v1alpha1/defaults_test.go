@@ -35,10 +35,7 @@ func TestPresenceDefaults(t *testing.T) {
 				Recovery:   metaDuration(5 * time.Second),
 				Observers:  3,
 			},
-			Failover: v1alpha1.FailoverPolicy{
-				Mode:             v1alpha1.ModeAdvise,
-				ClientsPerSecond: 500,
-			},
+			Failover: v1alpha1.FailoverPolicy{ClientsPerSecond: 500},
 		}},
 	}, {
 		"fields that are set stay, and others get defaults",

@@ -10,14 +10,13 @@ import (
 // FailoverPolicy sets what Rollcall does about servers that don't answer, and limits those actions.
 type FailoverPolicy struct {
 	// Automatic moves the clients of a failed server. Advise records what it would do. Off
-	// only reports the server's state.
-	// +kubebuilder:default=Advise
+	// only reports the server's state. Absent: Advise, unless servers.service has the label rollcall.dev/mode=Automatic.
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`
 	// How many servers may be out of service at once, as a number or a percentage. One is
 	// always allowed. A hung server doesn't count once its clients have moved and no other
 	// server has failed for a minute.
-	// Absent: 10%, and no limit for an application's pods that hang, or fail nearly all requests.
+	// Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 10% for all others.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxServers must be a number from 1 to 1000, or a share from 1% to 100%, such as 10%"
 	// +optional
@@ -25,7 +24,7 @@ type FailoverPolicy struct {
 	// How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
 	// common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
 	// or less if its clients have moved.
-	// Absent: 15%, and an application's pods don't count if they hang, or fail nearly all requests.
+	// Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 15% for all others.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxFailed must be a number from 1 to 1000, or a share from 1% to 100%, such as 15%"
 	// +optional
@@ -81,7 +80,7 @@ type FailoverPolicy struct {
 	// +optional
 	OnSlowAnswers bool `json:"onSlowAnswers,omitempty"`
 	// Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
-	// WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless sever.after is set.
+	// WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless you change sever.after.
 	// Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
 	// +optional
 	MoveSessions bool `json:"moveSessions,omitempty"`
@@ -106,6 +105,9 @@ type FollowEndpointsPolicy struct {
 	// DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
 	// +optional
 	IgnoreOtherServices bool `json:"ignoreOtherServices,omitempty"`
+	// Turns followEndpoints off, although the Service's label turns it on.
+	// +optional
+	Disabled bool `json:"disabled,omitempty"`
 }
 
 // HandoverMode says which requests of a hung pod go to another pod.
@@ -181,6 +183,9 @@ const (
 	SeverPaced SeverMode = "Paced"
 )
 
+// DefaultDeadline is the default of SeverPolicy.After for an application's pods.
+const DefaultDeadline = 30 * time.Second
+
 // SeverPolicy sets whether and how fast Rollcall closes the client connections of a server that
 // hangs. The severer must run on the server's node (agent.sever.enabled=true in the chart).
 type SeverPolicy struct {
@@ -189,8 +194,8 @@ type SeverPolicy struct {
 	// +optional
 	Mode SeverMode `json:"mode,omitempty"`
 	// The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-	// reset. A pod also stays that long in a Service with session affinity. At most 5m. Absent: 30s.
-	// Heartbeat servers: 0s.
+	// reset. A pod also stays that long in a Service with session affinity. At most 5m. Any value other than 30s
+	// also applies to sessions, and when a node dies. Absent: 30s. Heartbeat servers: 0s.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="failover.sever.after must be a duration from 0s to 5m, such as 4s"

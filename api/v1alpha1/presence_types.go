@@ -116,7 +116,8 @@ type ServersSpec struct {
 	// +optional
 	Rebalance *RebalancePolicy `json:"rebalance,omitempty"`
 	// A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
-	// the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored.
+	// the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored. If the
+	// Service has the label rollcall.dev/mode=Automatic, the Presence also takes each setting of the label that it doesn't set.
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')",message="servers.service must be the name of a Service in the Presence's namespace, such as web"
 	// +optional

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
@@ -52,6 +53,10 @@ type ServiceSettings struct {
 	// +kubebuilder:validation:MaxLength=63
 	// +optional
 	OverruledBy string `json:"overruledBy,omitempty"`
+	// The settings that the Presence takes from the Service's label, because it doesn't set them itself. They have the form
+	// of spec.servers. Absent: the label doesn't give the Service the mode Automatic, or the Presence is derived.
+	// +optional
+	LabelSettings *runtime.RawExtension `json:"labelSettings,omitempty"`
 	// Why Rollcall can't use the Service, or the readiness probe.
 	// +kubebuilder:validation:MaxLength=1024
 	// +optional
@@ -86,42 +91,4 @@ func (p *Presence) ServiceProblem() string {
 		return cmp.Or(from.Message, "The Service "+from.Service+" has no selector.")
 	}
 	return ""
-}
-
-// Resolved returns the Presence with the settings that are in effect. For servers.service, that is a copy
-// with the selector, the port and the probe of status.fromService. If another Service overrules the Presence,
-// the copy only advises. Without servers.service, the result is p. Don't write it to the API server.
-//
-// The selector stays empty while there is a ServiceProblem. The Presence then selects no pods.
-func (p *Presence) Resolved() *Presence {
-	if p.Spec.Servers == nil || p.Spec.Servers.Service == "" {
-		return p
-	}
-	from := p.Status.FromService
-	if p.ServiceProblem() != "" {
-		from = &ServiceSettings{Probe: ProbeSpec{Kernel: &KernelProbe{}}}
-	}
-	resolved, servers := *p, *p.Spec.Servers
-	resolved.Spec.Servers = &servers
-	servers.Selector = metav1.LabelSelector{MatchLabels: from.Selector}
-	servers.Port = cmp.Or(servers.Port, from.Port)
-	if servers.Probe.Heartbeats() { // the default, so the user has set no probe
-		servers.Probe = from.Probe
-		servers.Overload.AnswerTime.Duration = max(servers.Overload.AnswerTime.Duration, from.Timeout.Duration)
-	}
-	if from.OverruledBy != "" {
-		servers.adviseOnly()
-	}
-	return &resolved
-}
-
-// adviseOnly turns each mode Automatic into Advise. It changes nothing that s shares with its original.
-func (s *ServersSpec) adviseOnly() {
-	if s.Failover.Mode == ModeAutomatic {
-		s.Failover.Mode = ModeAdvise
-	}
-	if s.Rebalance != nil && s.Rebalance.Mode == ModeAutomatic {
-		s.Rebalance = s.Rebalance.DeepCopy()
-		s.Rebalance.Mode = ModeAdvise
-	}
 }

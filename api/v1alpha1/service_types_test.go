@@ -1,12 +1,15 @@
 package v1alpha1_test
 
 import (
+	"encoding/json"
+	"errors"
 	"reflect"
 	"slices"
 	"testing"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -54,6 +57,7 @@ func TestResolvedFillsInWhatTheUserHasLeftOut(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &tt.spec}, Status: v1alpha1.PresenceStatus{FromService: tt.from}}
 			before := p.DeepCopy()
+			tt.want.Failover.Mode = v1alpha1.ModeAdvise
 			if got := *p.Resolved().Spec.Servers; !reflect.DeepEqual(got, tt.want) {
 				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
@@ -67,6 +71,32 @@ func TestResolvedFillsInWhatTheUserHasLeftOut(t *testing.T) {
 	}
 	if nodes := (&v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}}}); nodes.Resolved() != nodes || nodes.ServiceProblem() != "" {
 		t.Error("a Presence of nodes has changed, or has a problem")
+	}
+}
+
+func TestResolvedAddsTheSettingsOfTheLabel(t *testing.T) {
+	const label = `{"failover": {"mode": "Automatic", "onErrors": true, "sever": {"mode": "Paced"}}, "followEndpoints": {"closeAfter": "5s"}}`
+	for own, want := range map[string]string{
+		`{}`: label,
+		`{"failover": {"sever": {"after": "30s"}}}`: label,
+		`{"failover": {"mode": "Off", "sever": {"mode": "Off", "after": "31s"}}, "followEndpoints": {"disabled": true}}`: `{
+			"failover": {"mode": "Off", "onErrors": true, "sever": {"mode": "Off", "after": "31s"}}}`,
+	} {
+		given, wanted := v1alpha1.ServersSpec{Service: "web"}, v1alpha1.ServersSpec{}
+		if err := errors.Join(json.Unmarshal([]byte(own), &given), json.Unmarshal([]byte(want), &wanted)); err != nil {
+			t.Fatal(err)
+		}
+		p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &given}}
+		p.Status.FromService = &v1alpha1.ServiceSettings{
+			Service: "web", Selector: map[string]string{"app": "web"}, LabelSettings: &runtime.RawExtension{Raw: []byte(label)},
+		}
+		before, got := p.DeepCopy(), p.Resolved().Spec.Servers
+		if !reflect.DeepEqual(got.Failover, wanted.Failover) || !reflect.DeepEqual(got.FollowEndpoints, wanted.FollowEndpoints) {
+			t.Errorf("%s: got %+v and %+v, want %s", own, got.Failover, got.FollowEndpoints, want)
+		}
+		if !reflect.DeepEqual(p, before) {
+			t.Errorf("%s: Resolved has changed the Presence to %+v", own, p.Spec.Servers)
+		}
 	}
 }
 

@@ -90,7 +90,7 @@ func Run(ctx context.Context, cfg Config) error {
 		case err == nil:
 			d.queue.Forget(namespace)
 		case ctx.Err() == nil:
-			if !errors.Is(err, errPodsUnread) && !apierrors.IsConflict(err) {
+			if !errors.Is(err, errUnread) && !apierrors.IsConflict(err) {
 				d.Logger.Warn("The Presences of Services could not be updated. The controller tries again", "namespace", namespace, "error", err)
 			}
 			d.queue.AddRateLimited(namespace)

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -35,8 +36,8 @@ const (
 	maxNoteBytes = 1024
 )
 
-// errPodsUnread means that pods came or went during a reconciliation. That is normal in a rollout.
-var errPodsUnread = errors.New("some pods aren't read yet")
+// errUnread means that pods or Presences have changed during a reconciliation. That is normal in a rollout.
+var errUnread = errors.New("some objects aren't read yet")
 
 // reconcile carries out the plan for a namespace. It plans again after it has created Presences, because their pods
 // must then be read. It also plans again after it has read pods, because the statuses depend on them. An error doesn't
@@ -49,15 +50,17 @@ func (d *deriver) reconcile(ctx context.Context, namespace string) error {
 		errs = append(errs, forEach(ctx, plan.Create, d.createPresence))
 		plan = d.plan(namespace)
 	}
-	if len(plan.Read) > 0 {
+	if plan.NeedsReads() {
 		errs = append(errs, forEach(ctx, plan.Read, func(ctx context.Context, pod string) error {
 			return d.readPod(ctx, client.ObjectKey{Namespace: namespace, Name: pod})
+		}), forEach(ctx, plan.ReadJSON, func(ctx context.Context, presence string) error {
+			return d.readJSON(ctx, client.ObjectKey{Namespace: namespace, Name: presence})
 		}))
 		plan = d.plan(namespace)
 	}
 	err := errors.Join(append(errs, forEach(ctx, plan.Statuses, d.writeStatus))...)
-	if err == nil && len(plan.Read) > 0 {
-		return errPodsUnread
+	if err == nil && plan.NeedsReads() {
+		return errUnread
 	}
 	return err
 }
@@ -187,6 +190,19 @@ func (d *deriver) readPod(ctx context.Context, key client.ObjectKey) error {
 		return fmt.Errorf("reading pod %s: %w", key.Name, err)
 	}
 	d.withPlanner(func(p *derivation.Planner) { p.PutSpec(&pod) })
+	return nil
+}
+
+func (d *deriver) readJSON(ctx context.Context, key client.ObjectKey) error {
+	var presence unstructured.Unstructured
+	presence.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind("Presence"))
+	switch err := d.Live.Get(ctx, key, &presence); {
+	case apierrors.IsNotFound(err):
+		return nil
+	case err != nil:
+		return fmt.Errorf("reading Presence %s: %w", key.Name, err)
+	}
+	d.withPlanner(func(p *derivation.Planner) { p.PutJSON(&presence) })
 	return nil
 }
 

@@ -175,7 +175,7 @@ func retirePresences(ctx context.Context, api client.Client, cfg Config) error {
 	// A cluster can have hundreds of Presences that only advise. They go last, because time may run out.
 	var acting, others []v1alpha1.Presence
 	for _, p := range presences {
-		if p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic {
+		if p.Spec.Servers != nil && p.Resolved().Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic {
 			acting = append(acting, p)
 		} else {
 			others = append(others, p)

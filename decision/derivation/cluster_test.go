@@ -12,7 +12,9 @@ import (
 	jsonpatch "github.com/evanphx/json-patch/v5"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
@@ -125,7 +127,14 @@ func (c *fakeCluster) perform(namespace string, plan Plan) (hasRead bool) {
 		note("read")
 		c.planner.PutSpec(c.objects[keyOf(&corev1.Pod{Namespace: namespace, Name: name})].(*corev1.Pod))
 	}
-	return len(plan.Read) > 0
+	for _, name := range plan.ReadJSON {
+		object, err := runtime.DefaultUnstructuredConverter.ToUnstructured(c.objects[keyOf(&v1alpha1.Presence{Namespace: namespace, Name: name})])
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		c.planner.PutJSON(&unstructured.Unstructured{Object: object})
+	}
+	return plan.NeedsReads()
 }
 
 func describeProbe(s *v1alpha1.ServiceSettings) string {

@@ -22,12 +22,15 @@ type Plan struct {
 	// Delete, Create and Update are derived Presences.
 	Delete, Create []*v1alpha1.Presence
 	Update         []Update
-	// Read names the pods to read from the API server, for PutSpec. The statuses that depend on them follow
-	// in the next plan.
-	Read     []string
-	Statuses []Status
-	Notices  []Notice
+	// Read names the pods to read from the API server, for PutSpec. ReadJSON names the Presences for PutJSON. The
+	// statuses that depend on them follow in the next plan.
+	Read, ReadJSON []string
+	Statuses       []Status
+	Notices        []Notice
 }
+
+// NeedsReads reports whether some statuses wait for objects from the API server.
+func (p Plan) NeedsReads() bool { return len(p.Read)+len(p.ReadJSON) > 0 }
 
 // Bequest gives the Failovers of a derived Presence to the user's Presence that replaces it.
 type Bequest struct{ From, To *v1alpha1.Presence }
@@ -62,6 +65,7 @@ func (p *Planner) Plan(name string) (plan Plan) {
 		}
 	}
 	maps.DeleteFunc(ns.written, func(uid types.UID, _ *v1alpha1.ServiceSettings) bool { return !exists[uid] })
+	maps.DeleteFunc(ns.inheritances, func(uid types.UID, _ inheritance) bool { return !exists[uid] })
 	slices.Sort(plan.Read)
 	plan.Read = slices.Compact(plan.Read)
 	return plan
@@ -104,7 +108,7 @@ func (p *Planner) selectors(ns *namespace) map[string]metav1.LabelSelector {
 	return all
 }
 
-// planStatus adds the status of one Presence to the plan if it differs, or the pods to read before.
+// planStatus adds the status of one Presence to the plan if it differs, or what to read before.
 func (p *Planner) planStatus(plan *Plan, presence *v1alpha1.Presence, cohorts []*cohort) {
 	ns := p.namespaces[presence.Namespace]
 	var wanted *v1alpha1.ServiceSettings
@@ -117,10 +121,19 @@ func (p *Planner) planStatus(plan *Plan, presence *v1alpha1.Presence, cohorts []
 				specs = append(specs, c.spec)
 			}
 		}
-		if len(specs) < len(cohorts) {
+		inherits := p.inherits(ns, presence, cohorts)
+		inherited, isRead := ns.inheritances[presence.UID]
+		needsJSON := inherits && (!isRead || inherited.generation < presence.Generation)
+		if needsJSON {
+			plan.ReadJSON = append(plan.ReadJSON, presence.Name)
+		}
+		if len(specs) < len(cohorts) || needsJSON {
 			return
 		}
 		wanted = settingsOf(servers, ns.services[servers.Service], specs)
+		if inherits {
+			wanted.LabelSettings = inherited.settings
+		}
 		wanted.OverruledBy = ns.overrulingService(presence, cohorts)
 		if p.cfg.AddsPreStop {
 			wanted.PreStop = ns.preStopEligibility(specs)

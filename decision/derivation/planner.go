@@ -48,8 +48,10 @@ type namespace struct {
 	workloads map[prestop.WorkloadRef]Object
 	// written are the settings that the caller has written, by the UID of the Presence. They have the paths
 	// and headers of probes, which cached Presences lack.
-	written  map[types.UID]*v1alpha1.ServiceSettings
-	reported map[noticeKey]bool // the notices that the last plan has found
+	written map[types.UID]*v1alpha1.ServiceSettings
+	// inheritances has the results of PutJSON, by the UID of the Presence.
+	inheritances map[types.UID]inheritance
+	reported     map[noticeKey]bool // the notices that the last plan has found
 }
 
 // NewPlanner returns a Planner without objects.

@@ -55,17 +55,21 @@ type candidate struct {
 
 // candidates returns the Services of this installation that Rollcall can use, and that no label turns off.
 func (p *Planner) candidates(ns *namespace) (all []candidate) {
-	if !p.cfg.WatchServices || ns.object == nil {
-		return nil
-	}
-	ofNamespace := ns.choice()
 	for _, s := range ns.services {
-		asked := optout.Of(s).Within(ofNamespace)
-		if asked.Mode != v1alpha1.ModeOff && s.DeletionTimestamp == nil && serviceProblem(s.Name, s) == "" && p.cfg.Installation.OwnsName(ns.installationOf(s)) {
-			all = append(all, candidate{Service: s, asked: asked})
+		if c, isCandidate := p.candidateFor(ns, s); isCandidate {
+			all = append(all, c)
 		}
 	}
 	return all
+}
+
+func (p *Planner) candidateFor(ns *namespace, s *corev1.Service) (_ candidate, isCandidate bool) {
+	if !p.cfg.WatchServices || ns.object == nil {
+		return candidate{}, false
+	}
+	asked := optout.Of(s).Within(ns.choice())
+	isUsable := s.DeletionTimestamp == nil && serviceProblem(s.Name, s) == ""
+	return candidate{Service: s, asked: asked}, isUsable && asked.Mode != v1alpha1.ModeOff && p.cfg.Installation.OwnsName(ns.installationOf(s))
 }
 
 // installationOf returns the value of InstallationLabel that applies to a Service.
@@ -90,7 +94,7 @@ func (p *Planner) planPresences(plan *Plan, name string, selected map[string][]*
 	p.reportLabels(ns, selected, notices)
 	var waiting *corev1.Service
 	for _, c := range p.rankedCandidates(ns, selected) {
-		if !c.belongsToOthers {
+		if own := ns.ownPresenceOf(c.Name); !c.belongsToOthers || own != nil && own.Spec.Servers.Failover.Mode == "" {
 			c.reportOverruling(ns, notices)
 		}
 		if !c.getsPresence {
