@@ -2,11 +2,16 @@ package controllers
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,62 +26,120 @@ import (
 // forwards none. So kubectl asks a controller, which recognizes the API server, and adds its own token.
 
 const (
-	// relayPattern is the route of a relay. It has the form of wire.TrafficRelayPath.
-	relayPattern = "/pods/{pod}/{route}"
+	// metricsRelayPattern is the route of the metrics of another pod.
+	metricsRelayPattern = "/pods/{pod}/metrics"
 	// relayTimeout is shorter than that of kubectl presence top, so that its user learns which part doesn't answer.
 	relayTimeout = 2 * time.Second
 	// maxRelayedBytes bounds what a faulty pod can send.
 	maxRelayedBytes = 64 << 20
+	// maxSevererQueries limits how many severers a controller asks at a time, for all its callers.
+	maxSevererQueries = 256
 )
 
 // relayConfig configures a relay.
 type relayConfig struct {
 	// FindPod returns a pod of the installation's namespace, or nil.
 	FindPod func(name string) *corev1.Pod
+	// Severers returns the pods of the installation's severers.
+	Severers iter.Seq[*corev1.Pod]
 	// TokenFile has a token that is valid only for these routes. It is read for each request, because the kubelet
 	// renews it. If the file is missing, the pods answer only a controller on localhost.
 	TokenFile string
 }
 
-// relay serves /metrics and /requests of the port http of Rollcall's pods. It checks no caller, so it needs a guard.
+// relay reads /metrics and /requests from the port http of Rollcall's pods. It checks no caller, so it needs a guard.
 type relay struct {
 	cfg       relayConfig
 	transport http.RoundTripper // it follows no redirect, and uses no proxy
+	queries   chan struct{}     // it enforces maxSevererQueries
 }
 
 // newRelay returns a relay. It keeps no connections open.
 func newRelay(cfg relayConfig) *relay {
-	return &relay{cfg: cfg, transport: &http.Transport{DisableKeepAlives: true}}
+	return &relay{cfg: cfg, transport: &http.Transport{DisableKeepAlives: true}, queries: make(chan struct{}, maxSevererQueries)}
 }
 
-// ServeHTTP refuses with an explain.Refusal. Its text names no pod, so that the plugin can print it once for all nodes.
-func (rl *relay) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	path, pod := "/"+r.PathValue("route"), rl.cfg.FindPod(r.PathValue("pod"))
-	if path != "/metrics" && path != wire.TrafficPath {
-		explain.Refuse(w, http.StatusNotFound, "the controller passes on only /metrics and "+wire.TrafficPath)
-		return
-	}
-	address, part, ok := httpAddressOf(pod)
-	if !ok {
+func (rl *relay) serveMetrics(w http.ResponseWriter, r *http.Request) {
+	pod := rl.cfg.FindPod(r.PathValue("pod"))
+	if _, _, ok := httpAddressOf(pod); !ok {
 		explain.Refuse(w, http.StatusNotFound, "the controller knows no running part of Rollcall with this name")
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), relayTimeout)
-	defer cancel()
-	answer, err := rl.get(ctx, "http://"+address+path)
+	metrics, err := rl.read(r.Context(), pod, "/metrics")
 	if err != nil {
-		explain.Refuse(w, http.StatusBadGateway, fmt.Sprintf("the %s doesn't answer the controller. Check its node, and that NetworkPolicies allow the connection", part))
-		return
-	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		explain.Refuse(w, http.StatusBadGateway, describeStatus(answer.StatusCode, part, path))
+		explain.Refuse(w, http.StatusBadGateway, err.Error())
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8") // no browser runs what a pod sends
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
-	_, _ = io.Copy(w, io.LimitReader(answer.Body, maxRelayedBytes)) // the status is sent, so the caller only gets a short answer
+	_, _ = w.Write(metrics) // it fails only if the caller has gone
+}
+
+func (rl *relay) serveTraffic(w http.ResponseWriter, r *http.Request) {
+	explain.Answer(w, http.StatusOK, rl.askSeverers(r.Context(), requestedNodes(r)))
+}
+
+func requestedNodes(r *http.Request) []string {
+	return slices.Compact(slices.Sorted(strings.SplitSeq(r.URL.Query().Get("nodes"), ",")))
+}
+
+// askSeverers returns an entry for each node.
+func (rl *relay) askSeverers(ctx context.Context, nodes []string) map[string]*wire.NodeTraffic {
+	severers := map[string]*corev1.Pod{}
+	for pod := range rl.cfg.Severers {
+		if severers[pod.Spec.NodeName] == nil || pod.Status.Phase == corev1.PodRunning {
+			severers[pod.Spec.NodeName] = pod
+		}
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	all := map[string]*wire.NodeTraffic{}
+	for _, node := range nodes {
+		traffic := &wire.NodeTraffic{}
+		all[node] = traffic
+		rl.queries <- struct{}{}
+		asking.Go(func() {
+			defer func() { <-rl.queries }()
+			if err := rl.askSeverer(ctx, severers[node], &traffic.TrafficReport); err != nil {
+				*traffic = wire.NodeTraffic{Problem: err.Error()}
+			}
+		})
+	}
+	return all
+}
+
+func (rl *relay) askSeverer(ctx context.Context, pod *corev1.Pod, report *wire.TrafficReport) error {
+	if pod == nil {
+		return errors.New("the node has no severer to count requests. Run it on all nodes (Helm value agent.sever.enabled=true)")
+	}
+	if _, _, ok := httpAddressOf(pod); !ok || pod.Status.Phase != corev1.PodRunning {
+		return fmt.Errorf("the node's severer isn't running. Check: kubectl get pods -n %s -o wide -l %s=%s", pod.Namespace, pods.ComponentLabel, pods.SevererComponent)
+	}
+	answer, err := rl.read(ctx, pod, wire.TrafficPath)
+	if err == nil && json.Unmarshal(answer, report) != nil {
+		return errors.New("the severer's answer is unreadable. Wait until all parts of Rollcall have the same version")
+	}
+	return err
+}
+
+// read needs a pod that httpAddressOf accepts. Its errors name no pod, so that the plugin can print one for all nodes.
+func (rl *relay) read(ctx context.Context, pod *corev1.Pod, path string) (body []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
+	defer cancel()
+	address, part, _ := httpAddressOf(pod)
+	answer, err := rl.get(ctx, "http://"+address+path)
+	if err == nil {
+		defer answer.Body.Close()
+		body, err = io.ReadAll(io.LimitReader(answer.Body, maxRelayedBytes))
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("the %s doesn't answer the controller. Check its node, and that NetworkPolicies allow the connection", part)
+	case answer.StatusCode != http.StatusOK:
+		return nil, errors.New(describeStatus(answer.StatusCode, part, path))
+	}
+	return body, nil
 }
 
 var partNames = map[string]string{

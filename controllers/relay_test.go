@@ -2,6 +2,7 @@ package controllers
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -12,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -37,7 +39,13 @@ func TestRelayAddsItsTokenOnlyForRollcallsRoutes(t *testing.T) {
 	severerAt := func(server *httptest.Server) *corev1.Pod {
 		return podAt(server, pods.RollcallName, pods.SevererComponent)
 	}
+	report := serve(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"servers": {"shop/web-0": {}, "bank/db-0": {}}, "connections": {"shop/web-0": 1, "bank/db-0": 2}, "callers": {"shop/web-0": ["10.0.0.1"]}}`)
+	})
+	pending := severerAt(report)
+	pending.Status = corev1.PodStatus{}
 	all := map[string]*corev1.Pod{
+		"shared": severerAt(report), "of-bank": severerAt(report), "pending": pending,
 		"severer": severerAt(echo), "foreign": podAt(echo, "shop", pods.ServerComponent), "dead": severerAt(stopped), "idle": severerAt(serve(http.NotFound)),
 		"strict":      severerAt(serve(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })),
 		"redirecting": severerAt(serve(func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, echo.URL, http.StatusFound) })),
@@ -46,27 +54,48 @@ func TestRelayAddsItsTokenOnlyForRollcallsRoutes(t *testing.T) {
 	if err := os.WriteFile(tokenFile, []byte("secret\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	for node, pod := range all {
+		pod.Spec.NodeName = node
+	}
+	rl := newRelay(relayConfig{FindPod: func(name string) *corev1.Pod { return all[name] }, Severers: maps.Values(all), TokenFile: tokenFile})
 	mux := http.NewServeMux()
-	mux.Handle(relayPattern, newRelay(relayConfig{FindPod: func(name string) *corev1.Pod { return all[name] }, TokenFile: tokenFile}))
+	mux.HandleFunc(metricsRelayPattern, rl.serveMetrics)
+	mux.HandleFunc(wire.TrafficPath, rl.serveTraffic)
+	mux.Handle("/", newOwnerRoutes(func() (explain.Overview, bool) {
+		return explain.Overview{
+			Pods:  []explain.Pod{{Name: "shop/web-0", Node: "shared"}, {Name: "bank/db-0", Node: "shared"}, {Name: "shop-bank/db-1", Node: "of-bank"}},
+			Zones: []explain.Zone{{Name: "bank"}}, Moves: []explain.Move{{Failover: "bank/db-0"}},
+		}, true
+	}, rl))
 	for _, tt := range []struct {
 		path   string
 		status int
 		text   string
 	}{
-		{wire.TrafficRelayPath("severer"), http.StatusOK, "/requests Bearer secret"},
 		{"/pods/severer/metrics?repeats=1", http.StatusOK, "/metrics Bearer secret"},
-		{"/pods/severer/sessions", http.StatusNotFound, "passes on only"},
+		{"/pods/severer/sessions", http.StatusNotFound, "not found"},
 		{"/pods/foreign/metrics", http.StatusNotFound, "no running part"},
 		{"/pods/missing/metrics", http.StatusNotFound, "no running part"},
-		{wire.TrafficRelayPath("dead"), http.StatusBadGateway, "the severer doesn't answer"},
-		{wire.TrafficRelayPath("idle"), http.StatusBadGateway, "agent.sever.askKernel"},
-		{wire.TrafficRelayPath("strict"), http.StatusBadGateway, "nonResourceURL /requests"},
-		{wire.TrafficRelayPath("redirecting"), http.StatusBadGateway, "status 302"},
+		{"/pods/dead/metrics", http.StatusBadGateway, "the severer doesn't answer"},
+		{"/requests?nodes=dead,shared", http.StatusOK, `"bank/db-0":2`},
+		{"/requests?nodes=dead,shared", http.StatusOK, "the severer doesn't answer"},
+		{"/requests?nodes=bare", http.StatusOK, "the node has no severer"},
+		{"/requests?nodes=pending", http.StatusOK, "isn't running"},
+		{"/requests?nodes=severer", http.StatusOK, "unreadable"},
+		{"/requests?nodes=idle", http.StatusOK, "agent.sever.askKernel"},
+		{"/requests?nodes=strict", http.StatusOK, "nonResourceURL /requests"},
+		{"/requests?nodes=redirecting", http.StatusOK, "status 302"},
+		{"/namespaces/shop/overview", http.StatusOK, "shop/web-0"},
+		{"/namespaces/shop/requests?nodes=shared,of-bank", http.StatusOK, `"connections":{"shop/web-0":1}`},
+		{"/namespaces/shop/recording", http.StatusNotFound, "not found"},
 	} {
 		w := httptest.NewRecorder()
 		mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, tt.path, nil))
 		if w.Code != tt.status || !strings.Contains(w.Body.String(), tt.text) {
 			t.Errorf("%s: got %d %s, want %d with %q", tt.path, w.Code, w.Body, tt.status, tt.text)
+		}
+		if strings.HasPrefix(tt.path, wire.OwnerPath("shop")) && (strings.Contains(w.Body.String(), "bank") || strings.Contains(w.Body.String(), "10.0.0.1")) {
+			t.Errorf("%s tells of another namespace: %s", tt.path, w.Body)
 		}
 	}
 }

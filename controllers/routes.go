@@ -13,6 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/guard"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
+	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // Handle adds the HTTP routes of packages explain and recording. They answer only the API server, localhost and
@@ -25,11 +27,21 @@ func (c *Controllers) Handle(mux *http.ServeMux) {
 	c.routeGuard.Register(mux, routes, explain.JudgementPath, explain.SessionsPath, explain.OverviewPath, recording.Path, recording.StatePath)
 }
 
-// HandleRelay adds the route that leads to Rollcall's other pods, for the same callers as Handle. It needs Handle on
-// the same mux.
-func (c *Controllers) HandleRelay(mux *http.ServeMux, tokenFile string) {
+// HandleRelay adds the routes that lead to Rollcall's other pods, for the same callers as Handle. It needs Handle on
+// the same mux. It returns the routes for the owners of namespaces, which need a guard: see wire.OwnerService.
+func (c *Controllers) HandleRelay(mux *http.ServeMux, tokenFile string) (ownerRoutes http.Handler) {
 	findPod := func(name string) *corev1.Pod { return c.cachedPods.find(c.cfg.Namespace, name) }
-	mux.Handle("GET "+relayPattern, c.routeGuard.Protect(newRelay(relayConfig{FindPod: findPod, TokenFile: tokenFile})))
+	severers := func(yield func(*corev1.Pod) bool) {
+		for pod := range c.cachedPods.All {
+			if pod.Namespace == c.cfg.Namespace && pods.IsSeverer(pod) && !yield(pod) {
+				return
+			}
+		}
+	}
+	rl := newRelay(relayConfig{FindPod: findPod, Severers: severers, TokenFile: tokenFile})
+	mux.Handle("GET "+metricsRelayPattern, c.routeGuard.Protect(http.HandlerFunc(rl.serveMetrics)))
+	mux.Handle("GET "+wire.TrafficPath, c.routeGuard.Protect(http.HandlerFunc(rl.serveTraffic)))
+	return newOwnerRoutes(c.Overview, rl)
 }
 
 // SplitCallers passes the requests of the callers that Handle answers on to admitted, and direct requests of

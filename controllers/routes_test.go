@@ -30,7 +30,7 @@ import (
 
 var allRoutes = []string{
 	recording.Path, recording.StatePath, explain.OverviewPath, explain.SessionsPath + "?client=phone-1", explain.JudgementPath + "?server=shop/web-0",
-	wire.TrafficRelayPath("severer"), "/metrics",
+	wire.TrafficPath, "/pods/severer/metrics", "/metrics",
 }
 
 // proxyHeaders are those that the API server adds.
@@ -249,11 +249,11 @@ func TestRoutesAnswerOnlyAPIServerAndReaders(t *testing.T) {
 			t.Errorf("%v: %.300s", err, body)
 		}
 	})
-	t.Run("the API server gets a severer's report from the controller", func(t *testing.T) {
+	t.Run("the API server gets a severer's metrics from the controller", func(t *testing.T) {
 		env.addSevererAt("severer", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "the answer to ", r.URL.Path) })
 		env.eventually("the controller passes the request on", func() bool {
-			body, err := c.askAPIServer(t, wire.TrafficRelayPath("severer"), nil)
-			return err == nil && body == "the answer to "+wire.TrafficPath
+			body, err := c.askAPIServer(t, "/pods/severer/metrics", nil)
+			return err == nil && body == "the answer to /metrics"
 		})
 	})
 	t.Run("a pod of another namespace is refused", func(t *testing.T) {

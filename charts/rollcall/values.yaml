@@ -347,7 +347,7 @@ certificates:
   schedule: 41 */6 * * *
 
 rbac:
-  # -- Allow everybody with the ClusterRoles view and edit to view and edit Presences and Failovers.
+  # -- Allow everybody with the ClusterRoles view and edit to view and edit Presences and Failovers. With edit, a user can also run `kubectl presence top` for that namespace.
   aggregate: true
 
 endpointSlices:

@@ -39,14 +39,15 @@ P50 and P90 estimate how soon 50 % and 90 % of the requests got the first byte o
 They say "unanswered" if fewer got one. WAITING is the number of open requests.
 
 The command asks a controller and the severers, Rollcall's pods that count requests on each
-node. You need the permissions "list pods" and "get pods/proxy" in Rollcall's namespace.`,
+node. For one namespace, you need the role edit there. For -A, you need the permissions
+"list pods" and "get pods/proxy" in Rollcall's namespace.`,
 		Example: `  kubectl presence top -A
   kubectl presence top web -n shop -o wide`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return p.runTop(cmd.Context(), o) },
 	}
 	o.addFlags(cmd, "pods")
 	cmd.Flags().BoolVarP(&o.watch, "watch", "w", false, "Print the figures again every 5 s, until Ctrl-C")
-	cmd.Flags().IntVar(&o.maxNodes, "max-nodes", report.DefaultTopNodes, "Ask at most this many nodes. Each costs two requests to the API server")
+	cmd.Flags().IntVar(&o.maxNodes, "max-nodes", report.DefaultTopNodes, "Ask the severers of at most this many nodes")
 	return cmd
 }
 
@@ -76,11 +77,17 @@ func (p *plugin) printTop(ctx context.Context, c *cluster.Client, o topOptions) 
 	if err != nil {
 		return err
 	}
-	judgedPods, err := p.fetchPods(ctx, c, presences)
-	if err != nil {
-		return err
+	in := p.installation
+	judgedPods, err := p.fetchPods(ctx, c, in, presences)
+	if cluster.MayNotQuery(err) && !o.allNamespaces {
+		if in, err = in.AsOwnerOf(ctx, c, c.Namespace); err == nil {
+			judgedPods, err = p.fetchPods(ctx, c, in, presences)
+		}
 	}
-	query := report.TopQuery{Pods: judgedPods, Presences: presences, Installation: p.installation, MaxNodes: o.maxNodes, Fetch: c.FetchTraffic}
+	if err != nil {
+		return output.Failuref("can't list the watched pods: %w", err)
+	}
+	query := report.TopQuery{Pods: judgedPods, Presences: presences, Installation: in, MaxNodes: o.maxNodes, Fetch: c.FetchTraffic}
 	found := query.Read(ctx)
 	switch {
 	case ctx.Err() != nil:
@@ -97,17 +104,16 @@ func (p *plugin) printTop(ctx context.Context, c *cluster.Client, o topOptions) 
 
 // fetchPods asks the controllers for the pods of these Presences, and sorts them by Presence and name. If only some
 // installations fail, it prints a warning for each.
-func (p *plugin) fetchPods(ctx context.Context, c *cluster.Client, presences []v1alpha1.Presence) ([]explain.Pod, error) {
+func (p *plugin) fetchPods(ctx context.Context, c *cluster.Client, in cluster.Installation, presences []v1alpha1.Presence) ([]explain.Pod, error) {
 	systemNamespaces := map[string]string{} // keyed by Presence
 	for _, presence := range presences {
-		systemNamespaces[presence.Namespace+"/"+presence.Name] = p.installation.ForPresence(&presence).Namespace
+		systemNamespaces[presence.Namespace+"/"+presence.Name] = in.ForPresence(&presence).Namespace
 	}
 	var judgedPods []explain.Pod
 	var errs []error
 	for _, namespace := range slices.Compact(slices.Sorted(maps.Values(systemNamespaces))) {
-		installation := p.installation
-		installation.Namespace = namespace
-		overview, err := installation.FetchOverview(ctx, c)
+		in.Namespace = namespace
+		overview, err := in.FetchOverview(ctx, c)
 		if err != nil {
 			errs = append(errs, err)
 			continue
@@ -115,7 +121,7 @@ func (p *plugin) fetchPods(ctx context.Context, c *cluster.Client, presences []v
 		judgedPods = append(judgedPods, slices.DeleteFunc(overview.Pods, func(s explain.Pod) bool { return systemNamespaces[s.Presence] != namespace })...)
 	}
 	if len(judgedPods) == 0 && len(errs) > 0 {
-		return nil, output.Failuref("can't list the watched pods: %w", errs[0])
+		return nil, errs[0]
 	}
 	for _, err := range errs {
 		fmt.Fprintln(p.stderr, "warning: some pods are missing:", output.SingleLine(err.Error()))

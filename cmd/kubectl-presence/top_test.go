@@ -26,17 +26,10 @@ func serveJSON(v any) http.HandlerFunc {
 	}
 }
 
-// serveRollcallPods lists a controller, or the severer of one node. A severer has the name of its node.
-func serveRollcallPods(w http.ResponseWriter, r *http.Request) {
+func serveControllerPods(w http.ResponseWriter, r *http.Request) {
 	list := corev1.PodList{APIVersion: "v1", Kind: "PodList"}
-	switch node := strings.TrimPrefix(r.FormValue("fieldSelector"), "spec.nodeName="); {
-	case node == "bare", r.PathValue("namespace") != defaultSystemNamespace:
-	case node == "":
+	if r.PathValue("namespace") == defaultSystemNamespace {
 		list.Items = []corev1.Pod{{Namespace: defaultSystemNamespace, Name: "controller", Labels: map[string]string{cluster.ComponentLabel: "controller"}}}
-	case node == "pending":
-		list.Items = []corev1.Pod{{Name: node}}
-	default:
-		list.Items = []corev1.Pod{{Name: node, Status: corev1.PodStatus{Phase: corev1.PodRunning}}}
 	}
 	serveJSON(list)(w, r)
 }
@@ -48,7 +41,7 @@ func startFakeSeverers(t *testing.T) string {
 	var overview explain.Overview
 	for presence, nodes := range map[string][]string{
 		"shop/web":   {"good", "good", "good", "good", "good"},
-		"shop/gaps":  {"bare", "bare", "pending", "old", "forbidden", "dead", "garbled", "good", ""},
+		"shop/gaps":  {"dead", "dead", "good", ""},
 		"im/servers": {"good"},
 	} {
 		for i, node := range nodes {
@@ -70,21 +63,15 @@ func startFakeSeverers(t *testing.T) string {
 	api := http.NewServeMux()
 	api.Handle("GET /apis/rollcall.dev/v1alpha1/presences", serveJSON(v1alpha1.PresenceList{Items: presences}))
 	api.Handle("GET /apis/rollcall.dev/v1alpha1/namespaces/shop/presences", serveJSON(v1alpha1.PresenceList{Items: presences[1:]}))
-	api.HandleFunc("GET /api/v1/namespaces/{namespace}/pods", serveRollcallPods)
+	api.HandleFunc("GET /api/v1/namespaces/{namespace}/pods", serveControllerPods)
 	api.Handle(pods+"controller:8080/proxy"+explain.OverviewPath, serveJSON(overview))
-	api.Handle(pods+"controller:8080/proxy"+wire.TrafficRelayPath("good"), serveJSON(wire.TrafficReport{Pods: map[string]wire.TrafficSummary{
+	api.Handle(pods+"controller:8080/proxy"+wire.TrafficPath, serveJSON(map[string]wire.NodeTraffic{"dead": {Problem: "the severer doesn't answer the controller"}, "good": {Pods: map[string]wire.TrafficSummary{
 		"shop/web-0": {PerSecond: 1200.4, Ended: 12004, Failed: 1, Errors: 1, Waiting: 2, P50Millis: 0.6, P90Millis: 24.3},
 		"shop/web-1": {PerSecond: 4.4, Ended: 44, Failed: 11, Abandoned: 8, Dropped: 2, Shed: 1, Waiting: 9, P50Millis: 1536},
 		"shop/web-2": {PerSecond: 3, Ended: 30, Failed: 30, Abandoned: 30},
 		"shop/web-3": {Waiting: 20},
 		"shop/web-4": {},
-	}, Connections: map[string]int{"shop/web-0": 48, "shop/web-1": 12, "shop/web-2": 0, "shop/web-3": 20, "shop/web-4": 10000, "shop/gaps-7": 7}}))
-	for node, status := range map[string]int{"forbidden": http.StatusForbidden, "garbled": http.StatusOK} {
-		api.HandleFunc(pods+"controller:8080/proxy"+wire.TrafficRelayPath(node), func(w http.ResponseWriter, _ *http.Request) { http.Error(w, node, status) })
-	}
-	api.HandleFunc(pods+"controller:8080/proxy"+wire.TrafficRelayPath("dead"), func(w http.ResponseWriter, _ *http.Request) {
-		explain.Refuse(w, http.StatusBadGateway, "the severer doesn't answer the controller")
-	})
+	}, Connections: map[string]int{"shop/web-0": 48, "shop/web-1": 12, "shop/web-2": 0, "shop/web-3": 20, "shop/web-4": 10000, "shop/gaps-2": 7}}}))
 	return startFakeAPI(t, api)
 }
 

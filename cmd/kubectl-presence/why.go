@@ -45,8 +45,8 @@ status is out of date.
 With a SERVICE, or with svc/NAME, deploy/NAME or sts/NAME, look only at these pods and at
 what they wait for.
 
-With SERVER, print its state, the reports of its observers, what would change the
-state, and whether Rollcall moves the server's clients. Also print its last hangs,
+With SERVER, print its state, the reports of its observers, when the state will
+change, and whether Rollcall moves the server's clients. Also print its last hangs,
 its Failovers, and the command that reads its saved stacks, even if the pod is gone.
 
 The role "view" in the namespace is enough. A faulty pod in another namespace is only

@@ -37,6 +37,7 @@ func controllerCommand() *cobra.Command {
 		nodeFailoverMode        string
 		readers                 string
 		relayTokenFile          string
+		ownerAddress            string
 		preStopDelay            time.Duration
 		gossipUsesHostNetwork   bool
 		newPodsGetReadinessGate bool
@@ -121,7 +122,10 @@ func controllerCommand() *cobra.Command {
 						return err
 					}
 					manager.Handle(httpServer.ServeMux)
-					manager.HandleRelay(httpServer.ServeMux, o.relayTokenFile)
+					ownerRoutes := manager.HandleRelay(httpServer.ServeMux, o.relayTokenFile)
+					if o.ownerAddress != "" {
+						group.Go(func() error { return serveOwners(ctx, o.ownerAddress, ownerRoutes, config, log) })
+					}
 					httpServer.handleProtected("GET "+kube.NodeDirectoryPath, manager.NodeDirectory())
 					httpServer.trustAddresses(manager.SplitCallers)
 					webhooks.openPods(manager, o.httpAddress)
@@ -148,6 +152,7 @@ func controllerCommand() *cobra.Command {
 	f.StringVar(&o.replicaID, "id", hostname, "`name` of this replica's pod, and its name in the election of the leader")
 	f.StringVar(&o.readers, "readers", "", "`namespaces`, IP addresses and CIDRs that may read recordings and evidence directly from --http, comma separated. Others must go through the API server")
 	f.StringVar(&o.relayTokenFile, "relay-token-file", "/var/run/secrets/rollcall/relay-token", "`file` with a token for the audience "+routeAudience+". With it, the controller reads /metrics and /requests of the other parts for kubectl")
+	f.StringVar(&o.ownerAddress, "owner-listen", "", "`address` at which the owner of a namespace gets the figures of kubectl presence top, such as :8091; empty: none")
 	o.installationOptions.addFlags(f)
 	o.fallbackObserverOptions.addFlags(f, "")
 	o.recordingOptions.addFlags(f)

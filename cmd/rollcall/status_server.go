@@ -37,7 +37,7 @@ type addressGuard func(admitted, others http.Handler) http.Handler
 func (o *commonOptions) startStatusServer(ctx context.Context, group *errgroup.Group, gatherer prometheus.Gatherer) *statusServer {
 	e := newStatusServer(gatherer)
 	if o.httpAddress != "" {
-		group.Go(func() error { return e.serve(ctx, o.httpAddress) })
+		group.Go(func() error { return serveHTTP(ctx, "http", o.httpAddress, e) })
 	}
 	return e
 }
@@ -60,11 +60,11 @@ func newStatusServer(gatherer prometheus.Gatherer) *statusServer {
 
 // reviewTokens makes the protected routes answer the tokens that RBAC allows.
 func (e *statusServer) reviewTokens(config *rest.Config, log *slog.Logger) error {
-	review, err := newReviewFunc(config)
+	reviewer, err := newTokenReviewer(config)
 	if err != nil {
 		return err
 	}
-	e.gate.Store(newTokenGate(review, log))
+	e.gate.Store(newTokenGate(reviewer.review, log))
 	return nil
 }
 
@@ -85,18 +85,19 @@ func (e *statusServer) handleProtected(pattern string, route http.Handler) {
 // setReadyCheck makes /readyz return the result of check.
 func (e *statusServer) setReadyCheck(check func() error) { e.readyCheck.Store(&check) }
 
-func (e *statusServer) serve(ctx context.Context, address string) error {
+// serveHTTP runs until ctx ends. flag is the one that has given the address.
+func serveHTTP(ctx context.Context, flag, address string, routes http.Handler) error {
 	config := net.ListenConfig{KeepAlive: -1} // the server has timeouts
 	config.SetMultipathTCP(false)             // disable Multipath TCP, like the heartbeat listeners do
 	listener, err := config.Listen(ctx, "tcp", address)
 	if err != nil {
-		return wrapListenError("http", address, err)
+		return wrapListenError(flag, address, err)
 	}
-	server := &http.Server{Handler: e, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute}
+	server := &http.Server{Handler: routes, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute}
 	done := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer done()
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("serving --http: %w", err)
+		return fmt.Errorf("serving --%s: %w", flag, err)
 	}
 	return nil
 }

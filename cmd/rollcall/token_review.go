@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -22,23 +23,26 @@ type tokenReviewer struct {
 	access typedauthorizationv1.SubjectAccessReviewInterface
 }
 
-// newReviewFunc returns a reviewFunc that creates a TokenReview and a SubjectAccessReview.
-func newReviewFunc(config *rest.Config) (reviewFunc, error) {
+func newTokenReviewer(config *rest.Config) (tokenReviewer, error) {
 	config = rest.CopyConfig(config)
 	config.QPS, config.RateLimiter = -1, nil // a tokenGate has a limit for each address
 	authentication, err := typedauthenticationv1.NewForConfig(config)
 	if err != nil {
-		return nil, fmt.Errorf("creating the client for TokenReviews: %w", err)
+		return tokenReviewer{}, fmt.Errorf("creating the client for TokenReviews: %w", err)
 	}
 	authorization, err := typedauthorizationv1.NewForConfig(config)
 	if err != nil {
-		return nil, fmt.Errorf("creating the client for SubjectAccessReviews: %w", err)
+		return tokenReviewer{}, fmt.Errorf("creating the client for SubjectAccessReviews: %w", err)
 	}
-	return tokenReviewer{authentication.TokenReviews(), authorization.SubjectAccessReviews()}.review, nil
+	return tokenReviewer{authentication.TokenReviews(), authorization.SubjectAccessReviews()}, nil
 }
 
+// review is a reviewFunc that creates a TokenReview and a SubjectAccessReview.
 func (r tokenReviewer) review(ctx context.Context, token, verb, path string) error {
 	user, err := r.authenticate(ctx, token)
+	if errors.Is(err, errInvalidToken) {
+		user, err = r.authenticate(ctx, token, routeAudience)
+	}
 	if err != nil {
 		return err
 	}
@@ -59,15 +63,15 @@ func (r tokenReviewer) review(ctx context.Context, token, verb, path string) err
 	return nil
 }
 
-func (r tokenReviewer) authenticate(ctx context.Context, token string) (authenticationv1.UserInfo, error) {
-	for _, audiences := range [][]string{nil, {routeAudience}} { // nil stands for those of the API server
-		answer, err := r.tokens.Create(ctx, &authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: token, Audiences: audiences}}, metav1.CreateOptions{})
-		if err != nil {
-			return authenticationv1.UserInfo{}, fmt.Errorf("creating a TokenReview: %w", err)
-		}
-		if answer.Status.Authenticated && (audiences == nil || slices.Contains(answer.Status.Audiences, routeAudience)) {
-			return answer.Status.User, nil
-		}
+// authenticate demands one of the audiences. Without any, it demands one of the API server's.
+func (r tokenReviewer) authenticate(ctx context.Context, token string, audiences ...string) (authenticationv1.UserInfo, error) {
+	answer, err := r.tokens.Create(ctx, &authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: token, Audiences: audiences}}, metav1.CreateOptions{})
+	if err != nil {
+		return authenticationv1.UserInfo{}, fmt.Errorf("creating a TokenReview: %w", err)
 	}
-	return authenticationv1.UserInfo{}, errInvalidToken
+	hasAudience := len(audiences) == 0 || slices.ContainsFunc(audiences, func(a string) bool { return slices.Contains(answer.Status.Audiences, a) })
+	if !answer.Status.Authenticated || !hasAudience {
+		return authenticationv1.UserInfo{}, errInvalidToken
+	}
+	return answer.Status.User, nil
 }

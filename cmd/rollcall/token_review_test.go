@@ -3,6 +3,7 @@ package main
 import (
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
@@ -11,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -42,9 +44,9 @@ func TestRBACDecidesWhichTokenReadsWhichPath(t *testing.T) {
 	must(api.RbacV1().ClusterRoleBindings().Create(ctx, &rbacv1.ClusterRoleBinding{
 		ObjectMeta: name, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: name.Name}, Subjects: []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Namespace: "default", Name: "monitor"}},
 	}, create))
-	review, err := newReviewFunc(cp.AdminConfig())
+	reviewer, err := newTokenReviewer(cp.AdminConfig())
 	must(nil, err)
-	monitor := tokenOf("monitor")
+	review, monitor, owner := reviewer.review, tokenOf("monitor"), tokenOf("tenant", wire.OwnerAudience)
 	harness.Eventually(t, "the binding applies", func() bool { return review(ctx, monitor, "get", "/metrics") == nil })
 
 	for _, tt := range []struct {
@@ -56,11 +58,30 @@ func TestRBACDecidesWhichTokenReadsWhichPath(t *testing.T) {
 		{"a token for heartbeat servers", tokenOf("monitor", "rollcall"), "/metrics", http.StatusUnauthorized},
 		{"a pod without permissions", tokenOf("tenant"), "/metrics", http.StatusForbidden},
 		{"no token of the cluster", "secret", "/metrics", http.StatusUnauthorized},
+		{"an owner's token", tokenOf("monitor", wire.OwnerAudience), "/metrics", http.StatusUnauthorized},
 		{"the monitor on another path", monitor, "/requests", http.StatusForbidden},
 	} {
 		g := newTokenGate(review, slog.New(slog.DiscardHandler))
 		if got := statusOf(g, prometheusAddress, tt.path, tt.token); got != tt.want {
 			t.Errorf("%s: got %d, want %d", tt.name, got, tt.want)
+		}
+	}
+
+	for _, tt := range []struct {
+		name, token, namespace string
+		want                   int
+	}{
+		{"an owner", owner, "default", http.StatusOK},
+		{"the owner of another namespace", owner, "kube-system", http.StatusForbidden},
+		{"the owner of a namespace with a shorter name", owner, "default-2", http.StatusForbidden},
+		{"a pod's usual token", monitor, "default", http.StatusUnauthorized},
+		{"no token", "", "default", http.StatusUnauthorized},
+	} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, wire.OwnerPath(tt.namespace)+wire.TrafficPath, nil)
+		r.Header.Set(wire.OwnerTokenHeader, tt.token)
+		guardOwnerRoutes(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), reviewer, slog.New(slog.DiscardHandler)).ServeHTTP(w, r)
+		if w.Code != tt.want {
+			t.Errorf("%s: got %d, want %d", tt.name, w.Code, tt.want)
 		}
 	}
 }

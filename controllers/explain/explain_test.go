@@ -67,71 +67,20 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 		state       verdict.State
 		wantChanges []string
 	}{
-		{
-			name: "two observers can change the status of a healthy server", x: explainAfterReports(nil, "ok", "ok", "ok"), state: verdict.Alive,
-			wantChanges: []string{
-				"It would be Overloaded if, for instance, node-4 and node-5 got no answer for 1.4s.",
-				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
-			},
-		},
-		{
-			name: "one observer gets no answer, and any other evidence is enough", x: explainAfterReports(nil, "hung", "ok", "ok"), state: verdict.Suspect,
-			wantChanges: []string{
-				"It would be Overloaded if node-5 or node-6 got no answer for 1.4s, if requests waited longer than 500ms in its queue, or if 10 clients left it within seconds because of late answers.",
-				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
-				"It will be Alive once node-4 gets answers in time.",
-			},
-		},
+		{name: "a healthy server", x: explainAfterReports(nil, "ok", "ok", "ok"), state: verdict.Alive},
 		{
 			name: "two observers get no answer", x: explainAfterReports(nil, "hung", "hung", "ok"), state: verdict.Overloaded,
-			wantChanges: []string{
-				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
-				"It will be Alive once node-4 and node-5 get answers in time, for 5s without a break.",
-			},
-		},
-		{
-			name: "all observers are refused", x: explainAfterReports(nil, "refused", "refused", "refused"), state: verdict.Dead,
-			wantChanges: []string{"It will be Alive once node-4, node-5 and node-6 get answers in time, for 5s without a break."},
-		},
-		{
-			name: "no observer has reported", x: explainAfterReports(nil), state: verdict.Unknown,
-			wantChanges: []string{
-				"It would be Overloaded if, for instance, node-4 and node-5 got no answer for 1.4s.",
-				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
-				"It will be Alive once node-4 gets answers in time.",
-			},
+			wantChanges: []string{"To be Alive again, it must work for at least 5s without a break."},
 		},
 		{
 			name: "no agents at all", x: explainAfterReports(func(e *verdict.PodEvidence) { e.AssignedObservers = nil }), state: verdict.Unknown,
 			wantChanges: []string{"No agent can observe it. Run an agent on at least one other node."},
 		},
 		{
-			name:  "a restarted process that has never answered",
-			x:     explainAfterReports(func(e *verdict.PodEvidence) { e.Incarnation = "u.2" }, "hung", "hung", "hung"),
-			state: verdict.Suspect,
-			wantChanges: []string{
-				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
-				"It will be Alive once node-4, node-5 and node-6 get answers in time.",
-				"It can't be Overloaded until this process has answered at least one observer.",
-			},
-		},
-		{
-			name:  "exempt by annotation",
-			x:     explainAfterReports(func(e *verdict.PodEvidence) { e.ExemptFromFailover = true }, "hung", "hung", "ok"),
-			state: verdict.Suspect,
-			wantChanges: []string{
-				"It will be Alive once node-4 and node-5 get answers in time, for 5s without a break.",
-			},
-		},
-		{
-			name:  "only its record has expired",
-			x:     explainAfterReports(func(e *verdict.PodEvidence) { e.Lease = verdict.LeaseGone }, "ok", "ok", "ok"),
-			state: verdict.Suspect,
-			wantChanges: []string{
-				"It would be Overloaded if, for instance, node-4 and node-5 got no answer for 1.4s.",
-				"It would be Dead if, for instance, node-4 and node-5 were refused a connection.",
-				"It will be Alive once its record in etcd is renewed.",
-			},
+			name:        "a restarted process that has never answered",
+			x:           explainAfterReports(func(e *verdict.PodEvidence) { e.Incarnation = "u.2" }, "hung", "hung", "hung"),
+			state:       verdict.Suspect,
+			wantChanges: []string{"It can't be Overloaded until this process has answered at least one observer."},
 		},
 	}
 	for _, tt := range tests {
@@ -147,24 +96,15 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 	}
 }
 
-// A derived Presence takes its answer time from the timeout of the readiness probe.
-func TestAPodHangsOnlyAfterItsAnswerTime(t *testing.T) {
-	x := explainAfterReports(nil, "ok", "ok", "ok")
-	x.Policy.MaxAnswerTime = 5 * time.Second
-	if want := "It would be Overloaded if, for instance, node-4 and node-5 got no answer for 5s."; !slices.Contains(Of(x).Changes, want) {
-		t.Errorf("%q lacks %q", Of(x).Changes, want)
-	}
-}
-
 func TestARecoveringPodShowsWhenItWillBeAlive(t *testing.T) {
 	x := explainAfterReports(nil, "hung", "hung", "ok")
 	for i := range x.Evidence.Observations {
 		x.Evidence.Observations[i].Result, x.Evidence.Observations[i].FirstSeenAt = "ok", testNow
 	}
-	x.Verdict = x.simulateVerdict(x.Evidence, testNow, x.Verdict)
+	x.Verdict = x.verdictAt(testNow)
 	x.World.Now = testNow.Add(2 * time.Second)
-	x.Verdict = x.simulateVerdict(x.Evidence, x.World.Now, x.Verdict)
-	if want := "It will be Alive in 3s if the reports of its observers stay the same."; !slices.Contains(Of(x).Changes, want) {
+	x.Verdict = x.verdictAt(x.World.Now)
+	if want := "It will be Alive in 3s if the evidence stays the same."; !slices.Contains(Of(x).Changes, want) {
 		t.Errorf("%q lacks %q", Of(x).Changes, want)
 	}
 }
@@ -189,23 +129,6 @@ func TestIgnoredReportsSayWhy(t *testing.T) {
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
-	}
-}
-
-func TestOnlyObserversCanChangeTheStateOfAnApplication(t *testing.T) {
-	for result, want := range map[string]string{
-		"hung":    "It would be Overloaded if node-5 or node-6 got no answer for 1.4s.",
-		"refused": "It would be Dead if node-5 or node-6 was refused a connection.",
-	} {
-		x := explainAfterReports(func(e *verdict.PodEvidence) {
-			e.IsServicePod, e.Lease = true, verdict.LeaseUnknown
-			for i := range e.Observations {
-				e.Observations[i].PodHasAnswered = true
-			}
-		}, result, "ok", "ok")
-		if got := describeWhatWouldChangeState(x); !slices.Contains(got, want) {
-			t.Errorf("one observer reports %s: got %q, want %q among them", result, got, want)
-		}
 	}
 }
 

@@ -52,8 +52,7 @@ type Judgement struct {
 	ObstacleFix string `json:"obstacleFix,omitempty"`
 
 	Evidence Evidence `json:"evidence"`
-	// Changes are sentences for the user about which new evidence would change State, such as "It would
-	// be Dead if ...".
+	// Changes are sentences for the user about when State will change, and about what limits it.
 	Changes []string `json:"changes,omitempty"`
 }
 
@@ -190,7 +189,7 @@ func Of(x Explanation) Judgement {
 		observer := Observer{Name: a.Name, Zone: a.Zone, Ignored: observationIgnoreReason(o, &e, x.Verdict.State)}
 		if o != nil {
 			observer.Says, observer.Since, observer.Detail = o.Result, o.FirstSeenAt, o.Detail
-			if getsAnswers(wire.ProbeResult(o.Result)) { // otherwise the time is from before the failure
+			if !getsNoAnswer(*o) { // otherwise the time is from before the failure
 				observer.Answer.Duration = o.AnswerTime
 			}
 			if progressDetail := o.Progress.Detail; progressDetail != "" && progressDetail != o.Detail {
@@ -200,10 +199,6 @@ func Of(x Explanation) Judgement {
 		j.Evidence.Observers = append(j.Evidence.Observers, observer)
 	}
 	return j
-}
-
-func getsAnswers(result wire.ProbeResult) bool {
-	return result != wire.ProbeHung && result != wire.ProbeRefused && result != wire.ProbeUnreachable
 }
 
 func withDefaults(x Explanation) Explanation {

@@ -7,11 +7,28 @@ import "net/netip"
 // The figures come from the severers themselves, because the counts in etcd change only when a decision needs them.
 // They describe all namespaces. So a severer answers only a controller, which passes the plugin's request on.
 
-// TrafficPath is the route of a TrafficReport, on the severer's port for metrics.
+// TrafficPath is the route of a TrafficReport, on the severer's port for metrics. On a controller, it returns the
+// NodeTraffic of each node in the parameter nodes, which has commas between the names.
 const TrafficPath = "/requests"
 
-// TrafficRelayPath returns the route at which a controller serves the TrafficReport of a severer's pod.
-func TrafficRelayPath(pod string) string { return "/pods/" + pod + TrafficPath }
+// The owner of a namespace reaches the controllers through the Service OwnerService. The routes are those that an
+// administrator uses, below OwnerPath. They show only that namespace. The header OwnerTokenHeader must have a token of one
+// of its ServiceAccounts, for OwnerAudience. The API server's proxy would remove the header Authorization.
+const (
+	OwnerService     = "rollcall-owners"
+	OwnerTokenHeader = "Rollcall-Token"
+	OwnerAudience    = "rollcall-owners"
+)
+
+// OwnerPath returns the prefix of the routes for the owner of a namespace.
+func OwnerPath(namespace string) string { return "/namespaces/" + namespace }
+
+// NodeTraffic is what a controller has got from the severer of one node.
+type NodeTraffic struct {
+	TrafficReport
+	// Problem says why the report is empty. It names no node, so that the plugin can print it once for all nodes.
+	Problem string `json:"problem,omitempty"`
+}
 
 // TrafficReport describes the pods of one node. Its maps are keyed by "namespace/pod".
 type TrafficReport struct {

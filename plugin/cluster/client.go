@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"time"
 
@@ -38,13 +39,14 @@ const defaultRequestTimeout = 10 * time.Second
 // Client is a client for the Kubernetes API that the kubeconfig selects.
 type Client struct {
 	client.Client
-	podsGetter    typedcorev1.PodsGetter
+	core typedcorev1.CoreV1Interface
+	// proxyClient has no time limit, because downloading a recording can take long.
+	proxyClient   *http.Client
 	RESTConfig    *rest.Config
 	apiServerHost string
 	DisplayName   string // the name of the kubeconfig's context, or else the API server's host
 	Namespace     string
 	namespaceFlag string // empty unless --namespace is set
-	controllers   controllerList
 }
 
 // NewClient returns a client for the cluster of the kubeconfig. It sends no requests yet.
@@ -86,7 +88,12 @@ func clientFromKubeconfig(flags *genericclioptions.ConfigFlags, warnings io.Writ
 	if c.Client, err = client.New(config, client.Options{Scheme: scheme, Mapper: staticRESTMapper()}); err != nil {
 		return nil, err
 	}
-	c.podsGetter, err = typedcorev1.NewForConfig(config)
+	unlimited := rest.CopyConfig(config)
+	unlimited.Timeout = 0
+	if c.proxyClient, err = rest.HTTPClientFor(unlimited); err != nil {
+		return nil, err
+	}
+	c.core, err = typedcorev1.NewForConfig(config)
 	return c, err
 }
 

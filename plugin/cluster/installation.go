@@ -3,41 +3,19 @@ package cluster
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"net/url"
-	"strconv"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 )
 
-const (
-	controllerQueryTimeout = 5 * time.Second
-	// maxResponseBytes limits the size of a controller's response.
-	maxResponseBytes = 4 << 20
-	// httpPortName is the name of the container port of a controller's HTTP server.
-	httpPortName, defaultHTTPPort = "http", 8080
-	// colocatedControllerPortName is the name of the controller's HTTP port when the controller shares a pod
-	// with a heartbeat server.
-	colocatedControllerPortName = "controller-http"
-
-	RollcallSelector = "app.kubernetes.io/name=rollcall"
-	ComponentLabel   = "app.kubernetes.io/component"
-	// controllerPodSelector selects all pods that may run a controller. It includes the heartbeat servers,
-	// because the Helm chart's small profile runs the controller in their pods.
-	controllerPodSelector = RollcallSelector + "," + ComponentLabel + " in (controller,server)"
-)
+const controllerQueryTimeout = 5 * time.Second
 
 // Installation selects the controllers to query.
 type Installation struct {
@@ -46,6 +24,8 @@ type Installation struct {
 	Namespace, ControllerURL string
 	// HasNamespaceFlag is true if the user has set the flag --system-namespace.
 	HasNamespaceFlag bool
+	// AsOwnerOf sets these.
+	ownedNamespace, ownerToken string
 }
 
 // ForPresence returns the installation that a Presence belongs to, unless the user has set --system-namespace.
@@ -64,143 +44,23 @@ type NoControllerError struct{ error }
 func (in Installation) QueryControllers(ctx context.Context, c *Client, path string, query url.Values) ([]json.RawMessage, error) {
 	ctx, cancel := context.WithTimeout(ctx, controllerQueryTimeout)
 	defer cancel()
-	if in.ControllerURL != "" {
-		raw, err := queryControllerAtURL(ctx, in.ControllerURL, path, query)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", in.ControllerURL, err)
-		}
-		return []json.RawMessage{raw}, nil
-	}
-	pods, err := c.listControllerPods(ctx, in.Namespace)
+	controllers, err := in.findControllers(ctx, c)
 	if err != nil {
 		return nil, err
+	} else if len(controllers) == 0 {
+		return nil, NoControllerError{fmt.Errorf("there is no controller pod in namespace %s. Check: kubectl get pods -n %[1]s -l %s. "+
+			"If Rollcall is installed in another namespace, set --system-namespace", in.Namespace, RollcallSelector)}
 	}
-	var (
-		mu      sync.Mutex
-		answers []json.RawMessage
-		errs    []string
-		wg      sync.WaitGroup
-	)
-	for _, pod := range pods {
-		wg.Go(func() {
-			raw, err := c.queryControllerViaProxy(ctx, pod, path, query)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				errs = append(errs, "controller pod "+pod.name+": "+err.Error())
-				return
-			}
-			answers = append(answers, raw)
-		})
+	answers, errs := make([]json.RawMessage, len(controllers)), make([]error, len(controllers))
+	var asking sync.WaitGroup
+	for i, to := range controllers {
+		asking.Go(func() { answers[i], errs[i] = to.ask(ctx, path, query) })
 	}
-	wg.Wait()
-	switch {
-	case len(answers) > 0:
-		return answers, nil
-	case len(errs) > 0:
-		return nil, errors.New(strings.Join(errs, "; "))
+	asking.Wait()
+	if answers = slices.DeleteFunc(answers, func(raw json.RawMessage) bool { return raw == nil }); len(answers) == 0 {
+		return nil, fmt.Errorf("%s: %w", controllers[0].title, errs[0]) // the others usually have the same cause
 	}
-	return nil, NoControllerError{fmt.Errorf("there is no controller pod in namespace %s. Check: kubectl get pods -n %s -l %s. If Rollcall is installed in another namespace, set --system-namespace",
-		in.Namespace, in.Namespace, RollcallSelector)}
-}
-
-// controllerPod is a pod that runs a controller.
-type controllerPod struct {
-	namespace, name string
-	port            int // the port of the controller's HTTP server
-}
-
-func (c *Client) listControllerPods(ctx context.Context, namespace string) (all []controllerPod, err error) {
-	var pods corev1.PodList
-	if err := c.ListInNamespace(ctx, "controllers", namespace, &pods, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: controllerPodSelector}}); err != nil {
-		return nil, err
-	}
-	for _, pod := range pods.Items {
-		if port, ok := controllerPort(&pod); ok && pod.Status.Phase != corev1.PodSucceeded && pod.Status.Phase != corev1.PodFailed {
-			all = append(all, controllerPod{pod.Namespace, pod.Name, port})
-		}
-	}
-	return all, nil
-}
-
-// queryControllerViaProxy queries one controller pod through the API server's pod proxy.
-func (c *Client) queryControllerViaProxy(ctx context.Context, pod controllerPod, path string, query url.Values) (json.RawMessage, error) {
-	params := map[string]string{}
-	for k := range query {
-		params[k] = query.Get(k)
-	}
-	raw, err := c.podsGetter.Pods(pod.namespace).ProxyGet("", pod.name, strconv.Itoa(pod.port), path, params).DoRaw(ctx)
-	switch refusal := controllerErrorMessage(raw); {
-	case err == nil && json.Valid(raw):
-		return raw, nil
-	case err == nil:
-		return nil, errors.New("the answer is unreadable. Use the plugin of the same version as Rollcall")
-	case refusal != "":
-		return nil, errors.New(refusal)
-	case apierrors.IsForbidden(err):
-		return nil, fmt.Errorf(`you aren't allowed to query it. You need the permission "get pods/proxy" in namespace %s`, pod.namespace)
-	case apierrors.IsNotFound(err):
-		return nil, errors.New("it doesn't know the question. Use the plugin of the same version as Rollcall")
-	default:
-		return nil, fmt.Errorf("the Kubernetes API can't reach it (%w)", UnwrapURLError(err))
-	}
-}
-
-// controllerPort returns the port of the controller in a pod. It returns false if the pod runs no
-// controller.
-func controllerPort(pod *corev1.Pod) (port int, ok bool) {
-	isDedicated := pod.Labels[ComponentLabel] == "controller"
-	name := colocatedControllerPortName
-	if isDedicated {
-		name = httpPortName
-	}
-	port, ok = namedPort(pod, name)
-	return port, ok || isDedicated
-}
-
-// namedPort returns the number of a container port. If the pod lacks it, it returns defaultHTTPPort and false.
-func namedPort(pod *corev1.Pod, name string) (int, bool) {
-	for _, container := range pod.Spec.Containers {
-		for _, port := range container.Ports {
-			if port.Name == name {
-				return int(port.ContainerPort), true
-			}
-		}
-	}
-	return defaultHTTPPort, false
-}
-
-// queryControllerAtURL sends an HTTP query directly to the controller at base, bypassing the API server.
-func queryControllerAtURL(ctx context.Context, base, path string, query url.Values) (json.RawMessage, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(base, "/")+path+"?"+query.Encode(), nil)
-	if err != nil {
-		return nil, err
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return nil, fmt.Errorf("no answer (%w)", UnwrapURLError(err))
-	}
-	defer response.Body.Close()
-	raw, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
-	switch refusal := controllerErrorMessage(raw); {
-	case err != nil:
-		return nil, fmt.Errorf("the answer broke off (%w)", err)
-	case refusal != "":
-		return nil, errors.New(refusal)
-	case response.StatusCode != http.StatusOK || !json.Valid(raw):
-		return nil, fmt.Errorf("this isn't a Rollcall controller, or one of another version (%s)", response.Status)
-	}
-	return raw, nil
-}
-
-// controllerErrorMessage returns the message of a controller's error response (explain.Refusal), or "" for any other
-// response.
-func controllerErrorMessage(raw []byte) string {
-	var r explain.Refusal
-	if json.Unmarshal(raw, &r) != nil {
-		return ""
-	}
-	return r.Refused
+	return answers, nil
 }
 
 // FetchPodJudgement asks the controllers which state a pod is in, and on what evidence. It returns the
@@ -243,7 +103,7 @@ func pickLeaderResponse[T any](answers []json.RawMessage, describe func(*T) (boo
 		best = &a
 	}
 	if best == nil {
-		return nil, errors.New("the answer is unreadable. Use the plugin of the same version as Rollcall")
+		return nil, errUnreadable
 	}
 	return best, nil
 }

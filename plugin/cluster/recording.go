@@ -8,16 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
-	"k8s.io/client-go/rest"
 
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/plugin/output"
@@ -48,69 +44,24 @@ func (in Installation) DownloadRecording(ctx context.Context, c *Client, o Downl
 	if o.Lookback > 0 {
 		query.Set("since", o.Lookback.String())
 	}
-	var body io.ReadCloser
-	if c == nil {
-		body, err = streamRecording(ctx, http.DefaultClient, strings.TrimSuffix(in.ControllerURL, "/")+recording.Path+"?"+query.Encode())
-	} else {
-		body, err = c.streamRecordingViaProxy(ctx, in.Namespace, origin.Controller, query)
-	}
+	lines, err := in.openRecording(ctx, c, origin.Controller, query)
 	if err != nil {
-		return nil, nil, output.Failuref("controller %s doesn't send its recording: %w", origin.Controller, UnwrapURLError(err))
-	}
-	lines, err := decompressRecording(body)
-	if err != nil {
-		body.Close()
 		return nil, nil, output.Failuref("controller %s doesn't send its recording: %w", origin.Controller, err)
 	}
 	return lines, origin, nil
 }
 
-// streamRecording requests the recording at a URL.
-func streamRecording(ctx context.Context, client *http.Client, address string) (io.ReadCloser, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
-	if err != nil {
-		return nil, err
-	}
-	request.Header.Set("Accept-Encoding", recordingEncoding)
-	response, err := client.Do(request)
-	if err != nil {
-		return nil, err
-	}
-	if response.StatusCode != http.StatusOK {
-		defer response.Body.Close()
-		raw, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
-		var status metav1.Status
-		_ = json.Unmarshal(raw, &status) // only the API server's own errors have this type
-		return nil, errors.New(cmp.Or(controllerErrorMessage(raw), status.Message, response.Status))
-	}
-	return response.Body, nil
-}
-
-// streamRecordingViaProxy requests the recording of a controller through the API server. It doesn't use
-// client-go's Stream, because that drops the message of a controller that refuses.
-func (c *Client) streamRecordingViaProxy(ctx context.Context, namespace, name string, query url.Values) (io.ReadCloser, error) {
-	pods, err := c.listControllerPods(ctx, namespace)
-	if err != nil {
-		return nil, err
-	}
-	i := slices.IndexFunc(pods, func(p controllerPod) bool { return p.name == name })
+func (in Installation) openRecording(ctx context.Context, c *Client, pod string, query url.Values) (io.ReadCloser, error) {
+	all, err := in.findControllers(ctx, c)
+	i := slices.IndexFunc(all, func(to controller) bool { return to.pod == pod || to.pod == "" })
 	if i < 0 {
-		return nil, errors.New("its pod is gone")
+		return nil, cmp.Or(err, errors.New("its pod is gone"))
 	}
-	config := rest.CopyConfig(c.RESTConfig)
-	config.Timeout = 0 // no time limit, because downloading a recording can take long
-	client, err := rest.HTTPClientFor(config)
+	body, err := all[i].open(ctx, recording.Path, query, recordingEncoding)
 	if err != nil {
 		return nil, err
 	}
-	api, err := typedcorev1.NewForConfigAndClient(config, client)
-	if err != nil {
-		return nil, err
-	}
-	address := api.RESTClient().Get().Namespace(namespace).Resource("pods").Name(fmt.Sprintf("%s:%d", name, pods[i].port)).
-		SubResource("proxy").Suffix(recording.Path).URL()
-	address.RawQuery = query.Encode()
-	return streamRecording(ctx, client, address.String())
+	return decompressRecording(body)
 }
 
 // recordingEncoding is the compression format in which controllers store and send their recordings.
@@ -125,7 +76,7 @@ func decompressRecording(body io.ReadCloser) (io.ReadCloser, error) {
 	}
 	lines, err := zstd.NewReader(buffered)
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, body.Close())
 	}
 	return readCloser{lines, func() error { lines.Close(); return body.Close() }}, nil
 }
@@ -185,7 +136,7 @@ func (in Installation) findRecordingController(ctx context.Context, c *Client, n
 	}
 	switch {
 	case len(names) == 0:
-		return nil, output.Failuref("the controller's answer is unreadable. Use the plugin of the same version as Rollcall")
+		return nil, output.Failuref("%w", errUnreadable)
 	case best == nil:
 		slices.Sort(names)
 		return nil, output.Failuref("no controller %s has answered. Set --replica to one of: %s", output.SingleLine(name), strings.Join(names, ", "))

@@ -79,6 +79,6 @@ func (in Installation) LacksController(ctx context.Context, c *Client) bool {
 	if in.ControllerURL != "" {
 		return false
 	}
-	pods, err := c.listControllerPods(ctx, in.Namespace)
+	pods, err := in.findControllers(ctx, c)
 	return err == nil && len(pods) == 0
 }

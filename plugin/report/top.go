@@ -3,10 +3,9 @@ package report
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
@@ -19,10 +18,10 @@ import (
 // This file collects the current requests of pods from the severers of their nodes, for kubectl presence top and the
 // page.
 
-// DefaultTopNodes and maxConcurrentQueries limit the load on the API server, which gets two requests for each node.
-const DefaultTopNodes, maxConcurrentQueries = 200, 32
+// DefaultTopNodes limits the load on the controller, which asks the severer of each node.
+const DefaultTopNodes = 200
 
-// These are values of TopPod.Missing. The errors of TopQuery.Fetch are the others.
+// These are values of TopPod.Missing. The controller and TopQuery.Fetch give the others.
 const (
 	heartbeatServer = "Rollcall counts no requests of heartbeat servers"
 	notRunning      = "requests are counted only while a pod runs"
@@ -75,63 +74,61 @@ type TopQuery struct {
 	Installation cluster.Installation
 	// MaxNodes limits how many severers are asked. The nodes of pods that are slow or not alive come first.
 	MaxNodes int
-	// Fetch asks one severer. Several goroutines call it at once.
-	Fetch func(context.Context, cluster.Severer) (*wire.TrafficReport, error)
+	// Fetch asks the severers of some nodes.
+	Fetch func(ctx context.Context, in cluster.Installation, nodes []string) (map[string]wire.NodeTraffic, error)
 }
 
 // Read asks each severer once. If one fails, only the pods of its node lack figures.
 func (q *TopQuery) Read(ctx context.Context) *Top {
-	pods := make([]TopPod, len(q.Pods))
+	top := &Top{Pods: make([]TopPod, len(q.Pods))}
 	for i, s := range q.Pods {
-		pods[i] = TopPod{Name: s.Name, Presence: s.Presence, Node: s.Node, State: s.State, Slow: s.Slow, OutOfService: s.Out}
+		top.Pods[i] = TopPod{Name: s.Name, Presence: s.Presence, Node: s.Node, State: s.State, Slow: s.Slow, OutOfService: s.Out}
 	}
-	var group errgroup.Group
-	group.SetLimit(maxConcurrentQueries)
-	assigned := q.assignSeverers(pods)
-	for severer, indexes := range assigned {
-		group.Go(func() error {
-			report, err := q.Fetch(ctx, severer)
-			for _, i := range indexes {
-				pods[i].Requests, pods[i].Missing = requestsOf(&q.Pods[i], report, err)
-				if err != nil {
-					continue
-				}
-				pods[i].Callers = report.Callers[pods[i].Name]
-				if conns, isCounted := report.Connections[pods[i].Name]; isCounted {
-					pods[i].Connections = &conns
-				}
+	for in, byNode := range q.assignSeverers(top) {
+		answers, err := q.Fetch(ctx, in, slices.Collect(maps.Keys(byNode)))
+		for node, indexes := range byNode {
+			answer := answers[node]
+			if err != nil {
+				answer.Problem = err.Error()
 			}
-			return nil
-		})
+			for _, i := range indexes {
+				top.Pods[i].fill(&q.Pods[i], &answer)
+			}
+		}
 	}
-	_ = group.Wait() // the errors are in TopPod.Missing
-	return &Top{Pods: pods, Notes: explainMissing(pods), AskedNodes: len(assigned)}
+	top.Notes = explainMissing(top.Pods)
+	return top
 }
 
-// assignSeverers returns the severers to ask, each with the indexes of its pods. It sets Missing in all other pods.
-func (q *TopQuery) assignSeverers(pods []TopPod) map[cluster.Severer][]int {
+// assignSeverers returns the nodes to ask in each installation, each with the indexes of its pods. It sets Missing in all
+// other pods.
+func (q *TopQuery) assignSeverers(top *Top) map[cluster.Installation]map[string][]int {
 	presences := map[string]*v1alpha1.Presence{}
 	for i := range q.Presences {
 		if p := &q.Presences[i]; p.Spec.Servers != nil {
-			presences[p.Namespace+"/"+p.Name] = p
+			presences[p.Namespace+"/"+p.Name] = p.Resolved()
 		}
 	}
-	assigned := map[cluster.Severer][]int{}
-	for _, i := range indexesByUrgency(pods) {
-		pod, presence := &pods[i], presences[pods[i].Presence]
-		severer := cluster.Severer{Namespace: q.Installation.Namespace, Node: pod.Node}
+	assigned := map[cluster.Installation]map[string][]int{}
+	for _, i := range indexesByUrgency(top.Pods) {
+		pod, presence, in := &top.Pods[i], presences[top.Pods[i].Presence], q.Installation
 		if presence != nil {
-			severer.Namespace = q.Installation.ForPresence(presence).Namespace
+			in = in.ForPresence(presence)
 		}
-		switch {
-		case presence != nil && presence.Resolved().Spec.Servers.Probe.Heartbeats():
+		switch isNew := assigned[in][pod.Node] == nil; {
+		case presence != nil && presence.Spec.Servers.Probe.Heartbeats():
 			pod.Missing = heartbeatServer
 		case pod.Node == "":
 			pod.Missing = notRunning
-		case assigned[severer] == nil && len(assigned) >= q.MaxNodes:
+		case isNew && top.AskedNodes >= q.MaxNodes:
 			pod.Missing = tooManyNodes
+		case assigned[in] == nil:
+			assigned[in] = map[string][]int{}
+			fallthrough
 		default:
-			assigned[severer] = append(assigned[severer], i)
+			if assigned[in][pod.Node] = append(assigned[in][pod.Node], i); isNew {
+				top.AskedNodes++
+			}
 		}
 	}
 	return assigned
@@ -149,18 +146,22 @@ func indexesByUrgency(pods []TopPod) []int {
 	return slices.Concat(urgent, others)
 }
 
-// requestsOf finds a pod in the result of TopQuery.Fetch.
-func requestsOf(s *explain.Pod, report *wire.TrafficReport, err error) (_ *wire.TrafficSummary, missing string) {
-	if err != nil {
-		return nil, err.Error()
+// fill takes the pod's figures from the answer of its node.
+func (p *TopPod) fill(s *explain.Pod, node *wire.NodeTraffic) {
+	p.Callers = node.Callers[p.Name]
+	if conns, isCounted := node.Connections[p.Name]; isCounted {
+		p.Connections = &conns
 	}
-	switch summary, isCounted := report.Pods[s.Name]; {
+	switch summary, isCounted := node.Pods[p.Name]; {
 	case isCounted:
-		return &summary, ""
+		p.Requests = &summary
+	case node.Problem != "":
+		p.Missing = node.Problem
 	case s.Exempt == verdict.ReasonStarting, s.Exempt == verdict.ReasonTerminating, s.State == string(verdict.Left):
-		return nil, notRunning
+		p.Missing = notRunning
+	default:
+		p.Missing = notCounted
 	}
-	return nil, notCounted
 }
 
 func explainMissing(pods []TopPod) []string {

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -15,31 +13,20 @@ import (
 )
 
 func TestQueriesAndNotesStayFewInALargeCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var queries atomic.Int32
-		release, done := make(chan struct{}), make(chan *Top)
-		q := TopQuery{MaxNodes: 100, Fetch: func(context.Context, cluster.Severer) (*wire.TrafficReport, error) {
-			queries.Add(1)
-			<-release
-			return nil, errors.New("no answer")
-		}}
-		for i := range 10_000 {
-			q.Pods = append(q.Pods, explain.Pod{Name: fmt.Sprint("shop/web-", i), State: "Alive", Node: fmt.Sprint("node-", i/2)})
-		}
-		q.Pods[9999].State = "Overloaded"
-		go func() { done <- q.Read(t.Context()) }()
-		synctest.Wait()
-		if got := queries.Load(); got != maxConcurrentQueries {
-			t.Errorf("%d queries run at once", got)
-		}
-		close(release)
-		r := <-done
-		want := []string{"No figures for shop/web-0 and 199 more: no answer.", "No figures for shop/web-198 and 9799 more: " + tooManyNodes + "."}
-		if queries.Load() != 100 || !slices.Equal(r.Notes, want) {
-			t.Errorf("got %d queries and the notes %q", queries.Load(), r.Notes)
-		}
-		if r.Pods[9999].Missing == tooManyNodes {
-			t.Error("the node of the overloaded pod wasn't asked")
-		}
-	})
+	var asked [][]string
+	q := TopQuery{MaxNodes: 100, Fetch: func(_ context.Context, _ cluster.Installation, nodes []string) (map[string]wire.NodeTraffic, error) {
+		asked = append(asked, nodes)
+		return nil, errors.New("no answer")
+	}}
+	for i := range 10_000 {
+		q.Pods = append(q.Pods, explain.Pod{Name: fmt.Sprint("shop/web-", i), State: "Alive", Node: fmt.Sprint("node-", i/2)})
+	}
+	q.Pods[9999].State = "Overloaded"
+	want := []string{"No figures for shop/web-0 and 199 more: no answer.", "No figures for shop/web-198 and 9799 more: " + tooManyNodes + "."}
+	if notes := q.Read(t.Context()).Notes; !slices.Equal(notes, want) {
+		t.Errorf("got the notes %q", notes)
+	}
+	if len(asked) != 1 || len(asked[0]) != 100 || !slices.Contains(asked[0], q.Pods[9999].Node) {
+		t.Errorf("got the queries %q, want one for 100 nodes, among them that of the overloaded pod", asked)
+	}
 }

@@ -1,7 +1,7 @@
 // Package ui is the web page of kubectl presence ui. The folder src has its front end, and a Page controls access.
 //
 // The map of calls and its figures come from the severers, which find callers in samples of a pod's sockets. Nothing is
-// written to etcd for them. Each node costs two requests to the API server, so the front end waits between two rounds
+// written to etcd for them. A controller must ask each node, so the front end waits between two rounds
 // for 3 s, or for 0.1 s per node if that is longer.
 //
 // The map follows the worst fault until the user chooses a namespace. With more than 20 boxes, each shows one figure:

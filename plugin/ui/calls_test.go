@@ -67,7 +67,7 @@ func TestAServiceHasTheSumsOfItsPodsAndTheWaitsOfTheSlowest(t *testing.T) {
 func TestAPartialMapSaysWhy(t *testing.T) {
 	query := report.TopQuery{
 		Pods:     []explain.Pod{podAt("shop/web-0", ""), podAt("shop/web-1", ""), podAt("bank/db-0", ""), podAt("bank/db-1", "")},
-		MaxNodes: 3, Fetch: func(context.Context, cluster.Severer) (*wire.TrafficReport, error) {
+		MaxNodes: 3, Fetch: func(context.Context, cluster.Installation, []string) (map[string]wire.NodeTraffic, error) {
 			return nil, errors.New("no answer")
 		},
 	}

@@ -169,7 +169,7 @@ func (c *fakeCluster) start(t testing.TB) string {
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}", getPod)
 	handle("/api/v1/namespaces/{namespace}/services", c.listServices)
 	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+explain.OverviewPath, c.overview)
-	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+wire.TrafficRelayPath("{severer}"), c.trafficOfNode)
+	handle("/api/v1/namespaces/{namespace}/pods/{pod}/proxy"+wire.TrafficPath, c.trafficOfNodes)
 	c.apiServer = httptest.NewServer(mux)
 	t.Cleanup(c.apiServer.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "config")
@@ -244,14 +244,17 @@ func (c *fakeCluster) overview(*http.Request) any {
 	return o
 }
 
-func (c *fakeCluster) trafficOfNode(r *http.Request) any {
-	report := wire.TrafficReport{Pods: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
+func (c *fakeCluster) trafficOfNodes(r *http.Request) any {
+	byNode := map[string]wire.NodeTraffic{}
+	for node := range strings.SplitSeq(r.FormValue("nodes"), ",") {
+		byNode[node] = wire.NodeTraffic{Pods: map[string]wire.TrafficSummary{}, Callers: map[string][]netip.Addr{}}
+	}
 	for _, p := range c.pods {
-		if r.PathValue("severer") == p.Node {
+		if report, isAsked := byNode[p.Node]; isAsked {
 			report.Pods[p.Name], report.Callers[p.Name] = p.requests, p.callers
 		}
 	}
-	return report
+	return byNode
 }
 
 // threeTiers has one Service in each tier.

@@ -15,7 +15,7 @@ spec:
       {{- include "rollcall.podSelector" $controller | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: {{ include "rollcall.httpPort" $controller }}}]
+    - ports: [{port: {{ include "rollcall.httpPort" $controller }}}{{ if .Values.rbac.aggregate }}, {port: 8091}{{ end }}]
       {{- with .Values.networkPolicies.http }}
       from:
         {{- toYaml . | nindent 8 }}

@@ -8,7 +8,7 @@ import { useLive } from './live'
 /** How long a call stays after its last report. Rare calls would otherwise rearrange the map. */
 const rememberMillis = 10 * 60_000
 
-/** Each node costs two requests to the API server, so a large cluster is asked less often. */
+/** A controller must ask each node, so a large cluster is asked less often. */
 const pauseAfter = (g: CallGraph | undefined): number => Math.max(3000, 100 * (g?.askedNodes ?? 0))
 
 export interface Traffic { calls: Call[]; requests: Map<string, Requests>; notes: string[]; isLoading: boolean }

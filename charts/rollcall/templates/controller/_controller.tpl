@@ -57,6 +57,9 @@ the same pod already has a port called "http". */}}
     - --webhook-cert=/etc/rollcall/webhook/tls.crt
     - --webhook-key=/etc/rollcall/webhook/tls.key
     {{- end }}
+    {{- if .Values.rbac.aggregate }}
+    - --owner-listen=:8091
+    {{- end }}
     - --recording-time={{ .Values.controller.recording.time }}
     - --recording-memory={{ .Values.controller.recording.memory }}
     {{- with .Values.controller.readers }}
@@ -74,6 +77,9 @@ the same pod already has a port called "http". */}}
   ports:
     # kubectl presence finds the port by this name.
     - {name: {{ include "rollcall.controller.httpName" . }}, containerPort: {{ include "rollcall.httpPort" $part }}}
+    {{- if .Values.rbac.aggregate }}
+    - {name: owners, containerPort: 8091}
+    {{- end }}
     {{- if include "rollcall.webhook" . }}
     - {name: webhook, containerPort: {{ int .Values.endpointSlices.webhookPort }}}
     {{- end }}
