@@ -28,6 +28,15 @@ func (p *Presence) Resolved() *Presence {
 	return &resolved
 }
 
+// TakesModeFromLabel reports whether the Presence would only advise without the label of its Service.
+func (p *Presence) TakesModeFromLabel() bool {
+	var inherited ServersSpec
+	if from := p.Status.FromService; from != nil && from.LabelSettings != nil {
+		inherited.takeLabelSettings(from.LabelSettings.Raw)
+	}
+	return inherited.Failover.Mode != ""
+}
+
 func (s *ServersSpec) takeFrom(from *ServiceSettings) {
 	if from.LabelSettings != nil {
 		s.takeLabelSettings(from.LabelSettings.Raw)

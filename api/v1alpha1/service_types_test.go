@@ -88,7 +88,8 @@ func TestResolvedAddsTheSettingsOfTheLabel(t *testing.T) {
 		}
 		p := &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &given}}
 		p.Status.FromService = &v1alpha1.ServiceSettings{
-			Service: "web", Selector: map[string]string{"app": "web"}, LabelSettings: &runtime.RawExtension{Raw: []byte(label)},
+			Service: "web", Selector: map[string]string{"app": "web"}, Probe: v1alpha1.ProbeSpec{Kernel: &v1alpha1.KernelProbe{}},
+			LabelSettings: &runtime.RawExtension{Raw: []byte(label)},
 		}
 		before, got := p.DeepCopy(), p.Resolved().Spec.Servers
 		if !reflect.DeepEqual(got.Failover, wanted.Failover) || !reflect.DeepEqual(got.FollowEndpoints, wanted.FollowEndpoints) {

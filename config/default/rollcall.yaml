@@ -64,7 +64,7 @@ spec:
       app.kubernetes.io/component: server
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 8090}]
+    - ports: [{port: 8090}, {port: 8091}]
     # No selector matches the API server. The webhook for EndpointSlices only computes an answer from the
     # request. The webhook for pods reads from the API server, so it refuses calls from other pods.
     - ports: [{port: 10250}]
@@ -1635,7 +1635,7 @@ spec:
                           How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
                           common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
                           or less if its clients have moved.
-                          Absent: 15%, and an application's pods don't count if they hang, or fail nearly all requests.
+                          Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 15% for all others.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxFailed must be a number from 1 to 1000,
@@ -1660,7 +1660,7 @@ spec:
                           How many servers may be out of service at once, as a number or a percentage. One is
                           always allowed. A hung server doesn't count once its clients have moved and no other
                           server has failed for a minute.
-                          Absent: 10%, and no limit for an application's pods that hang, or fail nearly all requests.
+                          Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 10% for all others.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxServers must be a number from 1 to 1000,
@@ -1681,10 +1681,9 @@ spec:
                             or a share from 1% to 100%, such as 50%
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                       mode:
-                        default: Advise
                         description: |-
                           Automatic moves the clients of a failed server. Advise records what it would do. Off
-                          only reports the server's state.
+                          only reports the server's state. Absent: Advise, unless servers.service has the label rollcall.dev/mode=Automatic.
                         enum:
                         - Automatic
                         - Advise
@@ -1694,7 +1693,7 @@ spec:
                       moveSessions:
                         description: |-
                           Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
-                          WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless sever.after is set.
+                          WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless you change sever.after.
                           Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
                         type: boolean
                       onErrors:
@@ -1743,8 +1742,8 @@ spec:
                           after:
                             description: |-
                               The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-                              reset. A pod also stays that long in a Service with session affinity. At most 5m. Absent: 30s.
-                              Heartbeat servers: 0s.
+                              reset. A pod also stays that long in a Service with session affinity. At most 5m. Any value other than 30s
+                              also applies to sessions, and when a node dies. Absent: 30s. Heartbeat servers: 0s.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -1799,6 +1798,10 @@ spec:
                             0s to 1h, such as 10s
                           rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                             && duration(self) <= duration('1h')
+                      disabled:
+                        description: Turns followEndpoints off, although the Service's
+                          label turns it on.
+                        type: boolean
                       ignoreOtherServices:
                         description: |-
                           Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
@@ -2428,7 +2431,8 @@ spec:
                   service:
                     description: |-
                       A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
-                      the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored.
+                      the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored. If the
+                      Service has the label rollcall.dev/mode=Automatic, the Presence also takes each setting of the label that it doesn't set.
                     maxLength: 63
                     type: string
                     x-kubernetes-validations:
@@ -2660,6 +2664,12 @@ spec:
                 description: The settings that Rollcall has taken from servers.service
                   and its pods.
                 properties:
+                  labelSettings:
+                    description: |-
+                      The settings that the Presence takes from the Service's label, because it doesn't set them itself. They have the form
+                      of spec.servers. Absent: the label doesn't give the Service the mode Automatic, or the Presence is derived.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   message:
                     description: Why Rollcall can't use the Service, or the readiness
                       probe.
@@ -4562,6 +4572,22 @@ rules:
     resourceNames: [rollcall-installation]
     verbs: [get]
 ---
+# Source: rollcall/templates/controller/owners.yaml
+# Every user may reach that port. The controller demands a token of the namespace that the user asks about.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: rollcall-owners
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: owners
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+rules:
+  - {apiGroups: [""], resources: [services/proxy], resourceNames: ["rollcall-owners"], verbs: [get]}
+---
 # Source: rollcall/templates/controller/uninstall.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -4612,6 +4638,22 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-certificates}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
+---
+# Source: rollcall/templates/controller/owners.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: rollcall-owners
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: owners
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-owners}
+subjects:
+  - {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:authenticated"}
 ---
 # Source: rollcall/templates/controller/uninstall.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -4702,6 +4744,29 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-member.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
+---
+# Source: rollcall/templates/controller/owners.yaml
+# The owner of a namespace runs kubectl presence top through this Service. Its name is fixed, because owners can't
+# list the Services here.
+apiVersion: v1
+kind: Service
+metadata:
+  name: rollcall-owners
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: owners
+    app.kubernetes.io/version: "0.8.0"
+    helm.sh/chart: rollcall-0.8.0
+spec:
+  selector:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: server
+    rollcall.dev/accepting: "true"
+  ports:
+    - {port: 8091, targetPort: owners}
 ---
 # Source: rollcall/templates/controller/service.yaml
 # The ready controllers, which tell severers on which node a caller's address is.
@@ -5439,6 +5504,7 @@ spec:
             - --webhook-listen=:10250
             - --webhook-cert=/etc/rollcall/webhook/tls.crt
             - --webhook-key=/etc/rollcall/webhook/tls.key
+            - --owner-listen=:8091
             - --recording-time=1h
             - --recording-memory=64Mi
             # If there are too few agents, the leader observes servers too.
@@ -5477,6 +5543,7 @@ spec:
           ports:
             # kubectl presence finds the port by this name.
             - {name: controller-http, containerPort: 8090}
+            - {name: owners, containerPort: 8091}
             - {name: webhook, containerPort: 10250}
           # A startup probe and no readiness probe: the heartbeat server in this pod accepts clients while the
           # controller waits for the Kubernetes API.

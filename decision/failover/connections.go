@@ -280,8 +280,11 @@ func (s podStep) followNodeSweep(fo *v1alpha1.Failover, in StepInput) Step {
 	case sweep.MissedConnectionsMessage != "":
 		return s.finish(fo, in, v1alpha1.ReasonNotCounted, failed+"Failover "+sweep.NodeFailoverName+" may have missed connections. "+sweep.MissedConnectionsMessage)
 	}
+	// The other pods' counts can miss these clients, because severers report small changes late.
+	s.Status.Moved = max(s.Status.Moved, int32(s.Progress.ClientsToMove))
 	s.Status.Pending, s.Status.MovedBy = 0, v1alpha1.MovedBy{Severed: s.Status.Moved}
-	return s.finish(fo, in, v1alpha1.ReasonMoved, failed+"Failover "+sweep.NodeFailoverName+" has closed the connections to all its pods, and counts them.")
+	return s.finish(fo, in, v1alpha1.ReasonMoved, failed+"Failover "+sweep.NodeFailoverName+" has closed the connections to all its pods. "+
+		"This pod's count is the last one from before the failure.")
 }
 
 // handleUnknownConnCount handles a Failover whose pod's connections have never been counted. A Failover

@@ -169,6 +169,9 @@ func (p *planner) checkCanRestartHungPods(presence *v1alpha1.Presence) error {
 		return fmt.Errorf("no Presence selects the pods of service/%s, so Rollcall wouldn't restart them. Create one first", p.Service.Name)
 	case presence.IsDerived():
 		return errDerivedPresence(presence)
+	case presence.TakesModeFromLabel():
+		return fmt.Errorf("presence/%s takes its mode from a label that may disappear, so it can't replace a liveness probe. "+
+			"Set its servers.failover.mode to %s, and run this command again", presence.Name, v1alpha1.ModeAutomatic)
 	case presence.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
 		return fmt.Errorf("presence/%s has failover.mode: %s, so Rollcall wouldn't restart a hung pod. Set the mode to %s, and run this command again",
 			presence.Name, presence.Spec.Servers.Failover.Mode, v1alpha1.ModeAutomatic)

@@ -74,11 +74,14 @@ func (c *Client) ReadCallees(ctx context.Context, s *Statuses, home string) {
 	}
 }
 
-// LacksController reports whether the installation has no controller pod. It is false if the user may not look.
+// LacksController reports whether the installation has no controller pod. It is false if the user can't find out.
 func (in Installation) LacksController(ctx context.Context, c *Client) bool {
-	if in.ControllerURL != "" {
-		return false
+	controllers, err := in.findControllers(ctx, c)
+	if apierrors.IsForbidden(err) { // every user may ask the Service for owners
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err = c.proxyTo(in.Namespace, "services", wire.OwnerService).ask(ctx, "/", nil)
+		return err != nil && strings.Contains(err.Error(), "no endpoints available") // the API server has no reason for this case
 	}
-	pods, err := in.findControllers(ctx, c)
-	return err == nil && len(pods) == 0
+	return err == nil && len(controllers) == 0
 }

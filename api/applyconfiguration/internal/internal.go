@@ -227,7 +227,6 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: mode
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverMode
-      default: Advise
     - name: moveSessions
       type:
         scalar: boolean
@@ -369,6 +368,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: closeAfter
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
+    - name: disabled
+      type:
+        scalar: boolean
     - name: ignoreOtherServices
       type:
         scalar: boolean
@@ -1050,6 +1052,9 @@ var schemaYAML = typed.YAMLObject(`types:
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.ServiceSettings
   map:
     fields:
+    - name: labelSettings
+      type:
+        namedType: __untyped_atomic_
     - name: message
       type:
         scalar: string
@@ -1536,6 +1541,18 @@ var schemaYAML = typed.YAMLObject(`types:
     elementRelationship: atomic
 - name: io.k8s.apimachinery.pkg.apis.meta.v1.Time
   scalar: untyped
+- name: io.k8s.apimachinery.pkg.runtime.RawExtension
+  map:
+    elementType:
+      scalar: untyped
+      list:
+        elementType:
+          namedType: __untyped_atomic_
+        elementRelationship: atomic
+      map:
+        elementType:
+          namedType: __untyped_deduced_
+        elementRelationship: separable
 - name: io.k8s.apimachinery.pkg.types.UID
   scalar: string
 - name: io.k8s.apimachinery.pkg.util.intstr.IntOrString

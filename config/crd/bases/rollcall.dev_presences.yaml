@@ -430,7 +430,7 @@ spec:
                           How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
                           common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
                           or less if its clients have moved.
-                          Absent: 15%, and an application's pods don't count if they hang, or fail nearly all requests.
+                          Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 15% for all others.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxFailed must be a number from 1 to 1000,
@@ -455,7 +455,7 @@ spec:
                           How many servers may be out of service at once, as a number or a percentage. One is
                           always allowed. A hung server doesn't count once its clients have moved and no other
                           server has failed for a minute.
-                          Absent: 10%, and no limit for an application's pods that hang, or fail nearly all requests.
+                          Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 10% for all others.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxServers must be a number from 1 to
@@ -476,10 +476,9 @@ spec:
                             1000, or a share from 1% to 100%, such as 50%
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                       mode:
-                        default: Advise
                         description: |-
                           Automatic moves the clients of a failed server. Advise records what it would do. Off
-                          only reports the server's state.
+                          only reports the server's state. Absent: Advise, unless servers.service has the label rollcall.dev/mode=Automatic.
                         enum:
                         - Automatic
                         - Advise
@@ -489,7 +488,7 @@ spec:
                       moveSessions:
                         description: |-
                           Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
-                          WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless sever.after is set.
+                          WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless you change sever.after.
                           Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
                         type: boolean
                       onErrors:
@@ -539,8 +538,8 @@ spec:
                           after:
                             description: |-
                               The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-                              reset. A pod also stays that long in a Service with session affinity. At most 5m. Absent: 30s.
-                              Heartbeat servers: 0s.
+                              reset. A pod also stays that long in a Service with session affinity. At most 5m. Any value other than 30s
+                              also applies to sessions, and when a node dies. Absent: 30s. Heartbeat servers: 0s.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -595,6 +594,10 @@ spec:
                             0s to 1h, such as 10s
                           rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                             && duration(self) <= duration('1h')
+                      disabled:
+                        description: Turns followEndpoints off, although the Service's
+                          label turns it on.
+                        type: boolean
                       ignoreOtherServices:
                         description: |-
                           Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
@@ -1231,7 +1234,8 @@ spec:
                   service:
                     description: |-
                       A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
-                      the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored.
+                      the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored. If the
+                      Service has the label rollcall.dev/mode=Automatic, the Presence also takes each setting of the label that it doesn't set.
                     maxLength: 63
                     type: string
                     x-kubernetes-validations:
@@ -1463,6 +1467,12 @@ spec:
                 description: The settings that Rollcall has taken from servers.service
                   and its pods.
                 properties:
+                  labelSettings:
+                    description: |-
+                      The settings that the Presence takes from the Service's label, because it doesn't set them itself. They have the form
+                      of spec.servers. Absent: the label doesn't give the Service the mode Automatic, or the Presence is derived.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   message:
                     description: Why Rollcall can't use the Service, or the readiness
                       probe.

@@ -13,17 +13,17 @@ import (
 // FailoverPolicy sets what Rollcall does about servers that don't answer, and limits those actions.
 type FailoverPolicyApplyConfiguration struct {
 	// Automatic moves the clients of a failed server. Advise records what it would do. Off
-	// only reports the server's state.
+	// only reports the server's state. Absent: Advise, unless servers.service has the label rollcall.dev/mode=Automatic.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
 	// How many servers may be out of service at once, as a number or a percentage. One is
 	// always allowed. A hung server doesn't count once its clients have moved and no other
 	// server has failed for a minute.
-	// Absent: 10%, and no limit for an application's pods that hang, or fail nearly all requests.
+	// Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 10% for all others.
 	MaxServers *intstr.IntOrString `json:"maxServers,omitempty"`
 	// How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
 	// common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
 	// or less if its clients have moved.
-	// Absent: 15%, and an application's pods don't count if they hang, or fail nearly all requests.
+	// Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 15% for all others.
 	MaxFailed *intstr.IntOrString `json:"maxFailed,omitempty"`
 	// How many clients move per second at first. Unless you lower this or set sever.clientsPerSecond, it doesn't limit the
 	// handovers and drains of a pod that has stalled or terminates.
@@ -61,7 +61,7 @@ type FailoverPolicyApplyConfiguration struct {
 	// such a pod. Not for heartbeat servers.
 	OnSlowAnswers *bool `json:"onSlowAnswers,omitempty"`
 	// Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
-	// WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless sever.after is set.
+	// WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless you change sever.after.
 	// Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
 	MoveSessions *bool `json:"moveSessions,omitempty"`
 	// Lets the last pod that works get the requests of a hung pod, so that a Service with two pods has a handover.

@@ -18,6 +18,8 @@ type FollowEndpointsPolicyApplyConfiguration struct {
 	// Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
 	// DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
 	IgnoreOtherServices *bool `json:"ignoreOtherServices,omitempty"`
+	// Turns followEndpoints off, although the Service's label turns it on.
+	Disabled *bool `json:"disabled,omitempty"`
 }
 
 // FollowEndpointsPolicyApplyConfiguration constructs a declarative configuration of the FollowEndpointsPolicy type for use with
@@ -39,5 +41,13 @@ func (b *FollowEndpointsPolicyApplyConfiguration) WithCloseAfter(value v1.Durati
 // If called multiple times, the IgnoreOtherServices field is set to the value of the last call.
 func (b *FollowEndpointsPolicyApplyConfiguration) WithIgnoreOtherServices(value bool) *FollowEndpointsPolicyApplyConfiguration {
 	b.IgnoreOtherServices = &value
+	return b
+}
+
+// WithDisabled sets the Disabled field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Disabled field is set to the value of the last call.
+func (b *FollowEndpointsPolicyApplyConfiguration) WithDisabled(value bool) *FollowEndpointsPolicyApplyConfiguration {
+	b.Disabled = &value
 	return b
 }

@@ -28,7 +28,8 @@ type ServersSpecApplyConfiguration struct {
 	// heartbeat servers, which always rebalance.
 	Rebalance *RebalancePolicyApplyConfiguration `json:"rebalance,omitempty"`
 	// A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
-	// the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored.
+	// the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored. If the
+	// Service has the label rollcall.dev/mode=Automatic, the Presence also takes each setting of the label that it doesn't set.
 	Service *string `json:"service,omitempty"`
 	// Moves the clients of a pod that Kubernetes has taken out of a Service, because the pod terminates, isn't ready,
 	// or is no longer selected. Needs failover.mode=Automatic, and failover.handover or followEndpoints.closeAfter.

@@ -5,6 +5,7 @@ package v1alpha1
 import (
 	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 	v1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	runtime "k8s.io/apimachinery/pkg/runtime"
 	intstr "k8s.io/apimachinery/pkg/util/intstr"
 )
 
@@ -29,6 +30,9 @@ type ServiceSettingsApplyConfiguration struct {
 	// Another Service of these pods that has the mode Advise or Off in its label. While it is set, the Presence only
 	// advises.
 	OverruledBy *string `json:"overruledBy,omitempty"`
+	// The settings that the Presence takes from the Service's label, because it doesn't set them itself. They have the form
+	// of spec.servers. Absent: the label doesn't give the Service the mode Automatic, or the Presence is derived.
+	LabelSettings *runtime.RawExtension `json:"labelSettings,omitempty"`
 	// Why Rollcall can't use the Service, or the readiness probe.
 	Message *string `json:"message,omitempty"`
 }
@@ -98,6 +102,14 @@ func (b *ServiceSettingsApplyConfiguration) WithPreStop(value apiv1alpha1.PreSto
 // If called multiple times, the OverruledBy field is set to the value of the last call.
 func (b *ServiceSettingsApplyConfiguration) WithOverruledBy(value string) *ServiceSettingsApplyConfiguration {
 	b.OverruledBy = &value
+	return b
+}
+
+// WithLabelSettings sets the LabelSettings field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the LabelSettings field is set to the value of the last call.
+func (b *ServiceSettingsApplyConfiguration) WithLabelSettings(value runtime.RawExtension) *ServiceSettingsApplyConfiguration {
+	b.LabelSettings = &value
 	return b
 }
 

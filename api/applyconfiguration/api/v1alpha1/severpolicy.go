@@ -17,8 +17,8 @@ type SeverPolicyApplyConfiguration struct {
 	// the chart. Off leaves them open. Absent: Paced.
 	Mode *apiv1alpha1.SeverMode `json:"mode,omitempty"`
 	// The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-	// reset. A pod also stays that long in a Service with session affinity. At most 5m. Absent: 30s.
-	// Heartbeat servers: 0s.
+	// reset. A pod also stays that long in a Service with session affinity. At most 5m. Any value other than 30s
+	// also applies to sessions, and when a node dies. Absent: 30s. Heartbeat servers: 0s.
 	After *v1.Duration `json:"after,omitempty"`
 	// The deadline for requests that the server has read, if it is longer than sever.after. Such a request
 	// can still run after its reset, and overwrite newer data. At most 1h. Absent: a GET or a HEAD gets 60s,
