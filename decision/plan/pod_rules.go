@@ -48,7 +48,7 @@ const (
 type ruleFunc func(*podPlanner, *PodState) (_ Ruling, applies bool)
 
 // podRules decide whether a pod gets clients. The first rule that applies wins, so each rule may assume that none above
-// it applies. A rule changes nothing: ruleOn acts on its result. docs/policy.md lists them in the same order.
+// it applies. A rule changes nothing: ruleOn acts on its result. README.md lists them in the same order.
 var podRules = [...]struct {
 	name Rule
 	try  ruleFunc

@@ -282,8 +282,8 @@ func TestASharedDependencyPreventsARestart(t *testing.T) {
 	}
 }
 
-func TestTheManualListsTheRulesInTheirOrder(t *testing.T) {
-	page, err := os.ReadFile("../../docs/policy.md")
+func TestTheREADMEListsTheRulesInTheirOrder(t *testing.T) {
+	page, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -292,7 +292,7 @@ func TestTheManualListsTheRulesInTheirOrder(t *testing.T) {
 		listed = append(listed, Rule(found[1]))
 	}
 	if !slices.Equal(listed, allRules()) {
-		t.Errorf("docs/policy.md has the rows\n%v, but the rules are\n%v", listed, allRules())
+		t.Errorf("README.md has the rows\n%v, but the rules are\n%v", listed, allRules())
 	}
 }
 

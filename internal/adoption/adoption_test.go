@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -78,6 +79,9 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-liveness-probe-in-mode-advise", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Mode = v1alpha1.ModeAdvise }), nil},
 		{"a-liveness-probe-and-a-derived-presence", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) {
 			p.Labels, p.Spec.Servers.Service = map[string]string{v1alpha1.DerivedLabel: "true"}, "web"
+		}), nil},
+		{"a-liveness-probe-and-the-mode-of-a-label", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) {
+			p.Status.FromService = &v1alpha1.ServiceSettings{LabelSettings: &runtime.RawExtension{Raw: []byte(`{"failover": {"mode": "Automatic"}}`)}}
 		}), nil},
 		{"a-liveness-probe-without-a-presence", replaceProbe, deploymentState(), nil},
 		{"a-liveness-probe-of-one-pod", replaceProbe, withLivenessProbe(deploymentState()), func(s *State) { s.Pods = s.Pods[:1] }},

@@ -3,11 +3,14 @@ package cluster
 import (
 	"context"
 	"slices"
+	"strings"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // Statuses are the objects that say which pods are in trouble, and what Rollcall does about them.

@@ -24,7 +24,7 @@ get "http://$1/overview"
 get "http://$1/metrics"
 get "http://$1/healthz"
 get --header "Authorization: Bearer $(cat /var/run/secrets/kubernetes.io/serviceaccount/token)" "http://$1/metrics"
-get "http://$1/pods/any/requests"
+get "http://$1/requests"
 get "http://$2/metrics"
 get "http://$2/healthz"`
 
@@ -75,5 +75,32 @@ func (env *testEnv) testStrangersReadNothing(t *testing.T) {
 	const want = "403 403 403 401 200 403 403 401 200"
 	if got, err := pods.GetLogs(stranger.Name, &corev1.PodLogOptions{}).DoRaw(ctx); err != nil || strings.TrimSpace(string(got)) != want {
 		t.Errorf("the stranger gets the statuses %q, want %q: %v", got, want, err)
+	}
+}
+
+// testOwnerRunsTop checks what a user gets who has only the role edit in one namespace.
+func (env *testEnv) testOwnerRunsTop(t *testing.T) {
+	const manifest = `{"apiVersion": "v1", "kind": "List", "items": [
+		{"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": {"name": "owner", "namespace": "default"},
+		 "roleRef": {"kind": "ClusterRole", "name": "edit"}, "subjects": [{"kind": "User", "name": "owner"}]},
+		{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "owned", "namespace": "default", "labels": {"app": "owned"}},
+		 "spec": {"terminationGracePeriodSeconds": 0, "containers": [{"name": "web", "image": "busybox:stable", "command": ["httpd", "-f"]}]}},
+		{"apiVersion": "rollcall.dev/v1alpha1", "kind": "Presence", "metadata": {"name": "owned", "namespace": "default"},
+		 "spec": {"servers": {"selector": {"matchLabels": {"app": "owned"}}, "port": 80, "probe": {"kernel": {}}}}}]}`
+	if err := env.applyManifest(t.Context(), manifest); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		ctx, cancel := cleanupContext(t)
+		defer cancel()
+		if _, err := env.runCommand(ctx, "", env.kubectl, "delete", "-n", "default", "rolebinding/owner", "pod/owned", "presence/owned"); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := poll(t.Context(), "the owner's figures", time.Minute, func() (bool, error) {
+		out, err := env.runCommand(t.Context(), "", filepath.Join(env.repoRoot, "bin", "kubectl-presence"), "top", "-n", "default", "--as", "owner", "-o", "json")
+		return err == nil && strings.Contains(out, `"connections": 0`), fmt.Errorf("top prints %s: %w", out, err)
+	}); err != nil {
+		t.Error(err)
 	}
 }

@@ -17,6 +17,7 @@ func TestFaults(t *testing.T) {
 	env := requireCluster(t)
 	env.installFullProfile(t, "--set", "server.http.enabled=true")
 	t.Run("strangers-read-nothing", env.testStrangersReadNothing)
+	t.Run("owner-runs-top", env.testOwnerRunsTop)
 	env.startClientsAndWatchers(t)
 	env.lookups = env.newLookupBackEnd(t)
 	for _, c := range []struct {
