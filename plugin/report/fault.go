@@ -120,7 +120,7 @@ func (d faultDescriber) describePod(f *Fault, n *node) {
 	case t.Symptom == v1alpha1.SymptomDead:
 		f.NextStep, f.Command = "Check whether the pod has crashed, and whether its node works.", podCommand("describe pod", n)
 	case t.Symptom == v1alpha1.SymptomSlow:
-		f.NextStep, f.Command = "Check the pod's CPU limit and its node.", podCommand("describe pod", n)
+		f.NextStep, f.Command = "Find out what keeps the pod busy. Also check its CPU limit, if it has one, and its node.", podCommand("describe pod", n)
 	case t.Symptom == cluster.SymptomSuspect:
 		f.NextStep, f.Command = "Look at the evidence.", podCommand("presence why", n)
 	default:
@@ -171,6 +171,9 @@ func (d faultDescriber) describeUnlisted(f *Fault, n *node, direct []*node) {
 	case n.unread != nil:
 		f.Evidence = []string{"Rollcall has traced the waits to it. The details are missing: " + n.unread.Error()}
 		f.NextStep, f.Command = "Look at its namespace.", "kubectl presence why -n "+n.Namespace
+	case n.Pod != "" && !slices.ContainsFunc(direct, func(c *node) bool { return !c.trouble.OutOfService }):
+		f.Evidence = []string{"The pods that waited for it are out of service now. Without their requests, Rollcall can't tell whether its trouble lasts."}
+		f.NextStep, f.Command = "Find out what keeps the pod busy.", podCommand("logs", n)
 	default:
 		f.Evidence = []string{"Its Presence doesn't list it as troubled. It may have just failed, or just recovered."}
 		f.NextStep = "Run this command again in a few seconds."

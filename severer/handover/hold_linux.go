@@ -2,6 +2,7 @@ package handover
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -29,6 +30,9 @@ const (
 
 // errNotNow means that a connection isn't ready, or that the node is at a limit.
 var errNotNow = errors.New("the connection can't be moved now")
+
+// errAtLimit is an errNotNow that isn't about the connection.
+var errAtLimit = fmt.Errorf("%w: the node is at a limit", errNotNow)
 
 // holding has the order for the idle HTTP/1.x connections that the severer has taken from a pod.
 //

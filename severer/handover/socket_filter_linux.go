@@ -20,9 +20,6 @@ const (
 	// filterRetryDelay is how long a connection gets no socket filter after one has delayed its data in vain. A
 	// terminating pod gets no such rest, because its requests would otherwise fail.
 	filterRetryDelay = 10 * time.Second
-	// splicePatience is how long the severer tries to splice a connection whose filter has discarded data. It outlasts the
-	// client's retransmission, so that a severer that is late can still splice the connection while its request runs.
-	splicePatience = 2 * takeover.DiscardTime
 	// splicesPerRefresh keeps the state of a socket fresh. A splice with an old state fails, and costs as much as another.
 	splicesPerRefresh = 16
 )
@@ -86,6 +83,15 @@ func (p *pod) filterBusy(o Order, conns []sockets.Socket, limit int) (filtered [
 	return filtered, err
 }
 
+// discardTimeOf lets a request wait for a busy severer if its pod terminates. Without a splice, the connection would stay,
+// and its next request could meet the pod's end.
+func discardTimeOf(o Order) time.Duration {
+	if o.PodEndsAt.IsZero() {
+		return takeover.ShortDiscardTime
+	}
+	return takeover.LongDiscardTime
+}
+
 // mayFilter reports whether the next data of a connection probably follows the answer to an ordinary request.
 func (p *pod) mayFilter(o Order, s sockets.Socket) bool {
 	var b httpflow.Boundary
@@ -108,7 +114,7 @@ func (p *pod) attachSocketFilter(o Order, s sockets.Socket) (err error) {
 	}
 	// The capture must not read the discarded data before the recording has begun.
 	p.withFlows(func(*httpflow.Table) {
-		if err = f.filters.Attach(c.holder, s.Cookie); err == nil {
+		if err = f.filters.Attach(c.holder, s.Cookie, discardTimeOf(o)); err == nil {
 			f.conns[s.Cookie], p.tap.filtered[keyOf(s)] = c, c
 		}
 	})
@@ -134,47 +140,57 @@ func (p *pod) watchSocketFilters() {
 func (p *pod) checkSocketFilters(includesIdle bool) {
 	f, now := &p.filtering, time.Now()
 	isOver := !p.holding.hasOrder() || p.lifetime.Err() != nil
-	var due []sockets.Socket
+	var due []*filteredConn
 	for _, c := range p.filtersToCheck(includesIdle, isOver) {
 		if !c.hasDiscarded && f.filters.HasDiscarded(c.Cookie) {
-			c.hasDiscarded, c.giveUpAt, f.waiting[c.Cookie] = true, now.Add(splicePatience), c
+			// A severer that is late can still splice the connection after the filter has expired, while its request runs.
+			c.hasDiscarded, c.giveUpAt, f.waiting[c.Cookie] = true, now.Add(discardTimeOf(c.order)+takeover.ShortDiscardTime), c
 		}
 		if isOver {
 			p.detachSocketFilter(c)
 		} else if c.hasDiscarded || includesIdle {
-			due = append(due, c.Socket)
+			due = append(due, c)
 		}
 	}
+	slices.SortFunc(due, func(a, b *filteredConn) int { return a.giveUpAt.Compare(b.giveUpAt) })
 	for some := range slices.Chunk(due, splicesPerRefresh) {
-		p.spliceFiltered(some)
+		if isAtLimit := p.spliceFiltered(some); isAtLimit {
+			return
+		}
 	}
 }
 
-func (p *pod) spliceFiltered(conns []sockets.Socket) {
+func (p *pod) spliceFiltered(conns []*filteredConn) (isAtLimit bool) {
+	var old []sockets.Socket
+	for _, c := range conns {
+		old = append(old, c.Socket)
+	}
 	current, now := map[uint64]sockets.Socket{}, time.Now()
 	// After an error, the application keeps the connections that are missing. Drain gets the same error.
-	_ = p.diag.Refresh(p.lifetime, conns, func(s sockets.Socket) { current[s.Cookie] = s })
-	for _, old := range conns {
-		c := p.filtering.conns[old.Cookie]
-		if s, isOpen := current[c.Cookie]; !isOpen || !p.trySplice(c, s, now) {
+	_ = p.diag.Refresh(p.lifetime, old, func(s sockets.Socket) { current[s.Cookie] = s })
+	for _, c := range conns {
+		s, isOpen := current[c.Cookie]
+		if !isOpen {
+			p.detachSocketFilter(c)
+			continue
+		}
+		switch err := p.beginSplice(c.order, s, c); {
+		case err == nil:
+			p.forgetSocketFilter(c)
+			continue
+		case errors.Is(err, errAtLimit):
+			isAtLimit = isAtLimit || c.hasDiscarded && now.Before(c.giveUpAt)
+		case errors.Is(err, errNotNow) && c.hasDiscarded && now.Before(c.giveUpAt):
+			// The obstacle may last, so let the client's next retransmission pass.
+			c.wasRefused, c.giveUpAt = true, timing.Earliest(c.giveUpAt, now.Add(takeover.ShortDiscardTime))
+		case !errors.Is(err, errNotNow) && !errors.Is(err, takeover.ErrChanged):
+			p.filtering.failure, c.giveUpAt = err, now
+		}
+		if !now.Before(c.giveUpAt) {
 			p.detachSocketFilter(c)
 		}
 	}
-}
-
-// trySplice returns false if the filter is of no more use.
-func (p *pod) trySplice(c *filteredConn, s sockets.Socket, now time.Time) bool {
-	switch err := p.beginSplice(c.order, s, c); {
-	case err == nil:
-		p.forgetSocketFilter(c)
-		return true
-	case errors.Is(err, errNotNow):
-		c.wasRefused = c.wasRefused || c.hasDiscarded && now.Before(c.giveUpAt)
-	case !errors.Is(err, takeover.ErrChanged):
-		p.filtering.failure = err
-		return false
-	}
-	return now.Before(c.giveUpAt)
+	return isAtLimit
 }
 
 // filtersToCheck returns the connections whose clients have sent data. With includesIdle, it adds a random sample of the

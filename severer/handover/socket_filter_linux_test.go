@@ -138,6 +138,27 @@ func TestASocketFilterExpiresWithoutTheSeverer(t *testing.T) {
 	s.awaitNoSocketFilters()
 }
 
+func TestTheRequestOfATerminatingPodWaitsForALateSeverer(t *testing.T) {
+	s := newBusyScript(t)
+	s.order.PodEndsAt = time.Now().Add(time.Hour)
+	client, app := s.busy(podAddress)
+	s.drainOne()
+	s.whileSevererHangs(func() {
+		app.tell(client, restOfAnswer)
+		client.send(post)
+		s.await("the client's second retransmission", func() (hasHappened bool) {
+			client.control(func(fd int) error {
+				info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+				hasHappened = err == nil && info.Total_retrans >= 2
+				return err
+			})
+			return hasHappened
+		})
+	})
+	app.expect(post)
+	s.finish(client, app)
+}
+
 func TestASocketFilterDelaysAPipeliningClientOnceUnlessItsPodTerminates(t *testing.T) {
 	s := newBusyScript(t)
 	client, app := s.busy(podAddress)

@@ -114,7 +114,7 @@ func (p *pod) beginSplice(o Order, s sockets.Socket, filtered *filteredConn) (er
 	}
 	slot := p.reserve(&slot{pod: p, cookie: s.Cookie, bytes: len(discarded), keepsNetwork: true, isSplice: true, isIdle: isIdle})
 	if slot == nil {
-		return errNotNow
+		return errAtLimit
 	}
 	at.Discarded = len(discarded)
 	link, err := p.newLink(old.Socket, at, slot)

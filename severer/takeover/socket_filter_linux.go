@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DiscardTime is how long a socket filter discards data. It is shorter than Linux's minimum retransmission timeout of
-// 200 ms, so a filter costs a client at most one such timeout.
-const DiscardTime = 150 * time.Millisecond
+// These are times for which a socket filter can discard data. Linux sends lost data again after at least 200 ms, and
+// doubles that wait each time. So the first costs a client at most 0.2 s, and the second 1.4 s.
+const ShortDiscardTime, LongDiscardTime = 150 * time.Millisecond, 1200 * time.Millisecond
 
 // errHasFilter wraps ErrChanged, but retrying won't help. A socket has only one filter, and the application's own must
 // stay.
@@ -24,31 +24,33 @@ var errHasFilter = fmt.Errorf("%w: its socket has a filter", ErrChanged)
 // between two requests.
 //
 // A filter on the application's socket cuts the data off the client's segments. It passes their acknowledgements, so
-// the application can finish its answer. To the client, that is packet loss. DiscardTime after the first data, the
+// the application can finish its answer. To the client, that is packet loss. Some time after the first data, the
 // filter expires, and passes everything from then on. The kernel does that alone, so the caller may hang or die at any
 // moment. A filter needs no copy of the socket, and ends with it.
 type SocketFilters struct {
-	// expiresAt has the kernel's monotonic time at which each filter expires, by socket cookie. It is 0 until the filter
-	// has discarded data. A filter without an entry has expired.
-	expiresAt *ebpf.Map
-	program   *ebpf.Program
+	// expiries has the expiry of each filter, by socket cookie. A filter without an entry has expired.
+	expiries *ebpf.Map
+	program  *ebpf.Program
 }
+
+// expiry has nanoseconds. At is on the kernel's monotonic clock. It is 0 until the filter has discarded data.
+type expiry struct{ At, AfterFirstData uint64 }
 
 // NewSocketFilters loads an eBPF program for up to limit filters at a time. It needs Linux 5.8.
 func NewSocketFilters(limit uint32) (*SocketFilters, error) {
-	expiresAt, err := ebpf.NewMap(&ebpf.MapSpec{Name: "rollcall_expiry", Type: ebpf.Hash, KeySize: 8, ValueSize: 8, MaxEntries: limit, Flags: unix.BPF_F_NO_PREALLOC})
+	expiries, err := ebpf.NewMap(&ebpf.MapSpec{Name: "rollcall_expiry", Type: ebpf.Hash, KeySize: 8, ValueSize: 16, MaxEntries: limit, Flags: unix.BPF_F_NO_PREALLOC})
 	if err != nil {
 		return nil, fmt.Errorf("create the eBPF map for busy connections: %w", err)
 	}
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "rollcall_filter", Type: ebpf.SocketFilter, Instructions: socketFilterProgram(expiresAt)})
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "rollcall_filter", Type: ebpf.SocketFilter, Instructions: socketFilterProgram(expiries)})
 	if err != nil {
-		return nil, fmt.Errorf("load the eBPF filter for busy connections: %w", errors.Join(err, expiresAt.Close()))
+		return nil, fmt.Errorf("load the eBPF filter for busy connections: %w", errors.Join(err, expiries.Close()))
 	}
-	return &SocketFilters{expiresAt, program}, nil
+	return &SocketFilters{expiries, program}, nil
 }
 
 // socketFilterProgram returns a filter that gets a segment from its TCP header on, and returns how many bytes to keep.
-func socketFilterProgram(expiresAt *ebpf.Map) asm.Instructions {
+func socketFilterProgram(expiries *ebpf.Map) asm.Instructions {
 	const (
 		segment, headerSize, entry      = asm.R6, asm.R7, asm.R8
 		sizeOffset, flagsOffset, finBit = 12, 13, 1
@@ -67,7 +69,7 @@ func socketFilterProgram(expiresAt *ebpf.Map) asm.Instructions {
 		asm.Mov.Reg(asm.R1, segment),
 		asm.FnGetSocketCookie.Call(),
 		asm.StoreMem(asm.RFP, -8, asm.R0, asm.DWord),
-		asm.LoadMapPtr(asm.R1, expiresAt.FD()),
+		asm.LoadMapPtr(asm.R1, expiries.FD()),
 		asm.Mov.Reg(asm.R2, asm.RFP),
 		asm.Add.Imm(asm.R2, -8),
 		asm.FnMapLookupElem.Call(),
@@ -78,8 +80,8 @@ func socketFilterProgram(expiresAt *ebpf.Map) asm.Instructions {
 		asm.FnKtimeGetNs.Call(),
 		asm.LoadMem(asm.R1, entry, 0, asm.DWord),
 		asm.JNE.Imm(asm.R1, 0, "hasExpiry"),
-		asm.Mov.Reg(asm.R1, asm.R0),
-		asm.Add.Imm(asm.R1, int32(DiscardTime)),
+		asm.LoadMem(asm.R1, entry, 8, asm.DWord), // expiry.AfterFirstData
+		asm.Add.Reg(asm.R1, asm.R0),
 		asm.StoreMem(entry, 0, asm.R1, asm.DWord),
 		asm.JGE.Reg(asm.R0, asm.R1, "pass").WithSymbol("hasExpiry"),
 
@@ -97,12 +99,12 @@ func socketFilterProgram(expiresAt *ebpf.Map) asm.Instructions {
 }
 
 // Attach puts a filter on the socket with the given cookie. It returns ErrChanged if that socket can't have one.
-func (f *SocketFilters) Attach(s Socket, cookie uint64) error {
+func (f *SocketFilters) Attach(s Socket, cookie uint64, discardTime time.Duration) error {
 	return s.withPlainCopy(func(fd int) error {
 		if hasFilter(fd) {
 			return errHasFilter
 		}
-		if err := f.expiresAt.Put(cookie, uint64(0)); err != nil {
+		if err := f.expiries.Put(cookie, expiry{AfterFirstData: uint64(discardTime)}); err != nil {
 			return fmt.Errorf("add a busy connection to the eBPF map: %w", err)
 		}
 		err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ATTACH_BPF, f.program.FD())
@@ -122,13 +124,13 @@ func hasFilter(fd int) bool {
 
 // HasDiscarded reports whether a filter has discarded data.
 func (f *SocketFilters) HasDiscarded(cookie uint64) bool {
-	var expiresAt uint64
-	return f.expiresAt.Lookup(&cookie, &expiresAt) == nil && expiresAt != 0
+	var e expiry
+	return f.expiries.Lookup(&cookie, &e) == nil && e.At != 0
 }
 
 // expire lets a filter pass everything from now on.
 func (f *SocketFilters) expire(cookie uint64) {
-	_ = f.expiresAt.Delete(cookie) // it fails only if the entry is already gone
+	_ = f.expiries.Delete(cookie) // it fails only if the entry is already gone
 }
 
 // Detach lets a filter expire, and takes it off its socket. That socket can then get another filter.
@@ -139,4 +141,4 @@ func (f *SocketFilters) Detach(s Socket, cookie uint64) {
 }
 
 // Close releases the program, as the end of this process does. Filters that remain still discard data and expire.
-func (f *SocketFilters) Close() error { return errors.Join(f.program.Close(), f.expiresAt.Close()) }
+func (f *SocketFilters) Close() error { return errors.Join(f.program.Close(), f.expiries.Close()) }
