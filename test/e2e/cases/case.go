@@ -21,6 +21,8 @@ type testCase struct {
 	network string
 	// hasVM is true if the lab needs a virtual machine beside its other nodes.
 	hasVM bool
+	// hasOneNode is true if the lab has a single node, like the cluster of the quick start.
+	hasOneNode bool
 	// server is the Deployment web. others start before it, and have no Presence of the case.
 	server server
 	others []server
@@ -92,6 +94,9 @@ func (c *testCase) lab() string {
 	nodes, vm := zoneCount, ""
 	if c.fault.isOfZone {
 		nodes *= 2
+	}
+	if c.hasOneNode {
+		nodes = 1
 	}
 	if c.hasVM {
 		vm = "+vm"

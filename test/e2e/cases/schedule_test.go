@@ -42,7 +42,7 @@ func TestFailedCasesAndTheirLabsComeFirst(t *testing.T) {
 			t.Errorf("after failures of %q, the order is %s, want %s", failedNames, got, want)
 		}
 	}
-	if got := labsOf(allCases(), func(name string) bool { return name == "dead-zone" }); !slices.Equal(got, []string{"6/bridge", "3/bridge"}) {
+	if got := labsOf(allCases(), func(name string) bool { return name == "dead-zone" }); !slices.Equal(got, []string{"6/bridge", "3/bridge", "1/bridge"}) {
 		t.Errorf("the labs are %v", got)
 	}
 }

@@ -15,6 +15,12 @@ var installationCases = []testCase{
 		want: []expectation{harmless, staysInService},
 	},
 	{
+		name: "readme-on-one-node", hasOneNode: true, needs: notInstalled, server: node.with(tcpReadiness), presence: protection{isNone: true, isByLabel: true},
+		clients: []clients{webSockets(30), fresh(5)},
+		fault:   noFault("the README's commands on a single node, as kind has", onlyWatched(followReadme)), watch: 3 * time.Second,
+		want: []expectation{harmless, staysInService},
+	},
+	{
 		name: "upgrade", deadlines: speedyForAll, needs: lastRelease, server: node, others: []server{node.named("other")}, clients: []clients{keptAlive(45), keptAlive(15).of("other"), fresh(10).of("other")},
 		fault: ofPod("a pod is stopped during `helm upgrade` from the last release", onlyWatched(startUpgrade, wait(10*time.Second)), stop, onlyWatched(waitForUpgrade)), watch: hangWatch,
 		want: []expectation{rescued(20 * time.Second), onlyVictimsFail, leavesService},

@@ -17,6 +17,14 @@ func (p period) overlaps(other period) bool {
 // tally counts runs of a load. A run fails if any of its clients sees an error.
 type tally struct{ passed, failed int }
 
+func (t *tally) add(result string) {
+	if result == "passed" {
+		t.passed++
+	} else {
+		t.failed++
+	}
+}
+
 func (t tally) total() int { return t.passed + t.failed }
 
 // String formats the tally for a table.
@@ -35,25 +43,35 @@ func (t tally) isWorseThan(twin tally) bool {
 
 // loads are the runs of a program's load on one side. A rollout breaks connections on both sides, and a run can then
 // fail at once. So the number of runs in rollouts is mostly chance.
-type loads struct{ betweenRollouts, inRollouts tally }
+type loads struct {
+	betweenRollouts, inRollouts tally
+	// errors has the end of what the clients have printed, for each run that has failed between rollouts.
+	errors []string
+}
+
+// maxErrorLines is how many lines of a failed run are kept.
+const maxErrorLines = 15
 
 // countLoads reads the log of the function load_for_ever in programs/soak/run.
 func countLoads(log string, rollouts []period) (l loads) {
+	var printed []string
 	for line := range strings.Lines(log) {
 		var result string
 		var from, to int64
 		if _, err := fmt.Sscanf(line, "soak: the run from %d to %d has %s", &from, &to, &result); err != nil {
-			continue // the clients have printed this line
+			printed = append(printed, line)
+			continue
 		}
-		runs := &l.betweenRollouts
-		if slices.ContainsFunc(rollouts, period{time.UnixMicro(from), time.UnixMicro(to)}.overlaps) {
-			runs = &l.inRollouts
+		switch isInRollout := slices.ContainsFunc(rollouts, period{time.UnixMicro(from), time.UnixMicro(to)}.overlaps); {
+		case isInRollout:
+			l.inRollouts.add(result)
+		case result != "passed":
+			l.errors = append(l.errors, time.UnixMicro(to).Format(time.TimeOnly)+"\n"+strings.Join(printed[max(0, len(printed)-maxErrorLines):], ""))
+			fallthrough
+		default:
+			l.betweenRollouts.add(result)
 		}
-		if result == "passed" {
-			runs.passed++
-		} else {
-			runs.failed++
-		}
+		printed = nil
 	}
 	return l
 }

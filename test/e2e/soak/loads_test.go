@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -11,12 +12,16 @@ Socket errors: connect 0, read 3
 soak: the run from 191 to 281 has failed
 soak: the run from 282 to 283 has failed
 soak: the run from 284 to 374 has passed
+Connection reset by peer
 soak: the run from 375 to 465 has failed
 soak: the run from 466 to 556 has passed
 `
 	got := countLoads(log, []period{{time.UnixMicro(250), time.UnixMicro(300)}})
-	if want := (loads{betweenRollouts: tally{passed: 2, failed: 1}, inRollouts: tally{passed: 1, failed: 2}}); got != want {
-		t.Errorf("got %+v, want %+v", got, want)
+	if got.betweenRollouts != (tally{passed: 2, failed: 1}) || got.inRollouts != (tally{passed: 1, failed: 2}) {
+		t.Errorf("got %+v", got)
+	}
+	if len(got.errors) != 1 || !strings.HasSuffix(got.errors[0], "\nConnection reset by peer\n") || strings.Contains(got.errors[0], "Socket") {
+		t.Errorf("got the errors %q, want those of the run that has failed between rollouts", got.errors)
 	}
 }
 

@@ -21,7 +21,10 @@ var manifestTemplate = template.Must(template.New("").Parse(`
         - name: main
           image: busybox:stable
           imagePullPolicy: IfNotPresent
-          env: [{name: NAMESPACE, value: {{.Namespace}}}, {name: PATH, value: "/programs:/lab:/node:/usr/bin:/usr/sbin"}]
+          env:
+            - {name: NAMESPACE, value: {{.Namespace}}}
+            - {name: REPLICAS, value: "{{.Replicas}}"}
+            - {name: PATH, value: "/programs:/lab:/node:/usr/bin:/usr/sbin"}
           resources: {requests: {cpu: 100m}}
           volumeMounts:
             {{- range $name, $path := .Mounts}}

@@ -74,6 +74,11 @@ func (r *report) addProgram(p programResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	logf("%s: between rollouts, %v runs had no error, and %v in the twin", p.name, p.watched.betweenRollouts, p.twin.betweenRollouts)
+	for side, texts := range map[string][]string{"with the label": p.watched.errors, "in the twin": p.twin.errors} {
+		for _, text := range texts {
+			logf("%s: %s, a run has failed at %s", p.name, side, text)
+		}
+	}
 	r.programs = append(r.programs, p)
 }
 
