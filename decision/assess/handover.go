@@ -105,15 +105,15 @@ func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []
 		hasHungProcess := kernel.StuckConnections(r.Controller.Now).Process != ""
 		all = append(all, policy.HandoverPod{
 			PodName: name, UID: string(p.UID), Restarts: p.Restarts,
-			Works:            v.State == verdict.Alive && isInService && !readsNothing(kernel) && !failsMostRequests(kernel) && v.LooksBrokenSinceMillis == 0,
-			HasFailed:        v.State.IsFailed() || v.StateWithoutExemption.IsFailed() || hasHungProcess,
-			IsSource:         isSource[p.Name],
-			HasOtherPolicies: !isKeyOfSource[p.PolicyKey],
-			SharedServices:   sharedServices[p.Name],
-			SharedZones:      sourcesByZone[zoneOf(p)],
-			SharedNodes:      sourcesByNode[p.Node],
-			Locality:         g.locality(),
-			Connections:      kernel.Connections,
+			Works:                v.State == verdict.Alive && isInService && !readsNothing(kernel) && !failsMostRequests(kernel) && v.LooksBrokenSinceMillis == 0,
+			HasFailed:            v.State.IsFailed() || v.StateWithoutExemption.IsFailed() || hasHungProcess,
+			IsSource:             isSource[p.Name],
+			MayHaveOtherPolicies: !isKeyOfSource[p.PolicyKey],
+			SharedServices:       sharedServices[p.Name],
+			SharedZones:          sourcesByZone[zoneOf(p)],
+			SharedNodes:          sourcesByNode[p.Node],
+			Locality:             g.locality(),
+			Connections:          kernel.Connections,
 		})
 	}
 	return all
@@ -192,24 +192,10 @@ func (g *MemberGroup) handoverStatus(fo *v1alpha1.Failover) v1alpha1.HandoverSta
 		return v1alpha1.HandoverStatus{}
 	}
 	receiver := g.Handovers.Receiver
-	status := v1alpha1.HandoverStatus{
+	return v1alpha1.HandoverStatus{
 		Receiver: receiver.PodName, ReceiverUID: types.UID(receiver.UID), ReceiverRestarts: receiver.Restarts,
 		ReceiverFailed: g.Handovers.Obstacle == policy.ReceiverFailed, Message: g.ExplainHandoverObstacle(),
 	}
-	// All hung pods share one receiver, so it may have been chosen for another pod.
-	if status.Message == "" && receiver.UID != "" && !g.haveSamePolicies(fo.Namespace+"/"+fo.Spec.Server, fo.Namespace+"/"+receiver.PodName) {
-		status.Message = "The receiver, pod " + receiver.PodName + ", has other labels or another ServiceAccount than this pod. " + otherPoliciesConsequence
-	}
-	return status
-}
-
-const otherPoliciesConsequence = "Other NetworkPolicies may apply, so Rollcall hands no request over."
-
-// haveSamePolicies reports whether two pods have the same PolicyKey. It is also true if one of them is gone.
-func (g *MemberGroup) haveSamePolicies(a, b string) bool {
-	i, hasA := slices.BinarySearch(g.Members, a)
-	j, hasB := slices.BinarySearch(g.Members, b)
-	return !hasA || !hasB || g.Pods[i].PolicyKey == g.Pods[j].PolicyKey
 }
 
 // ExplainHandoverObstacle says why no request is handed over now, or returns "".
@@ -222,8 +208,6 @@ func (g *MemberGroup) ExplainHandoverObstacle() string {
 		return "Handovers wait until their receiver, pod " + receiver + ", is ready and answers."
 	case policy.NoLocalPod:
 		return "Service " + g.Diversion.LocalPolicyService + " has a traffic policy Local, and no other pod works on the hung pod's node. So Rollcall hands no request over."
-	case policy.NoAlikePod:
-		return "No pod that works has the labels and the ServiceAccount of the hung pod. " + otherPoliciesConsequence
 	case policy.NoSparePod:
 		if g.HandsOverToLastPod() {
 			return "No other pod works, so Rollcall hands no request over."

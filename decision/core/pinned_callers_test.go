@@ -315,14 +315,14 @@ func TestAFailoverWaitsForCallersThatKeepTheirPod(t *testing.T) {
 	}
 }
 
-func TestTheReceiverHasThePoliciesOfTheHungPod(t *testing.T) {
+func TestTheReceiverHasTheLabelsOfTheHungPodIfPossible(t *testing.T) {
 	for _, c := range []struct {
-		canaries        []int
-		receiver, words string
+		canaries []int
+		receiver string
 	}{
-		{[]int{1, 2}, "web-3", ""},
-		{[]int{0, 2}, "web-2", ""},
-		{[]int{0}, "", "No pod that works has the labels"},
+		{[]int{1, 2}, "web-3"},
+		{[]int{0, 2}, "web-2"},
+		{[]int{0}, "web-1"}, // its severer compares the policies
 	} {
 		w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
 		for _, i := range c.canaries {
@@ -331,16 +331,8 @@ func TestTheReceiverHasThePoliciesOfTheHungPod(t *testing.T) {
 		w.hang("web-0")
 		w.runFor(5 * time.Second)
 		h := w.runningFailover("web-0").Status.Handover
-		if h.Receiver != c.receiver || !strings.Contains(h.Message, c.words) || w.hasHandoverOrder() != (c.receiver != "") {
+		if h.Receiver != c.receiver || !w.hasHandoverOrder() {
 			t.Errorf("with the canaries %v, got %+v, want the receiver %q", c.canaries, h, c.receiver)
-		}
-		if !slices.Equal(c.canaries, []int{0, 2}) {
-			continue
-		}
-		w.hang("web-1")
-		w.runFor(5 * time.Second)
-		if s := w.runningFailover("web-1").Status; s.Sever.Handover.ReceiverUID != "" || !strings.Contains(s.Handover.Message, "other labels") {
-			t.Errorf("a stable pod got %+v while a canary is the receiver", s)
 		}
 	}
 }

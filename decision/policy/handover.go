@@ -39,9 +39,9 @@ type HandoverPod struct {
 	HasFailed bool
 	// IsSource is true while a Failover for a hang of this pod runs. The requests of a source go to the receiver.
 	IsSource bool
-	// HasOtherPolicies is true if the pod differs from each source in its own labels or its ServiceAccount. Its
-	// NetworkPolicies may then refuse the sources' clients, so its severer accepts none of their requests.
-	HasOtherPolicies bool
+	// MayHaveOtherPolicies is true if the pod differs from each source in its own labels or its ServiceAccount. Its
+	// severer then accepts their requests only if it finds that no policy tells the pods apart.
+	MayHaveOtherPolicies bool
 	// SharedServices counts the pod's Services that also route to a source.
 	SharedServices int
 	// SharedZones and SharedNodes count the sources in its zone and on its node.
@@ -92,8 +92,6 @@ const (
 	NoSparePod HandoverObstacle = "NoSparePod"
 	// NoLocalPod means that the receiver must be on the node of a source, and that no pod works there.
 	NoLocalPod HandoverObstacle = "NoLocalPod"
-	// NoAlikePod means that each pod that works and is in reach HasOtherPolicies.
-	NoAlikePod HandoverObstacle = "NoAlikePod"
 )
 
 // Handovers is the state of the handovers of one Presence. The zero value means that no pod hangs.
@@ -117,7 +115,7 @@ func (h Handovers) Next(now time.Time, pods []HandoverPod, minPeers int) Handove
 	hasFailure := slices.ContainsFunc(pods, func(p HandoverPod) bool { return p.HasFailed })
 	candidates := slices.DeleteFunc(slices.Clone(pods), func(p HandoverPod) bool { return !p.canReceive() })
 	inReach := slices.DeleteFunc(slices.Clone(candidates), HandoverPod.isOutOfReach)
-	alike := slices.DeleteFunc(slices.Clone(inReach), func(p HandoverPod) bool { return p.HasOtherPolicies })
+	alike := slices.DeleteFunc(slices.Clone(inReach), func(p HandoverPod) bool { return p.MayHaveOtherPolicies })
 	switch {
 	case h.Receiver != PodRun{}:
 		// Keep the receiver, even if it has failed.
@@ -128,7 +126,7 @@ func (h Handovers) Next(now time.Time, pods []HandoverPod, minPeers int) Handove
 	case len(inReach) == 0:
 		return Handovers{Obstacle: NoLocalPod}
 	case len(alike) == 0:
-		return Handovers{Obstacle: NoAlikePod}
+		h.Receiver = slices.MinFunc(inReach, compareReceivers).PodRun
 	default:
 		h.Receiver = slices.MinFunc(alike, compareReceivers).PodRun
 	}

@@ -17,8 +17,6 @@ func handoverProblem(group *assess.MemberGroup) problem.Problem {
 		return problem.New(v1alpha1.ReasonHandoverStopped, group.ExplainHandoverObstacle())
 	case obstacle == policy.NoLocalPod:
 		return problem.New(v1alpha1.ReasonCannotHandOver, group.ExplainHandoverObstacle()).WithFix("Run two pods on each node, or set the traffic policy to Cluster.")
-	case obstacle == policy.NoAlikePod:
-		return problem.New(v1alpha1.ReasonCannotHandOver, group.ExplainHandoverObstacle()).WithFix("Run at least two pods with the same labels and the same ServiceAccount.")
 	case obstacle == policy.NoSparePod && group.HandsOverToLastPod():
 		return problem.New(v1alpha1.ReasonCannotHandOver, group.ExplainHandoverObstacle()).WithFix("Add pods.")
 	case obstacle == policy.NoSparePod:

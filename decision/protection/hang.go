@@ -133,7 +133,7 @@ func (f *Facts) handoverLimit() limit {
 	case f.LacksLocalPeer:
 		return limit{because: "a traffic policy Local allows no handover to another node", step: useClusterPolicy}
 	case f.LacksAlikePeer:
-		return limit{because: "a pod with labels or a ServiceAccount of its own has no receiver", step: addAlikePod}
+		return limit{because: "a pod with labels or a ServiceAccount of its own may have no receiver", step: addAlikePod}
 	}
 	return limit{}
 }

@@ -56,6 +56,7 @@ type kubeCluster struct {
 	cache            cache.Cache
 	isCacheShared    bool
 	api              *kube.API
+	listResources    resourceLister
 	broadcaster      events.EventBroadcaster
 	recorder         events.EventRecorder
 	observerSelector labels.Selector
@@ -84,6 +85,7 @@ func newKubeCluster(cfg Config) (*kubeCluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sever: client of the Kubernetes API: %w", err)
 	}
+	k.listResources = set.Discovery().ServerPreferredResources
 	k.broadcaster = events.NewBroadcaster(&events.EventSinkImpl{Interface: set.EventsV1()})
 	k.recorder = k.broadcaster.NewRecorder(api.Scheme(), "rollcall-sever")
 	return k, nil

@@ -5,17 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -24,8 +20,6 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/channel"
 	"github.com/rollcall-dev/rollcall/severer/memo"
 )
-
-// +kubebuilder:rbac:groups=networking.k8s.io,resources=networkpolicies,verbs=list
 
 // hopPath is the route of hopKeeper.open on the channel between severers.
 const hopPath = "/hops"
@@ -60,6 +54,7 @@ type hopClaim struct {
 type hopKeeper struct {
 	node, installation string
 	api                client.Reader
+	policies           *policyComparer
 	receive            func(ctx context.Context, pod types.UID, client netip.Addr, port uint16) (channel.Tunnel, error)
 	log                *slog.Logger
 	warnings           rate.Sometimes
@@ -67,8 +62,9 @@ type hopKeeper struct {
 	portsByClaim *memo.Memo[hopClaim, []uint16]
 }
 
-func newHopKeeper(cfg Config, api client.Reader) *hopKeeper {
+func newHopKeeper(cfg Config, api client.Reader, listResources resourceLister) *hopKeeper {
 	k := &hopKeeper{node: cfg.Node, installation: cfg.Namespace, api: api, log: cfg.Logger, warnings: rate.Sometimes{Interval: time.Minute}}
+	k.policies = newPolicyComparer(api, listResources)
 	k.receive = func(ctx context.Context, pod types.UID, client netip.Addr, port uint16) (channel.Tunnel, error) {
 		return cfg.Handover.Receive(ctx, pod, client, port)
 	}
@@ -120,27 +116,5 @@ func (k *hopKeeper) check(ctx context.Context, c hopClaim) ([]uint16, error) {
 		return nil, errors.New("the hung pod or the receiver is no longer where the Failover says")
 	}
 	port, _ := pods.PortOf(&hung, order.Port) // no request has port 0
-	return append(pods.PortsExcept(order.OtherPorts, port), port), k.checkSamePolicies(ctx, &hung, &receiver)
-}
-
-// checkSamePolicies makes sure that the receiver admits each client that the hung pod has admitted. The policies of
-// network plugins aren't read, so the pods must be alike in all that these select by.
-func (k *hopKeeper) checkSamePolicies(ctx context.Context, hung, receiver *corev1.Pod) error {
-	if !maps.Equal(pods.OwnLabels(hung.Labels), pods.OwnLabels(receiver.Labels)) || hung.Spec.ServiceAccountName != receiver.Spec.ServiceAccountName {
-		return errors.New("the receiver has other labels or another ServiceAccount than the hung pod, so its NetworkPolicies may differ")
-	}
-	if maps.Equal(hung.Labels, receiver.Labels) {
-		return nil
-	}
-	var policies networkingv1.NetworkPolicyList
-	if err := k.api.List(ctx, &policies, client.InNamespace(hung.Namespace)); err != nil {
-		return fmt.Errorf("list the NetworkPolicies: %w", err)
-	}
-	for _, p := range policies.Items {
-		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.PodSelector)
-		if err != nil || selector.Matches(labels.Set(hung.Labels)) != selector.Matches(labels.Set(receiver.Labels)) {
-			return fmt.Errorf("NetworkPolicy %s selects only one of the hung pod and the receiver", p.Name)
-		}
-	}
-	return nil
+	return append(pods.PortsExcept(order.OtherPorts, port), port), k.policies.check(ctx, &hung, &receiver)
 }

@@ -28,6 +28,7 @@ type hopScene struct {
 	hung, receiver corev1.Pod
 	failover       v1alpha1.Failover
 	policy         networkingv1.NetworkPolicy
+	resources      []*metav1.APIResourceList
 	from           string
 	request        hopRequest
 }
@@ -39,6 +40,7 @@ func newHopScene() *hopScene {
 	}
 	s := &hopScene{hung: pod("web-0", "there"), receiver: pod("web-1", "here"), from: "there"}
 	s.policy.Namespace, s.policy.Name, s.policy.Spec.PodSelector.MatchLabels = "shop", "clients", map[string]string{"app": "web"}
+	s.resources = []*metav1.APIResourceList{{GroupVersion: "networking.k8s.io/v1", APIResources: []metav1.APIResource{{Name: "networkpolicies"}}}}
 	s.failover.Namespace, s.failover.Name, s.failover.Spec.Server = "shop", "hang", "web-0"
 	s.failover.Status = v1alpha1.FailoverStatus{
 		Conditions: []metav1.Condition{{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue}},
@@ -74,8 +76,20 @@ func TestOnlyAHopThatAFailoverOrdersReachesAPod(t *testing.T) {
 		"another installation's order": {func(s *hopScene) { s.failover.Status.Sever.Installation = "other" }, "no current order"},
 		"a replaced receiver":          {func(s *hopScene) { s.receiver.UID = "new" }, "no longer where"},
 		"a receiver on another node":   {func(s *hopScene) { s.receiver.Spec.NodeName = "elsewhere" }, "no longer where"},
-		"a receiver with other labels": {func(s *hopScene) { s.receiver.Labels["track"] = "canary" }, "other labels"},
-		"another ServiceAccount":       {func(s *hopScene) { s.receiver.Spec.ServiceAccountName = "admin" }, "another ServiceAccount"},
+		"a receiver with other labels": {func(s *hopScene) { s.receiver.Labels["track"] = "canary" }, ""},
+		"other labels, and a policy for them": {func(s *hopScene) {
+			s.receiver.Labels["track"], s.policy.Spec.PodSelector.MatchLabels["track"] = "canary", "canary"
+		}, "NetworkPolicy clients selects only one"},
+		"other labels, and a client's policy for them": {func(s *hopScene) {
+			s.hung.Labels["track"], s.policy.Namespace = "stable", "clients"
+			to := networkingv1.NetworkPolicyPeer{NamespaceSelector: &metav1.LabelSelector{}, PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"track": "stable"}}}
+			s.policy.Spec.Egress = []networkingv1.NetworkPolicyEgressRule{{To: []networkingv1.NetworkPolicyPeer{to}}}
+		}, "another namespace selects only one"},
+		"other labels, and a network plugin's policies": {func(s *hopScene) {
+			s.receiver.Labels["track"], s.resources[0].GroupVersion = "canary", "crd.projectcalico.org/v1"
+		}, "whether networkpolicies.crd.projectcalico.org tell them apart"},
+		"the same labels, and a network plugin's policies": {func(s *hopScene) { s.resources[0].GroupVersion = "crd.projectcalico.org/v1" }, ""},
+		"another ServiceAccount":                           {func(s *hopScene) { s.receiver.Spec.ServiceAccountName = "admin" }, "another ServiceAccount"},
 		"a policy for the receiver": {func(s *hopScene) {
 			s.policy.Spec.PodSelector.MatchLabels[appsv1.StatefulSetPodNameLabel] = "web-1"
 		}, "NetworkPolicy clients selects only one"},
@@ -84,7 +98,8 @@ func TestOnlyAHopThatAFailoverOrdersReachesAPod(t *testing.T) {
 			s, hasReachedPod := newHopScene(), false
 			c.change(s)
 			objects := fake.NewClientBuilder().WithScheme(api.Scheme()).WithObjects(&s.hung, &s.receiver, &s.failover, &s.policy).Build()
-			k := newHopKeeper(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler)}, objects)
+			k := newHopKeeper(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler)}, objects,
+				func() ([]*metav1.APIResourceList, error) { return s.resources, nil })
 			k.receive = func(context.Context, types.UID, netip.Addr, uint16) (channel.Tunnel, error) {
 				hasReachedPod = true
 				return nil, nil

@@ -195,7 +195,7 @@ func New(cfg Config) (*Severer, error) {
 	}
 	s.kube = k
 	if cfg.Channel != nil {
-		channel.HandleTunnels(cfg.Channel, hopPath, newHopKeeper(cfg, k.api).open)
+		channel.HandleTunnels(cfg.Channel, hopPath, newHopKeeper(cfg, k.api, k.listResources).open)
 	}
 	if cfg.ProcDir != "" {
 		processes, err := hungprocess.OpenNodeProcesses(cfg.ProcDir)
