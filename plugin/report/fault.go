@@ -210,6 +210,7 @@ func (d faultDescriber) describeActions(n *node, fo *v1alpha1.Failover) (sentenc
 		if n.trouble.Clients.Fate == "" || !cluster.IsFailoverInProgress(fo) { // otherwise the account has said it all
 			sentences = append(sentences, describeFailover(fo, d.now))
 		}
+		sentences = append(sentences, describeHandoverProblem(fo)...)
 		if impact := cluster.DescribeImpact(fo, d.now); impact != nil && fo.Status.Impact.After != nil {
 			sentences = append(sentences, impact...)
 		}

@@ -197,9 +197,7 @@ func (r *Pod) DescribeActions(now time.Time) []string {
 		if cluster.IsFailoverInProgress(fo) && clients.Fate == "" {
 			sentences = append(sentences, describeFailoverProgress(fo))
 		}
-		if s := fo.Status.Severed; s != nil && s.HandoverProblem != "" {
-			sentences = append(sentences, output.Sentence(fmt.Sprintf("Failover %s couldn't hand requests over: %s", fo.Name, s.HandoverProblem)))
-		}
+		sentences = append(sentences, describeHandoverProblem(fo)...)
 	}
 	if s := r.describeUndo(now); s != "" {
 		sentences = append(sentences, s)
@@ -214,6 +212,13 @@ func (r *Pod) DescribeActions(now time.Time) []string {
 		sentences = append(sentences, s)
 	}
 	return sentences
+}
+
+func describeHandoverProblem(fo *v1alpha1.Failover) []string {
+	if s := fo.Status.Severed; s != nil && s.HandoverProblem != "" {
+		return []string{output.Sentence(fmt.Sprintf("Failover %s couldn't hand requests over: %s", fo.Name, s.HandoverProblem))}
+	}
+	return nil
 }
 
 // describeFailoverPolicy returns a sentence about what Rollcall does if the pod fails.

@@ -156,6 +156,12 @@ func (c Conn) IsClient() bool {
 	return !c.IsProbe && !c.IsFromProxy && !mayBeKubelet
 }
 
+// MayBeUnansweredProbe reports whether the connection can be a probe of the kubelet that a hung pod has left waiting. A
+// gRPC probe sends several segments, and doesn't say who it is before it has an answer.
+func (c Conn) MayBeUnansweredProbe() bool {
+	return c.IsFromNode && c.Unread > 0 && c.Written == 0 && c.SinceReceive < maxKubeletWait
+}
+
 // SinceAnswer estimates the time since the application's last answer, and errs on the long side. Data that the
 // application has sent long after the last request may belong to a stream. So it uses the older of the two timestamps.
 func (c Conn) SinceAnswer() time.Duration { return max(c.SinceSend, c.SinceReceive) }

@@ -127,6 +127,7 @@ func (j *severJob) classifyClient(ctx context.Context, c podconns.Conn, w way, o
 	}
 	switch {
 	case fate == policy.NoClient, fate == policy.Served && j.separatePorts[c.Port], w.isPinned && w.isMonitor:
+	case w.isPinned && j.target.Measure(c).MayBeUnansweredProbe():
 	case w.obstacle != "":
 		j.keptConns.withObstacle[w.obstacle]++
 	case w.staysForGood:

@@ -60,6 +60,24 @@ func TestAScrapeIsNoClientOfAFailover(t *testing.T) {
 	}
 }
 
+func TestTheKubeletsGRPCProbeIsNoClientOfAFailover(t *testing.T) {
+	for age, wantRemaining := range map[time.Duration]int32{time.Second: 2, 5 * time.Second: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newUnansweredFixture(t, 3)
+			s.updateConns(func(i int, c *sockets.Socket) {
+				c.TCPInfo = &sockets.TCPInfo{BytesReceived: 50, TimeSinceLastSend: age, TimeSinceLastReceive: age}
+				if i == 0 {
+					c.Remote = netip.MustParseAddrPort("169.254.1.1:40000")
+				}
+			})
+			s.pin(1)
+			if s.renewWatchingOrder(0, 2, nil); s.severed.Remaining != wantRemaining {
+				t.Errorf("after %v, the severer reports %+v, want %d remaining", age, s.severed, wantRemaining)
+			}
+		})
+	}
+}
+
 func TestNothingIsDiscardedFromAQueueWithACallerThatStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newDrainFixture(t, 3, handover.Other)

@@ -25,10 +25,13 @@ func crowdCases() []testCase {
 	}
 	for _, count := range []int{100, 5000} {
 		forms := goClients("kept-alive POSTs of 48 kB", fmt.Sprint("post -body ", formSize), count).keeping()
-		all = append(all, crowdHang(fmt.Sprint("hang-with-bodies-", count), goHTTP.with(httpReadiness), forms))
+		hang := crowdHang(fmt.Sprint("hang-with-bodies-", count), goHTTP.with(httpReadiness), forms)
+		hang.watch += time.Duration(count) * 3 * time.Millisecond // the clients and the pods alone keep two cores busy
+		all = append(all, hang)
 	}
-	all = append(all, crowdHang("hang-grpc-2000", goGRPC.with(grpcReadiness), grpcGo(2000)), crowdRollout(2000))
-	return withOnlyTheLabel(all)
+	calls := crowdHang("hang-grpc-2000", goGRPC.with(grpcReadiness), grpcGo(2000))
+	calls.want = []expectation{lossless, isServedAgain} // gRPC clients get a GOAWAY instead of a handover
+	return withOnlyTheLabel(append(all, calls, crowdRollout(2000)))
 }
 
 // addReceiver starts a second pod. The first one keeps all clients.
