@@ -36,6 +36,8 @@ type clients struct {
 	isSlow bool
 	// startsWithFault is true for clients that need to know the victim. They get $VICTIM and $VICTIM_IP.
 	startsWithFault bool
+	// startFile makes such clients wait until a step of the fault has written that file.
+	startFile string
 	// delay is how long after the fault's start these clients begin.
 	delay time.Duration
 }

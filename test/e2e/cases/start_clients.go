@@ -57,7 +57,8 @@ func startClients(ctx context.Context, s *side) error {
 		case group.node != "":
 			err = s.startClientsPod(ctx, group.podName(), group.node, command)
 		case group.startsWithFault:
-			script += fmt.Sprintf("{ until [ -s victim ]; do sleep 0.1; done; read VICTIM VICTIM_IP FIRST_PEER_IP SECOND_PEER_IP OTHER_IPS <victim; sleep %g\n%s; } &\n", group.delay.Seconds(), command)
+			script += fmt.Sprintf("{ until [ -s %s ]; do sleep 0.1; done; read VICTIM VICTIM_IP FIRST_PEER_IP SECOND_PEER_IP OTHER_IPS <victim; sleep %g\n%s; } &\n",
+				cmp.Or(group.startFile, "victim"), group.delay.Seconds(), command)
 		default:
 			script += "{ " + command + "; } &\n"
 		}

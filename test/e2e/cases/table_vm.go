@@ -38,7 +38,7 @@ var vmCases = []testCase{{
 	name: "vm-downloads", hasVM: true, weight: saturating, needs: withoutTolerations, prepare: prepareVM,
 	server: goHTTPOnAllNodes, presence: presenceWith(handoverSettings, "overload: {answerTime: 2s, window: 4s}"),
 	clients: []clients{downloads(downloadCount)}, prelude: chooseVictimOnVM,
-	fault: ofPod("a pod on a node with cgroups v2 is stopped, and its clients begin slow downloads", stop, onlyWatched(watchSevererMemory)),
+	fault: ofPod("a pod on a node with cgroups v2 is stopped, and its clients begin slow downloads", stop, beginDownloads, onlyWatched(watchSevererMemory)),
 	want:  []expectation{handsOver, lossless},
 }}
 
@@ -47,10 +47,15 @@ const downloadCount = 100
 
 // downloads begin when the victim has stopped.
 func downloads(count int) clients {
-	c := goClients("downloads of 4 MB at 100 kB/s", "download -every 0s", count).onlyTo(straightToVictim).after(5 * time.Second)
-	c.isSlow = true
+	c := goClients("downloads of 4 MB at 100 kB/s", "download -every 0s", count).onlyTo(straightToVictim)
+	c.isSlow, c.startFile = true, stoppedFile
 	return c
 }
+
+// stoppedFile says that the victim has stopped. A signal can take many seconds to reach the virtual machine.
+const stoppedFile = "stopped"
+
+func beginDownloads(_ context.Context, s *side) error { return s.writeFile(stoppedFile, "yes\n") }
 
 // memoryScript prints what the container $1 uses in its sockets, its peak, its limit, and how often it has reached that limit.
 const memoryScript = `cd "/sys/fs/cgroup$(systemctl show --value -p ControlGroup "cri-containerd-$1.scope")"
