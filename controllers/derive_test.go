@@ -245,13 +245,18 @@ func TestAPresenceStartsFromTheSettingsOfItsServicesLabel(t *testing.T) {
 	want.Failover.OnErrors = false
 	waitForSettings("false turns one setting off, and defaults change nothing")
 
-	env.patchPresence("web", `{"servers": {"failover": {"mode": "Advise"}, "followEndpoints": {"disabled": true}}}`)
-	want.Failover.Mode, want.FollowEndpoints = v1alpha1.ModeAdvise, nil
-	waitForSettings("the Presence's own mode wins")
+	env.patchPresence("web", `{"servers": {"followEndpoints": {"disabled": true}}}`)
+	want.FollowEndpoints = nil
+	waitForSettings("followEndpoints is off")
+
+	env.patchPresence("web", `{"servers": {"failover": {"mode": "Advise"}}}`)
+	env.eventually("a Presence that only advises takes nothing from the label", func() bool {
+		p := env.getPresence("web")
+		return p.Status.Mode == "Advise" && p.Status.FromService.LabelSettings == nil
+	})
 
 	env.patchPresence("web", `{"servers": {"failover": {"mode": null}}}`)
-	want.Failover.Mode = v1alpha1.ModeAutomatic
-	waitForSettings("the label's mode is back")
+	waitForSettings("the label's settings are back")
 
 	env.setLabel(service, v1alpha1.ModeLabel, "Advise")
 	env.eventually("the settings have gone with the label", func() bool {

@@ -25,7 +25,9 @@ func serveOwners(ctx context.Context, address string, routes http.Handler, confi
 
 // guardOwnerRoutes admits a request if its token belongs to the namespace in its path.
 func guardOwnerRoutes(routes http.Handler, reviewer tokenReviewer, log *slog.Logger) http.Handler {
-	protected := newTokenGate(reviewer.reviewOwner, log).Protect(routes)
+	gate := newTokenGate(reviewer.reviewOwner, log)
+	gate.isBehindAPIServer = true
+	protected := gate.Protect(routes)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set("Authorization", "Bearer "+r.Header.Get(wire.OwnerTokenHeader))
 		protected.ServeHTTP(w, r)

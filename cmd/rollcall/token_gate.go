@@ -35,6 +35,8 @@ const (
 	// server, and doesn't use up the reviews of others.
 	reviewsPerSecond, reviewBurst = 1, 5
 	maxReviewedAddresses          = 1024
+	// usersPerAPIServer multiplies that allowance for an address that all users share.
+	usersPerAPIServer = 50
 	// maxGrants fits the severers of 5,000 nodes, each with its current token and its last one.
 	maxGrants = 12_000
 )
@@ -57,6 +59,9 @@ type reviewFunc func(ctx context.Context, token, verb, path string) error
 type tokenGate struct {
 	review reviewFunc
 	log    *slog.Logger
+	// isBehindAPIServer means that requests come through the API server's proxy. Their address then says nothing about
+	// the user, and can even be localhost, if a mesh's sidecar passes them on.
+	isBehindAPIServer bool
 
 	grants   *lru.Cache // the time of the last review that allowed a grant
 	limiters *lru.Cache // a *rate.Limiter for each netip.Addr
@@ -96,7 +101,7 @@ func routeToken(r *http.Request) string {
 
 func (g *tokenGate) check(r *http.Request) error {
 	remote, _ := netip.ParseAddrPort(r.RemoteAddr) // callers without an address share a limiter
-	if guard.IsLocalhost(remote.Addr()) {
+	if guard.IsLocalhost(remote.Addr()) && !g.isBehindAPIServer {
 		return nil
 	}
 	token := routeToken(r)
@@ -137,6 +142,9 @@ func (g *tokenGate) limiterOf(address netip.Addr) *rate.Limiter {
 		return known.(*rate.Limiter)
 	}
 	limiter := rate.NewLimiter(reviewsPerSecond, reviewBurst)
+	if g.isBehindAPIServer {
+		limiter = rate.NewLimiter(usersPerAPIServer*reviewsPerSecond, usersPerAPIServer*reviewBurst)
+	}
 	g.limiters.Add(address, limiter)
 	return limiter
 }

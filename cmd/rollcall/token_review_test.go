@@ -78,6 +78,7 @@ func TestRBACDecidesWhichTokenReadsWhichPath(t *testing.T) {
 		{"no token", "", "default", http.StatusUnauthorized},
 	} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, wire.OwnerPath(tt.namespace)+wire.TrafficPath, nil)
+		r.RemoteAddr = "127.0.0.1:40000" // as behind a mesh's sidecar
 		r.Header.Set(wire.OwnerTokenHeader, tt.token)
 		guardOwnerRoutes(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), reviewer, slog.New(slog.DiscardHandler)).ServeHTTP(w, r)
 		if w.Code != tt.want {

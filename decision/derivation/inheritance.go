@@ -2,6 +2,7 @@ package derivation
 
 import (
 	"encoding/json"
+	"maps"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -42,12 +43,23 @@ func (p *Planner) PutJSON(presence *unstructured.Unstructured) {
 	ns.inheritances[presence.GetUID()] = inheritance{presence.GetGeneration(), p.cfg.Template.without(own.Spec.Servers)}
 }
 
-// without returns the label's settings, except for those that servers has. It returns nil if none are left.
+// without returns the label's settings, except for those that servers has. It returns nil if none are left. A Presence
+// with another mode gets none: see templateFor.
 func (t Template) without(servers fields) *runtime.RawExtension {
+	if failover, _ := servers["failover"].(fields); failover["mode"] != nil && failover["mode"] != string(v1alpha1.ModeAutomatic) {
+		return nil
+	}
 	settings, defaults := fields{"failover": fields{}}, fields{}
 	t.decodeInto(&settings)
 	settings["failover"].(fields)["mode"] = v1alpha1.ModeAutomatic
 	_ = json.Unmarshal([]byte(schemaDefaults), &defaults) // it is valid
+	// The API server adds no defaults to a status.
+	if rebalance, isOn := settings["rebalance"].(fields); isOn {
+		withDefaults := fields{"mode": v1alpha1.ModeAdvise}
+		maps.Copy(withDefaults, defaults["rebalance"].(fields))
+		maps.Copy(withDefaults, rebalance)
+		settings["rebalance"] = withDefaults
+	}
 	if removeWritten(settings, servers, defaults); len(settings) == 0 {
 		return nil
 	}

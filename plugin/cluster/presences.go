@@ -17,10 +17,15 @@ import (
 // resolved, so don't write them back.
 func PodPresences(all *v1alpha1.PresenceList) []v1alpha1.Presence {
 	presences := slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil || p.ServiceProblem() != "" })
+	slices.SortFunc(Resolve(presences), func(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) })
+	return presences
+}
+
+// Resolve gives each Presence the settings that are in effect, and returns the same slice.
+func Resolve(presences []v1alpha1.Presence) []v1alpha1.Presence {
 	for i := range presences {
 		presences[i] = *presences[i].Resolved()
 	}
-	slices.SortFunc(presences, func(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) })
 	return presences
 }
 

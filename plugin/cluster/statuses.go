@@ -38,7 +38,7 @@ func (c *Client) ReadStatuses(ctx context.Context, namespace string) (*Statuses,
 	if err := c.ListInNamespace(ctx, "Failovers", namespace, &failovers); err != nil {
 		return nil, err
 	}
-	s := &Statuses{Presences: presences.Items, Failovers: failovers.Items}
+	s := &Statuses{Presences: Resolve(presences.Items), Failovers: failovers.Items}
 	if namespace != "" {
 		c.ReadCallees(ctx, s, namespace)
 	}
@@ -67,7 +67,7 @@ func (c *Client) ReadCallees(ctx context.Context, s *Statuses, home string) {
 				}
 				continue
 			}
-			s.Presences = append(s.Presences, p)
+			s.Presences = append(s.Presences, *p.Resolved())
 			if !slices.Contains(listed, key.Namespace) {
 				var failovers v1alpha1.FailoverList
 				s.UnreadFailovers[key.Namespace] = c.ListInNamespace(ctx, "Failovers", key.Namespace, &failovers)

@@ -115,7 +115,7 @@ func ForHangs(presences []v1alpha1.Presence, since, now time.Time) *Hangs {
 }
 
 func hangsOf(p *v1alpha1.Presence, since time.Time) presenceHangs {
-	found := presenceHangs{Presence: p.Namespace + "/" + p.Name, Mode: string(p.Spec.Servers.Failover.Mode), Notes: []string{}}
+	found := presenceHangs{Presence: p.Namespace + "/" + p.Name, Mode: string(p.Resolved().Spec.Servers.Failover.Mode), Notes: []string{}}
 	for _, h := range slices.Backward(p.Status.Hangs) {
 		if h.EndedAt == nil || !h.EndedAt.Time.Before(since) {
 			found.Hangs = append(found.Hangs, hangRow{Hang: h, StillHangs: h.EndedAt == nil && cluster.IsPresenceReady(p), Action: cmp.Or(actionByOutcome[h.Outcome], "none: "+h.Outcome)})

@@ -181,7 +181,7 @@ func (d *Backend) ReadSnapshot(ctx context.Context) (*Snapshot, error) {
 			s.Warnings = append(s.Warnings, formatErrorAsSentence(err))
 		}
 	}
-	s.Presences, s.Failovers = presences.Items, failovers.Items
+	s.Presences, s.Failovers = cluster.Resolve(presences.Items), failovers.Items
 	slices.SortFunc(s.Failovers, func(a, b v1alpha1.Failover) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) })
 	var withoutController []string
 	for _, system := range d.systemNamespaces(s.Presences) {

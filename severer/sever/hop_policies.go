@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/client-go/discovery"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -43,9 +44,21 @@ func newPolicyComparer(api client.Reader, listResources resourceLister) *policyC
 		}),
 		foreignKind: memo.New(1, v1alpha1.SeverOrderGood, func(context.Context, struct{}) (string, error) {
 			all, err := listResources()
-			return findForeignPolicyKind(all), err
+			return findForeignPolicyKind(all), ignoreMetricsAPIs(err)
 		}),
 	}
+}
+
+// ignoreMetricsAPIs returns nil if discovery has failed only for APIs of metrics. They are often down, and have no policies.
+func ignoreMetricsAPIs(err error) error {
+	failed, isPartial := discovery.GroupDiscoveryFailedErrorGroups(err)
+	for version := range failed {
+		isPartial = isPartial && strings.HasSuffix(version.Group, "metrics.k8s.io")
+	}
+	if isPartial {
+		return nil
+	}
+	return err
 }
 
 // findForeignPolicyKind returns a resource that may be a policy of a network plugin or a mesh, or "". No list of these

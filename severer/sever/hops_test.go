@@ -12,8 +12,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
@@ -29,6 +31,8 @@ type hopScene struct {
 	failover       v1alpha1.Failover
 	policy         networkingv1.NetworkPolicy
 	resources      []*metav1.APIResourceList
+	// unreachableAPI is a group whose resources the API server can't list.
+	unreachableAPI string
 	from           string
 	request        hopRequest
 }
@@ -52,6 +56,14 @@ func newHopScene() *hopScene {
 	}
 	s.request = hopRequest{Failover: client.ObjectKeyFromObject(&s.failover), Receiver: "web-1", Client: netip.MustParseAddr("10.1.0.1"), Port: 8080}
 	return s
+}
+
+func (s *hopScene) listResources() ([]*metav1.APIResourceList, error) {
+	if s.unreachableAPI == "" {
+		return s.resources, nil
+	}
+	failed := map[schema.GroupVersion]error{{Group: s.unreachableAPI, Version: "v1"}: context.DeadlineExceeded}
+	return s.resources, &discovery.ErrGroupDiscoveryFailed{Groups: failed}
 }
 
 func TestOnlyAHopThatAFailoverOrdersReachesAPod(t *testing.T) {
@@ -88,6 +100,12 @@ func TestOnlyAHopThatAFailoverOrdersReachesAPod(t *testing.T) {
 		"other labels, and a network plugin's policies": {func(s *hopScene) {
 			s.receiver.Labels["track"], s.resources[0].GroupVersion = "canary", "crd.projectcalico.org/v1"
 		}, "whether networkpolicies.crd.projectcalico.org tell them apart"},
+		"other labels, and no metrics server": {func(s *hopScene) {
+			s.receiver.Labels["track"], s.unreachableAPI = "canary", "metrics.k8s.io"
+		}, ""},
+		"other labels, and an API that doesn't answer": {func(s *hopScene) {
+			s.receiver.Labels["track"], s.unreachableAPI = "canary", "projectcalico.org"
+		}, "list the kinds of policies"},
 		"the same labels, and a network plugin's policies": {func(s *hopScene) { s.resources[0].GroupVersion = "crd.projectcalico.org/v1" }, ""},
 		"another ServiceAccount":                           {func(s *hopScene) { s.receiver.Spec.ServiceAccountName = "admin" }, "another ServiceAccount"},
 		"a policy for the receiver": {func(s *hopScene) {
@@ -98,8 +116,7 @@ func TestOnlyAHopThatAFailoverOrdersReachesAPod(t *testing.T) {
 			s, hasReachedPod := newHopScene(), false
 			c.change(s)
 			objects := fake.NewClientBuilder().WithScheme(api.Scheme()).WithObjects(&s.hung, &s.receiver, &s.failover, &s.policy).Build()
-			k := newHopKeeper(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler)}, objects,
-				func() ([]*metav1.APIResourceList, error) { return s.resources, nil })
+			k := newHopKeeper(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler)}, objects, s.listResources)
 			k.receive = func(context.Context, types.UID, netip.Addr, uint16) (channel.Tunnel, error) {
 				hasReachedPod = true
 				return nil, nil

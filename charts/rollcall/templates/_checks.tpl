@@ -115,7 +115,7 @@ the cluster. Each message says what to change. */}}
 {{- fail "endpointSlices.admission is Policy, but admissionPolicy.enabled is false: set it to true, or set endpointSlices.admission to Webhook" -}}
 {{- end -}}
 {{- $port := int .Values.endpointSlices.webhookPort -}}
-{{- if and (include "rollcall.webhook" .) (or (eq $port 8080) (and (include "rollcall.small" .) (include "rollcall.small.usesWebhookPort" .))) -}}
+{{- if and (include "rollcall.webhook" .) (or (has $port (list 8080 8091)) (and (include "rollcall.small" .) (include "rollcall.small.usesWebhookPort" .))) -}}
 {{- fail (printf "endpointSlices.webhookPort is %d, which the controllers' pods use for something else: choose another port, such as 10250" $port) -}}
 {{- end -}}
 {{- range list .Values.controller .Values.server .Values.agent .Values.agent.sever -}}
