@@ -319,9 +319,9 @@ func TestTheReceiverHasTheLabelsOfTheHungPodIfPossible(t *testing.T) {
 		canaries []int
 		receiver string
 	}{
-		{[]int{1, 2}, "web-3"},
+		{[]int{2, 3}, "web-1"},
 		{[]int{0, 2}, "web-2"},
-		{[]int{0}, "web-1"}, // its severer compares the policies
+		{[]int{0}, "web-3"}, // no pod is alike, so its severer compares the policies
 	} {
 		w := newWebCluster(t, v1alpha1.DivertEndpointSlice)
 		for _, i := range c.canaries {
