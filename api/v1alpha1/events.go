@@ -24,7 +24,7 @@ const (
 	// EventFailoverSucceeded (Normal on a Failover): the Failover has ended as Moved or Recovered.
 	EventFailoverSucceeded = "FailoverSucceeded"
 	// EventFailoverFailed (Warning on a Failover): the Failover has ended as TimedOut, NotCounted, Cancelled or Undone.
-	// Clients may still wait for the pod. For Undone, it can follow FailoverSucceeded.
+	// Clients may still wait for the pod. A Failover that has succeeded can still be undone later.
 	EventFailoverFailed = "FailoverFailed"
 	// EventClientsSevered (Normal on a Failover): the severer has finished closing the connections of a pod. The
 	// message says how many it has closed.
