@@ -10,8 +10,8 @@ import (
 )
 
 // FilterCopies attaches a filter to a packet socket. The socket then gets only the packets that may belong to HTTP/1.x
-// on the given ports of a pod. The filter drops bare acknowledgements, and the data of TLS and HTTP/2. Call release
-// when the socket is closed, or has got another filter.
+// on the given ports of a pod. The filter drops bare acknowledgements, the data of TLS and HTTP/2, and what
+// the severer sends after Ignore. Call release when the socket is closed, or has got another filter.
 func (c *Counter) FilterCopies(fd int, addresses []netip.Addr, ports []uint16) (release func(), err error) {
 	if err := c.Problem(); err != nil {
 		return nil, err

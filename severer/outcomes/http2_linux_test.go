@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/net/http2"
 	"golang.org/x/sys/unix"
 
@@ -282,6 +283,32 @@ func TestOnlyCleartextHTTPCountsAsMissed(t *testing.T) {
 				t.Errorf("got %v, want %v", got, c.want)
 			}
 		})
+	}
+}
+
+func TestTheSeverersOwnAnswersAreNotCopied(t *testing.T) {
+	counter := load(t)
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM, 0)
+	must(t, err)
+	defer unix.Close(fd)
+	stop, err := counter.FilterCopies(fd, podAddresses, []uint16{port})
+	must(t, err)
+	defer stop()
+	pod := newPod(t, counter, outcomes.Target{})
+	w := pod.connect("10.0.1.1:40000").run(accept(), client(0, "GET / HTTP/1.1\r\n\r\n"))
+	isAnswerCopied := func() bool {
+		size, err := counter.CopyFilter().Run(&ebpf.RunOptions{Data: w.packet(outcomestest.AppSends, "data")})
+		must(t, err)
+		return size > 0
+	}
+	if !isAnswerCopied() {
+		t.Error("the application's answer isn't copied")
+	}
+	if counter.Ignore(w.app, w.client); isAnswerCopied() {
+		t.Error("the severer's answer is copied")
+	}
+	if w.run(accept()); !isAnswerCopied() {
+		t.Error("the answer on a new connection with the same ports isn't copied")
 	}
 }
 

@@ -273,6 +273,9 @@ int copy_http1(struct __sk_buff *skb)
 	if (p.is_syn || p.is_end || find_server(&p))
 		return MAX_COPY_SIZE;
 	c = bpf_map_lookup_elem(&conns, &p.key);
+	// Copies of the severer's own answers would crowd out those of the requests that still wait.
+	if (c && c->protocol == IGNORED && p.from == SERVER)
+		return 0;
 	if (!c || (!c->has_preface && !c->is_tls))
 		return MAX_COPY_SIZE;
 	// The client's first data tells the reader to forget the connection.
