@@ -441,7 +441,11 @@ type Severed struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	HandedOver int32 `json:"handedOver,omitempty"`
-	// How many of them were drained instead: their clients were told to send the next requests elsewhere.
+	// How many requests that went to another pod got no complete answer. Their clients got a reset, or had left.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Unanswered int32 `json:"unanswered,omitempty"`
+	// How many of the closed connections were drained instead: their clients were told to send the next requests elsewhere.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Drained int32 `json:"drained,omitempty"`

@@ -248,6 +248,8 @@ func (s Step) describeLosslessMoves(in StepInput) (text string) {
 		return ""
 	case d.HandedOver > 0 && s.Status.Handover.ReceiverFailed:
 		text = fmt.Sprintf(" The requests of %d were handed over to another pod, which then failed too.", d.HandedOver)
+	case d.Unanswered > 0:
+		text = fmt.Sprintf(" The requests of %d were handed over to another pod, but %d of them got no complete answer.", d.HandedOver, d.Unanswered)
 	case d.HandedOver > 0:
 		text = fmt.Sprintf(" The requests of %d were handed over, and answered by another pod.", d.HandedOver)
 	}
@@ -260,7 +262,7 @@ func (s Step) describeLosslessMoves(in StepInput) (text string) {
 	switch reset := d.Connections - d.HandedOver - d.Drained - d.Sessions; {
 	case reset > 0:
 		return text + fmt.Sprintf(" The severer reset %d.", reset)
-	case d.Sessions > 0:
+	case d.Sessions+d.Unanswered > 0:
 		return text
 	}
 	return text + " None was reset."

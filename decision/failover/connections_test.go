@@ -30,6 +30,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 	withoutReport := func(l countStep) countStep { l.remaining = -1; return l }
 	unreadable := func(f *StepInput) { f.pod().Connections.UnreadableReason = "a sandbox hides them" }
 	lossless := func(f *StepInput) { f.SevererReport.HandedOver, f.SevererReport.Drained = 60, 40 }
+	unanswered := func(f *StepInput) { lossless(f); f.SevererReport.Unanswered = 7 }
 	recovered := func(f *StepInput) { f.PodState, f.PodStateProven = verdict.Alive, false }
 	for _, c := range []struct {
 		name  string
@@ -71,6 +72,11 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			{onOthers: 300, closed: 100, change: lossless, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
 			{after: minTimeWithoutConnections, onOthers: 300, closed: 100, change: lossless, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
 				message: "The requests of 60 were handed over, and answered by another pod. The severer drained 40, so their clients send the next requests elsewhere. None was reset."},
+		}},
+		{"a handover without an answer isn't called answered", []countStep{
+			{onOthers: 300, closed: 100, change: unanswered, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: minTimeWithoutConnections, onOthers: 300, closed: 100, change: unanswered, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
+				message: "The requests of 60 were handed over to another pod, but 7 of them got no complete answer."},
 		}},
 		{"resets are counted apart from handovers", []countStep{
 			{onOthers: 300, closed: 103, change: lossless, outcome: v1alpha1.ReasonMoving, moved: 103, severed: 103},

@@ -281,6 +281,9 @@ func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s
 	if s.HandedOver+s.NotHandedOver > 0 {
 		severed.WithHandedOver(s.HandedOver).WithNotHandedOver(s.NotHandedOver)
 	}
+	if s.Unanswered > 0 {
+		severed.WithUnanswered(s.Unanswered)
+	}
 	if s.Drained > 0 {
 		severed.WithDrained(s.Drained)
 	}

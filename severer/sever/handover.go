@@ -76,7 +76,7 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 	limits := limitsOf(order)
 	o := j.orderWithReceiver(order)
 	o.Limit, o.MinWait, o.MaxSilence = h.limiter.refill(now, rate, int(rate*initialBurstShare)), minWait, max(limits.Running, policy.DefaultRunningLimit)
-	o.OnTaken, o.OnEnd = j.countHandover, j.drain.endRelay
+	o.OnTaken, o.OnEnd = j.countHandover, j.endHandover
 	begun, err := j.severer.taker.Round(ctx, o)
 	h.limiter.consume(begun)
 	if begun > 0 {
@@ -130,6 +130,14 @@ func (j *severJob) countHandover() {
 		d.HandedOver++
 		addClosed(d, 1, j.severer.source.Now())
 	})
+}
+
+// endHandover follows each countHandover. Any goroutine may call it.
+func (j *severJob) endHandover(err error) {
+	if err != nil {
+		j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.Unanswered++ })
+	}
+	j.drain.endRelay(err)
 }
 
 // awaitsAnswers reports whether requests that were handed over still wait for their answers, and have time left. They

@@ -3,6 +3,7 @@ package sever
 import (
 	"context"
 	"errors"
+	"io"
 	"net/netip"
 	"slices"
 	"testing"
@@ -177,6 +178,21 @@ func TestAFailoverWaitsAMinuteForTheAnswersOfItsHandovers(t *testing.T) {
 		}
 		if s.renewWatchingOrder(100, 60, nil); s.severed.Remaining != 0 {
 			t.Errorf("after a minute, the severer reports %+v", s.severed)
+		}
+	})
+}
+
+func TestAFailoverCountsTheHandoversWithoutAnAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, taker := newUnansweredFixture(t, 3), &orderKeeper{}
+		s.severer.taker, s.receivers, s.handoversPerSecond = taker, map[uint16]netip.AddrPort{1883: netip.MustParseAddrPort("10.0.0.2:1883")}, 100
+		s.renewWatchingOrder(100, 1, nil)
+		for _, result := range []error{nil, io.ErrUnexpectedEOF, nil} {
+			taker.order.OnTaken()
+			taker.order.OnEnd(result)
+		}
+		if s.renewWatchingOrder(100, 1, nil); s.severed.HandedOver != 3 || s.severed.Unanswered != 1 {
+			t.Errorf("the severer reports %+v, want three handovers, and one without an answer", s.severed)
 		}
 	})
 }

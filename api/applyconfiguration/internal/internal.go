@@ -1238,6 +1238,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: sessions
       type:
         scalar: numeric
+    - name: unanswered
+      type:
+        scalar: numeric
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SignedBeats
   map:
     fields:

@@ -851,8 +851,8 @@ spec:
                     minimum: 0
                     type: integer
                   drained:
-                    description: 'How many of them were drained instead: their clients
-                      were told to send the next requests elsewhere.'
+                    description: 'How many of the closed connections were drained
+                      instead: their clients were told to send the next requests elsewhere.'
                     format: int32
                     minimum: 0
                     type: integer
@@ -898,6 +898,12 @@ spec:
                     type: integer
                   sessions:
                     description: How many of them were closed as sessions (failover.moveSessions).
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  unanswered:
+                    description: How many requests that went to another pod got no
+                      complete answer. Their clients got a reset, or had left.
                     format: int32
                     minimum: 0
                     type: integer

@@ -19,7 +19,9 @@ type SeveredApplyConfiguration struct {
 	Connections *int32 `json:"connections,omitempty"`
 	// How many of them had a request that went to another pod (failover.handover).
 	HandedOver *int32 `json:"handedOver,omitempty"`
-	// How many of them were drained instead: their clients were told to send the next requests elsewhere.
+	// How many requests that went to another pod got no complete answer. Their clients got a reset, or had left.
+	Unanswered *int32 `json:"unanswered,omitempty"`
+	// How many of the closed connections were drained instead: their clients were told to send the next requests elsewhere.
 	Drained *int32 `json:"drained,omitempty"`
 	// How many of them were closed as sessions (failover.moveSessions).
 	Sessions *int32 `json:"sessions,omitempty"`
@@ -70,6 +72,14 @@ func (b *SeveredApplyConfiguration) WithConnections(value int32) *SeveredApplyCo
 // If called multiple times, the HandedOver field is set to the value of the last call.
 func (b *SeveredApplyConfiguration) WithHandedOver(value int32) *SeveredApplyConfiguration {
 	b.HandedOver = &value
+	return b
+}
+
+// WithUnanswered sets the Unanswered field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Unanswered field is set to the value of the last call.
+func (b *SeveredApplyConfiguration) WithUnanswered(value int32) *SeveredApplyConfiguration {
+	b.Unanswered = &value
 	return b
 }
 
