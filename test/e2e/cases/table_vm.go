@@ -42,12 +42,13 @@ var vmCases = []testCase{{
 	want:  []expectation{handsOver, lossless},
 }}
 
-// downloadCount downloads of 4 MB are three times the severer's memory limit.
+// downloadCount downloads exceed the severer's memory limit. Their clients read more slowly than the emulated machine can
+// relay, which is about 2 MB/s. Otherwise no data would wait in the severer.
 const downloadCount = 100
 
 // downloads begin when the victim has stopped.
 func downloads(count int) clients {
-	c := goClients("downloads of 4 MB at 100 kB/s", "download -every 0s", count).onlyTo(straightToVictim)
+	c := goClients("downloads of 1.5 MB at 10 kB/s", "download -every 0s", count).onlyTo(straightToVictim)
 	c.isSlow, c.startFile = true, stoppedFile
 	return c
 }

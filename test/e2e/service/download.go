@@ -15,7 +15,7 @@ import (
 // A download is a line with the server's name, and then downloadPieces pieces. Its client reads one in each pieceInterval.
 const (
 	downloadPath              = "/download"
-	downloadPieces, pieceSize = 40, 100_000
+	downloadPieces, pieceSize = 150, 10_000
 	pieceInterval             = time.Second
 )
 
