@@ -45,7 +45,9 @@ const (
 // longer each time.
 func (j *voteJudge) updateFlapPenalty(v *Verdict, e *PodEvidence, last Verdict) {
 	now, stored, prevState := j.controller.Now, e.StoredPenalty, last.stateToRecoverFrom(e)
-	if !j.controller.WarmedUp && !stored.PenaltyUpdatedAt.IsZero() {
+	// A busy controller may make no decision while it warms up.
+	isMissed := last.PenaltyUpdatedAt.IsZero() && stored.PenaltyUpdatedAt.Before(j.controller.StartedAt)
+	if !stored.PenaltyUpdatedAt.IsZero() && (!j.controller.WarmedUp || isMissed) {
 		last.Incarnation, last.FlapPenalty, last.PenaltyUpdatedAt, last.FlapSuppressedUntil = stored.Incarnation, stored.Penalty, stored.PenaltyUpdatedAt, stored.SuppressedUntil
 		prevState = v.State
 	}

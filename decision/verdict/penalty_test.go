@@ -108,6 +108,18 @@ func TestNewLeaderUsesStoredPenalties(t *testing.T) {
 	}
 }
 
+func TestALeaderThatDecidesLateUsesStoredPenalties(t *testing.T) {
+	stored := verdict.PenaltyCheckpoint{Incarnation: "uid.1", Penalty: 5500, PenaltyUpdatedAt: epoch.Add(-time.Minute)}
+	e := verdict.PodEvidence{Name: "s", Incarnation: "uid.1", Lease: verdict.LeaseLive}
+	beforeSync := judgeByKind(verdict.ControllerState{Now: epoch, StartedAt: epoch}, verdict.PodPolicy{}, []verdict.PodEvidence{e}, nil, verdict.Brake{})
+	e.StoredPenalty = stored
+	late := verdict.ControllerState{Now: epoch.Add(5 * time.Second), StartedAt: epoch, WarmedUp: true}
+	v := judgeByKind(late, verdict.PodPolicy{}, []verdict.PodEvidence{e}, beforeSync.Verdicts, beforeSync.Brake).Verdicts["s"]
+	if v.FlapPenalty != stored.Penalty || !v.PenaltyUpdatedAt.Equal(stored.PenaltyUpdatedAt) {
+		t.Errorf("got a penalty of %v from %v, want %+v", v.FlapPenalty, v.PenaltyUpdatedAt, stored)
+	}
+}
+
 func TestPenaltyOfOneFailureIsSpentWithinAnHour(t *testing.T) {
 	v := verdict.Verdict{FlapPenalty: 1000, PenaltyUpdatedAt: epoch}
 	if v.PenaltyExpired(epoch.Add(45*time.Minute)) || !v.PenaltyExpired(epoch.Add(55*time.Minute)) || !(verdict.Verdict{}).PenaltyExpired(epoch) {
