@@ -147,8 +147,10 @@ func (d *dequeuer) begin() (err error) {
 		return err
 	}
 	for _, cookie := range d.queue.cookies {
-		d.hidden[cookie] = true
-		d.node.owned.Store(cookie, true)
+		// The previous dequeuer may have accepted the connection since the survey. It must then stay hidden.
+		if _, isTaken := d.node.owned.LoadOrStore(cookie, true); !isTaken {
+			d.hidden[cookie] = true
+		}
 	}
 	return nil
 }

@@ -34,6 +34,30 @@ func TestATakenRequestGoesToItsReceiver(t *testing.T) {
 	}
 }
 
+func TestADequeuerWithAnOldSurveyLeavesATakenRequestAlone(t *testing.T) {
+	s := newScript(t)
+	silent := s.connect(podAddressIPv6)
+	s.connect(podAddress).send(post)
+	p, _ := s.node.findPod(podUID)
+	var old []*queue
+	s.await("a queue with a request", func() bool {
+		var err error
+		_, old, err = p.survey(s.Context(), s.order)
+		s.must(err)
+		return len(old) == 1 && len(old[0].cookies) == 2
+	})
+	s.handOver(post)
+	isIdle := func() bool { return !p.isDequeuing.Load() }
+	s.await("the end of the first dequeuer", isIdle)
+	p.roundMu.Lock()
+	p.startDequeuer(s.order, old)
+	p.roundMu.Unlock()
+	s.await("the end of the second dequeuer", isIdle)
+	silent.send(post)
+	s.receiveRequest(post).send(answer)
+	silent.expect(closedAnswer)
+}
+
 func TestATakenRequestThatCannotMoveReturnsToItsPod(t *testing.T) {
 	for name, take := range takenEarly {
 		for reason, request := range map[string]string{"no receiver": post, "a pinned caller": post, "a probe": probe} {
