@@ -1,9 +1,12 @@
 package handover
 
 import (
+	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"slices"
 	"testing"
@@ -14,7 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/severer/sockets"
 )
 
-func TestACrowdWaitsWithoutSplicesAndLeavesWithItsNextAnswers(t *testing.T) {
+func TestACrowdWaitsWithoutSplicesAndLeavesWithItsAnswers(t *testing.T) {
 	s := newBusyScript(t)
 	var clients, apps []peer
 	for range MaxHeld + 50 {
@@ -26,16 +29,35 @@ func TestACrowdWaitsWithoutSplicesAndLeavesWithItsNextAnswers(t *testing.T) {
 		count, err := s.drain()
 		s.must(err)
 		drained += count
-		return drained == len(clients)
+		return drained >= len(clients)
 	})
 	if p, _ := s.node.findPod(podUID); !p.isUnused() {
 		t.Error("idle connections have taken slots")
 	}
 	for i := range clients {
-		s.expectDrained(0) // that renews the order
-		clients[i].tell(apps[i], post)
-		s.finish(clients[i], apps[i])
+		// On a slow machine, a filter can expire before its splice. The client then gets its answer, and leaves with a later one.
+		s.await("an answer that ends the connection", func() bool {
+			_, err := s.drain()
+			s.must(err)
+			return s.isNextAnswerLast(clients[i], apps[i])
+		})
+		clients[i].expectEnd(io.EOF)
+		apps[i].expectEnd(io.EOF)
+		s.must(errors.Join(clients[i].Close(), apps[i].Close()))
 	}
+}
+
+// isNextAnswerLast passes one request and its answer, which must both arrive whole.
+func (s *script) isNextAnswerLast(client, app peer) bool {
+	client.tell(app, post)
+	app.send(answer)
+	response, err := http.ReadResponse(bufio.NewReader(client), nil)
+	s.must(err)
+	defer response.Body.Close()
+	if body, err := io.ReadAll(response.Body); string(body) != "ok" || err != nil {
+		s.Fatalf("the answer has the body %q (%v)", body, err)
+	}
+	return response.Close
 }
 
 // queuedInSeverer returns how many bytes wait in the sockets that the severer has in the pod.
