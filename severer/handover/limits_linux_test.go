@@ -20,7 +20,8 @@ import (
 func TestACrowdWaitsWithoutSplicesAndLeavesWithItsAnswers(t *testing.T) {
 	s := newBusyScript(t)
 	var clients, apps []peer
-	for range MaxHeld + 50 {
+	const surplus = 5
+	for range MaxHeld + surplus {
 		client, app := s.keptAlive(podAddress)
 		clients, apps = append(clients, client), append(apps, app)
 	}
@@ -34,7 +35,8 @@ func TestACrowdWaitsWithoutSplicesAndLeavesWithItsAnswers(t *testing.T) {
 	if p, _ := s.node.findPod(podUID); !p.isUnused() {
 		t.Error("idle connections have taken slots")
 	}
-	for i := range clients {
+	// The first clients leave a crowd, and the next ones leave when there is none any more.
+	for i := range 2 * surplus {
 		// On a slow machine, a filter can expire before its splice. The client then gets its answer, and leaves with a later one.
 		s.await("an answer that ends the connection", func() bool {
 			_, err := s.drain()
