@@ -96,6 +96,7 @@ func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drai
 			return drained, err
 		}
 		conns = conns[count:]
+		p.holding.renew(o) // on a slow node, the order would expire during this call, and undo its work
 		for _, s := range current {
 			if g, isReady := p.prepareGoAway(s); isReady {
 				goAways = append(goAways, g)

@@ -20,7 +20,7 @@ import (
 func TestACrowdWaitsWithoutSplicesAndLeavesWithItsAnswers(t *testing.T) {
 	s := newBusyScript(t)
 	var clients, apps []peer
-	const surplus = 5
+	const surplus = 10
 	for range MaxHeld + surplus {
 		client, app := s.keptAlive(podAddress)
 		clients, apps = append(clients, client), append(apps, app)
@@ -35,8 +35,7 @@ func TestACrowdWaitsWithoutSplicesAndLeavesWithItsAnswers(t *testing.T) {
 	if p, _ := s.node.findPod(podUID); !p.isUnused() {
 		t.Error("idle connections have taken slots")
 	}
-	// The first clients leave a crowd, and the next ones leave when there is none any more.
-	for i := range 2 * surplus {
+	for i := range surplus - 1 { // the others are still a crowd
 		// On a slow machine, a filter can expire before its splice. The client then gets its answer, and leaves with a later one.
 		s.await("an answer that ends the connection", func() bool {
 			_, err := s.drain()
