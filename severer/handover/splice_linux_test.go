@@ -397,10 +397,14 @@ func TestNoRequestFailsWhileSplicesBeginAndStepOut(t *testing.T) {
 			sockets.RunInNamespace(n.outside, func() error {
 				c := numberingClient{address: []string{podAddress, podAddressIPv6}[id%2], random: rand.NewChaCha8([32]byte{byte(id)})}
 				defer c.hangUp()
-				for number := int64(0); timing.Sleep(ctx, rand.N(150*time.Millisecond)) == nil; number++ {
+				// The rests grow on a slow machine, where the severer would otherwise hardly find an idle connection.
+				var took time.Duration
+				for number := int64(0); timing.Sleep(ctx, rand.N(150*time.Millisecond+20*took)) == nil; number++ {
+					began := time.Now()
 					if _, err := c.post(number); err != nil {
 						t.Error(err)
 					}
+					took = time.Since(began)
 				}
 				return nil
 			})
@@ -408,7 +412,7 @@ func TestNoRequestFailsWhileSplicesBeginAndStepOut(t *testing.T) {
 	}
 	p, _ := s.node.findPod(podUID)
 	// Each wait has its own time limit, because an emulated machine needs over a minute for all.
-	for wanted := 50; wanted <= 500; wanted += 50 {
+	for wanted := 10; wanted <= 500; wanted += 10 {
 		s.await("more splices", func() bool {
 			p.splicing.byCookie.Range(func(_, x any) bool { x.(*splice).stepOut(); return true })
 			_, err := s.drain()
