@@ -54,8 +54,8 @@ type handoverState struct {
 	minWait time.Duration
 	// restsUntil is when the next round may begin.
 	restsUntil time.Time
-	// works is true if the last round had no error.
-	works bool
+	// works is true if the last round had no error, and hasBegun if it has begun a handover.
+	works, hasBegun bool
 	// firstKeptOpenAt is when the severer first kept a connection open only for its handover.
 	firstKeptOpenAt time.Time
 	// A request is overdue if it is due for a reset, but still waits for its handover. overdueSince is when such
@@ -68,7 +68,7 @@ type handoverState struct {
 // at least one request. A request must have been unread for minWait.
 func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, minWait time.Duration, now time.Time) bool {
 	h, rate := &j.handover, float64(order.Handover.RequestsPerSecond)
-	h.works, h.minWait = false, minWait
+	h.works, h.hasBegun, h.minWait = false, false, minWait
 	// If the order names a new receiver, wait until the next check of the pod has found the receiver's endpoints.
 	if rate == 0 || j.target.receivers.uid != order.Handover.ReceiverUID {
 		return false
@@ -80,7 +80,7 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 	begun, err := j.severer.taker.Round(ctx, o)
 	h.limiter.consume(begun)
 	if begun > 0 {
-		j.drain.begunAt, h.overdueSince = now, now
+		j.drain.begunAt, h.overdueSince, h.hasBegun = now, now, true
 	}
 	h.works = err == nil
 	if h.works && len(j.target.receivers.byPort) == 0 {
@@ -156,6 +156,9 @@ func (j *severJob) keepsOpenForHandover(s sockets.Socket, w way, order *v1alpha1
 		return false
 	}
 	switch prospect := j.severer.taker.Prospect(order.PodUID, s); {
+	case h.hasBegun && s.ReadQueue > 0:
+		// A step for a crowd can take seconds. The socket's state is then too old for a proof, so wait for a quiet step.
+		h.overdueSince = now
 	case prospect == handover.None, prospect == handover.Idle && appStillReads:
 		return false
 	case prospect == handover.Waiting:

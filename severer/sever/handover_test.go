@@ -78,6 +78,24 @@ func TestOnlyAWorkingHandoverDelaysAReset(t *testing.T) {
 	}
 }
 
+// busyTaker begins a handover in each round. Its node is so slow that the list of sockets is too old for a proof.
+type busyTaker struct{ fakeTaker }
+
+func (busyTaker) Round(context.Context, handover.Order) (int, error) { return 1, nil }
+
+func TestNoUnreadRequestIsResetWhileHandoversBegin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 10)
+		s.severer.taker, s.receivers, s.handoversPerSecond = busyTaker{}, map[uint16]netip.AddrPort{1883: netip.MustParseAddrPort("10.0.0.2:1883")}, 100
+		if s.renewWatchingOrder(100, 20, nil); s.closedCount() != 0 {
+			t.Errorf("the severer has reset %d connections while it hands others over", s.closedCount())
+		}
+		if s.renewWatchingOrder(100, 60, nil); s.closedCount() != 10 {
+			t.Errorf("after a minute, the severer has closed %d connections, want all", s.closedCount())
+		}
+	})
+}
+
 func TestAPodInServiceLosesNoConnectionBeforeACheckShowsThatItHasLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 10)
