@@ -97,9 +97,11 @@ func (env *testEnv) testOwnerRunsTop(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if err := poll(t.Context(), "the owner's figures", time.Minute, func() (bool, error) {
+	// This installation has no severers. Only the controller says so, and only to a user whom it has admitted.
+	const controllersAnswer = "the node has no severer to count requests"
+	if err := poll(t.Context(), "the controller's answer to the owner", time.Minute, func() (bool, error) {
 		out, err := env.runCommand(t.Context(), "", filepath.Join(env.repoRoot, "bin", "kubectl-presence"), "top", "-n", "default", "--as", "owner", "-o", "json")
-		return err == nil && strings.Contains(out, `"connections": 0`), fmt.Errorf("top prints %s: %w", out, err)
+		return err == nil && strings.Contains(out, controllersAnswer), fmt.Errorf("top prints %s: %w", out, err)
 	}); err != nil {
 		t.Error(err)
 	}
