@@ -411,7 +411,7 @@ func TestNoRequestFailsWhileSplicesBeginAndStepOut(t *testing.T) {
 		})
 	}
 	p, _ := s.node.findPod(podUID)
-	// Each wait has its own time limit, because an emulated machine needs over a minute for all.
+	// Each wait has its own time limit, because an emulated machine can need over a minute for all splices.
 	for wanted := 10; wanted <= 500; wanted += 10 {
 		s.await("more splices", func() bool {
 			p.splicing.byCookie.Range(func(_, x any) bool { x.(*splice).stepOut(); return true })

@@ -157,7 +157,8 @@ func (j *severJob) keepsOpenForHandover(s sockets.Socket, w way, order *v1alpha1
 	}
 	switch prospect := j.severer.taker.Prospect(order.PodUID, s); {
 	case h.hasBegun && s.ReadQueue > 0:
-		// A step for a crowd can take seconds. The socket's state is then too old for a proof, so wait for a quiet step.
+		// A step for a crowd can take seconds, and Prospect then judges an outdated socket. So only a step that begins
+		// no handover may reset an unread request.
 		h.overdueSince = now
 	case prospect == handover.None, prospect == handover.Idle && appStillReads:
 		return false

@@ -97,7 +97,8 @@ func (env *testEnv) testOwnerRunsTop(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	// This installation has no severers. Only the controller says so, and only to a user whom it has admitted.
+	// This installation has no severers. The message below comes from the controller, so it proves that the controller
+	// has admitted the owner.
 	const controllersAnswer = "the node has no severer to count requests"
 	if err := poll(t.Context(), "the controller's answer to the owner", time.Minute, func() (bool, error) {
 		out, err := env.runCommand(t.Context(), "", filepath.Join(env.repoRoot, "bin", "kubectl-presence"), "top", "-n", "default", "--as", "owner", "-o", "json")
