@@ -89,12 +89,13 @@ func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []
 		}
 	}
 	zoneOf := func(p cluster.Pod) string { return r.Inventory.Nodes[p.Node].Zone }
-	sourcesByZone, sourcesByNode, isKeyOfSource := map[string]int{}, map[string]int{}, map[uint64]bool{}
+	sourcesByZone, sourcesByNode := map[string]int{}, map[string]int{}
+	isKeyOfSource, isAccountOfSource := map[uint64]bool{}, map[string]bool{}
 	for _, p := range g.Pods {
 		if isSource[p.Name] {
 			sourcesByZone[zoneOf(p)]++
 			sourcesByNode[p.Node]++
-			isKeyOfSource[p.PolicyKey] = true
+			isKeyOfSource[p.PolicyKey], isAccountOfSource[p.ServiceAccount] = true, true
 		}
 	}
 	all := make([]policy.HandoverPod, 0, len(g.Pods))
@@ -108,6 +109,7 @@ func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []
 			Works:                v.State == verdict.Alive && isInService && !readsNothing(kernel) && !failsMostRequests(kernel) && v.LooksBrokenSinceMillis == 0,
 			HasFailed:            v.State.IsFailed() || v.StateWithoutExemption.IsFailed() || hasHungProcess,
 			IsSource:             isSource[p.Name],
+			HasOtherAccount:      !isAccountOfSource[p.ServiceAccount],
 			MayHaveOtherPolicies: !isKeyOfSource[p.PolicyKey],
 			SharedServices:       sharedServices[p.Name],
 			SharedZones:          sourcesByZone[zoneOf(p)],
@@ -208,6 +210,8 @@ func (g *MemberGroup) ExplainHandoverObstacle() string {
 		return "Handovers wait until their receiver, pod " + receiver + ", is ready and answers."
 	case policy.NoLocalPod:
 		return "Service " + g.Diversion.LocalPolicyService + " has a traffic policy Local, and no other pod works on the hung pod's node. So Rollcall hands no request over."
+	case policy.NoPodWithSameAccount:
+		return "No pod that works has the ServiceAccount of the hung pod, so their network policies may differ. Rollcall hands no request over."
 	case policy.NoSparePod:
 		if g.HandsOverToLastPod() {
 			return "No other pod works, so Rollcall hands no request over."

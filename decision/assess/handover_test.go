@@ -96,6 +96,23 @@ func TestTheReceiverSuitsTheServiceAndAnswersItsOwnClients(t *testing.T) {
 	}
 }
 
+func TestTheReceiverHasTheServiceAccountOfTheHungPod(t *testing.T) {
+	for _, want := range []string{"b", "d", ""} {
+		g, fo := groupWithHandover("a"), failoverOfShop("a", v1alpha1.FailoverOverloaded)
+		for i := range g.Pods {
+			// Each pod has labels of its own, so these don't decide.
+			p := &g.Pods[i]
+			if p.PolicyKey = uint64(i); p.Name == "shop/a" || p.Name == "shop/"+want {
+				p.ServiceAccount = "canary"
+			}
+		}
+		planAsNewLeader(g, fo)
+		if h := fo.Status.Handover; h.Receiver != want || strings.Contains(h.Message, "ServiceAccount") != (want == "") {
+			t.Errorf("got %+v, want the receiver %q", h, want)
+		}
+	}
+}
+
 func TestAPodThatLimitsOneTenantCanBeTheReceiver(t *testing.T) {
 	g, fo := groupWithHandover("a"), failoverOfShop("a", v1alpha1.FailoverOverloaded)
 	g.Evidence = map[string]verdict.PodEvidence{}

@@ -71,7 +71,8 @@ type Pod struct {
 	HasIdentity bool
 	// PolicyKey is a checksum of pods.OwnLabels and the ServiceAccount. Pods with the same key have the same
 	// NetworkPolicies.
-	PolicyKey uint64
+	PolicyKey      uint64
+	ServiceAccount string
 }
 
 // OwnerRef is a workload that controls pods, such as a ReplicaSet.
@@ -87,7 +88,7 @@ func PodOf(p *corev1.Pod) Pod {
 	s := Pod{
 		Name: p.Namespace + "/" + p.Name, UID: p.UID, Node: p.Spec.NodeName, IP: p.Status.PodIP,
 		Terminating: p.DeletionTimestamp != nil, CreatedUnix: p.CreationTimestamp.Unix(),
-		HasIdentity: pods.HasIdentity(p), PolicyKey: policyKeyOf(p),
+		HasIdentity: pods.HasIdentity(p), PolicyKey: policyKeyOf(p), ServiceAccount: p.Spec.ServiceAccountName,
 	}
 	if grace := p.DeletionGracePeriodSeconds; s.Terminating && grace != nil {
 		s.HasLongGracePeriod = time.Duration(*grace)*time.Second > longGracePeriodThreshold

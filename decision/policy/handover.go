@@ -39,6 +39,8 @@ type HandoverPod struct {
 	HasFailed bool
 	// IsSource is true while a Failover for a hang of this pod runs. The requests of a source go to the receiver.
 	IsSource bool
+	// HasOtherAccount is true if no source has the pod's ServiceAccount. Its severer then refuses their requests.
+	HasOtherAccount bool
 	// MayHaveOtherPolicies is true if the pod differs from each source in its own labels or its ServiceAccount. Its
 	// severer then accepts their requests only if it finds that no policy tells the pods apart.
 	MayHaveOtherPolicies bool
@@ -92,6 +94,8 @@ const (
 	NoSparePod HandoverObstacle = "NoSparePod"
 	// NoLocalPod means that the receiver must be on the node of a source, and that no pod works there.
 	NoLocalPod HandoverObstacle = "NoLocalPod"
+	// NoPodWithSameAccount means that all pods that could be the receiver have another ServiceAccount than the sources.
+	NoPodWithSameAccount HandoverObstacle = "NoPodWithSameAccount"
 )
 
 // Handovers is the state of the handovers of one Presence. The zero value means that no pod hangs.
@@ -115,7 +119,8 @@ func (h Handovers) Next(now time.Time, pods []HandoverPod, minPeers int) Handove
 	hasFailure := slices.ContainsFunc(pods, func(p HandoverPod) bool { return p.HasFailed })
 	candidates := slices.DeleteFunc(slices.Clone(pods), func(p HandoverPod) bool { return !p.canReceive() })
 	inReach := slices.DeleteFunc(slices.Clone(candidates), HandoverPod.isOutOfReach)
-	alike := slices.DeleteFunc(slices.Clone(inReach), func(p HandoverPod) bool { return p.MayHaveOtherPolicies })
+	allowed := slices.DeleteFunc(slices.Clone(inReach), func(p HandoverPod) bool { return p.HasOtherAccount })
+	alike := slices.DeleteFunc(slices.Clone(allowed), func(p HandoverPod) bool { return p.MayHaveOtherPolicies })
 	switch {
 	case h.Receiver != PodRun{}:
 		// Keep the receiver, even if it has failed.
@@ -125,8 +130,10 @@ func (h Handovers) Next(now time.Time, pods []HandoverPod, minPeers int) Handove
 		return Handovers{Obstacle: NoSparePod}
 	case len(inReach) == 0:
 		return Handovers{Obstacle: NoLocalPod}
+	case len(allowed) == 0:
+		return Handovers{Obstacle: NoPodWithSameAccount}
 	case len(alike) == 0:
-		h.Receiver = slices.MinFunc(inReach, compareReceivers).PodRun
+		h.Receiver = slices.MinFunc(allowed, compareReceivers).PodRun
 	default:
 		h.Receiver = slices.MinFunc(alike, compareReceivers).PodRun
 	}
