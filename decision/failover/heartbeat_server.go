@@ -42,6 +42,9 @@ func InstanceOf(s *evidence.ServerInfo) Instance {
 
 func (h *HeartbeatServer) instance() Instance { return InstanceOf(&h.ServerInfo) }
 
+// countLastMoves adds nothing, because a client has moved only once it has arrived at another server.
+func (*HeartbeatServer) countLastMoves(*Step, *v1alpha1.Failover, StepInput) {}
+
 func (h *HeartbeatServer) followsDirective(fo *v1alpha1.Failover) bool {
 	d := h.Record.Drain
 	return h.HasLiveRecord && d != nil && d.Failover == fo.Namespace+"/"+fo.Name

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -36,6 +37,20 @@ func (p *Pod) trackMove(s Step, fo *v1alpha1.Failover, in StepInput) Step {
 		return s.trackSurplusConnections(fo, in)
 	}
 	return podStep{s, p}.trackConnections(fo, in)
+}
+
+// countLastMoves follows the severer's report. The severer works until it learns of the end, and reports after that.
+func (*Pod) countLastMoves(s *Step, fo *v1alpha1.Failover, in StepInput) {
+	severed := int32(in.severedConnections())
+	switch {
+	case severed <= s.Status.Moved:
+	case fo.Trims():
+		s.countSurplusMoves(fo, in)
+	case DrainsPod(fo):
+		s.Status.Pending = max(0, s.Status.Pending-(severed-s.Status.Moved))
+		s.Status.Moved, s.Status.MovedBy = severed, v1alpha1.MovedBy{Severed: severed}
+		s.Status.FirstMovedAt = cmp.Or(s.Status.FirstMovedAt, in.SevererReport.FirstAt)
+	}
 }
 
 // podStep is a step of a Failover that takes a pod out of service.

@@ -12,6 +12,8 @@ type SourcePod interface {
 	followsDirective(fo *v1alpha1.Failover) bool
 	// trackMove counts the clients that have left, gives the severer its order, and ends the Failover when it is done.
 	trackMove(s Step, fo *v1alpha1.Failover, in StepInput) Step
+	// countLastMoves adds the clients that have left since the last call of trackMove, to a Failover that ends or has ended.
+	countLastMoves(s *Step, fo *v1alpha1.Failover, in StepInput)
 }
 
 // Instance is the present run of a pod. It is zero if the controller knows no such pod.

@@ -221,6 +221,7 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonUndone, "Rollcall has undone the move, because "+in.Check.WhyUndone+". The pod gets clients again.")
 	}
 	if IsFinished(fo) {
+		in.Source.countLastMoves(&s, fo, in)
 		return s
 	}
 	s.recordHandover(in.Sever.Handover)
@@ -368,6 +369,7 @@ func (s Step) finish(fo *v1alpha1.Failover, in StepInput, reason, message string
 	if d := in.SevererReport; d != nil && d.HandedOver > 0 {
 		message += fmt.Sprintf(" Requests handed over to other pods: %d.", d.HandedOver)
 	}
+	in.Source.countLastMoves(&s, fo, in)
 	s.setState(fo, in, reason, message)
 	s.Status.CompletedAt = new(cluster.APIMicroTime(in.Now))
 	s.Status.Sever = nil

@@ -96,18 +96,7 @@ func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int
 // trackSurplusConnections reconciles a Failover that rebalances connections. It ends the Failover when no
 // pod has more than its share, or when no more connections can be closed.
 func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step {
-	closed, left := in.severedConnections(), int(fo.Spec.Clients)
-	if d := in.SevererReport; d != nil && d.Port != 0 {
-		left = int(d.Remaining)
-	}
-	keep := int(*fo.Spec.Keep)
-	if moved := min(closed, int(fo.Spec.Clients)-left); moved > int(s.Status.Moved) {
-		if s.Status.Moved == 0 {
-			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
-		}
-		s.Status.Moved, s.Status.MovedBy.Severed = int32(moved), int32(moved)
-	}
-	s.Status.Pending = int32(max(0, min(left-keep, int(*fo.Spec.Count)-closed)))
+	closed, left := s.countSurplusMoves(fo, in)
 	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() {
 		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = in.SurplusConnections.ClosedConnections, in.Now
 	}
@@ -141,6 +130,24 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 	}
 	s.RequeueAfter = min(failoverRecheckInterval, deadline.Sub(in.Now))
 	return s.adjustMoveRate(fo, in).orderClosingSurplusConns(fo, in)
+}
+
+// countSurplusMoves sets the counts in the status. It returns how many connections the severer has closed, and how many
+// the pod has left. A client that has reconnected to the same pod hasn't moved.
+func (s *Step) countSurplusMoves(fo *v1alpha1.Failover, in StepInput) (closed, left int) {
+	closed, left = in.severedConnections(), int(fo.Spec.Clients)
+	if d := in.SevererReport; d != nil && d.Port != 0 {
+		left = int(d.Remaining)
+	}
+	keep := int(*fo.Spec.Keep)
+	if moved := min(closed, int(fo.Spec.Clients)-left); moved > int(s.Status.Moved) {
+		if s.Status.Moved == 0 {
+			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
+		}
+		s.Status.Moved, s.Status.MovedBy.Severed = int32(moved), int32(moved)
+	}
+	s.Status.Pending = int32(max(0, min(left-keep, int(*fo.Spec.Count)-closed)))
+	return closed, left
 }
 
 // whyNoneMove returns the severer's explanation for the last message of a Failover. A reference to the condition

@@ -156,3 +156,20 @@ func TestASurplusThatStaysSaysWhy(t *testing.T) {
 		}
 	}
 }
+
+func TestACancelledFailoverCountsAllClientsThatTheSevererHasMoved(t *testing.T) {
+	drain, progress, input := ignoredFailover()
+	surplus := surplusFailover("", 0, 0)
+	surplus.Namespace, surplus.Name, surplus.Status = drain.Namespace, drain.Name, drain.Status
+	input.pod().Connections, input.CancelReason = ConnectionCounts{}, "The Presence is paused."
+	for name, fo := range map[string]*v1alpha1.Failover{"a surplus": surplus, "all clients": drain} {
+		// The second report arrives after the end.
+		for _, closed := range []int32{7, 9} {
+			input.SevererReport = &v1alpha1.Severed{Port: 8080, Connections: closed, Remaining: 667 - closed}
+			fo.Status = NextStep(fo, progress, input).Status
+			if ProcessingReason(fo) != v1alpha1.ReasonCancelled || fo.Status.Moved != closed || fo.Status.MovedBy.Severed != closed {
+				t.Errorf("%s: got %+v, want Cancelled with %d moved", name, fo.Status, closed)
+			}
+		}
+	}
+}
