@@ -52,6 +52,10 @@ func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
 			len(p.Status.NotAlive) == 1 && p.Status.NotAlive[0].Name == "server-2"
 	})
 	t.Logf("until the Presence named the server: %v", time.Since(second))
+	env.eventually("the Presence gives an account of the server", func() bool {
+		all := env.getPresence("servers").Status.TroubledPods
+		return len(all) == 1 && all[0].Name == "server-2" && all[0].Symptom == v1alpha1.SymptomHangs && all[0].OutOfService
+	})
 	env.eventually("the 95 clients that are still on the server are Suspect", func() bool {
 		p := env.getPresence("apps")
 		return hasCondition(p, v1alpha1.ConditionHealthy, "False", v1alpha1.ReasonOrphaned) && p.Status.Counts.Suspect == 95 && p.Status.Counts.Alive == 205

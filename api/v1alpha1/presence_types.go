@@ -229,7 +229,7 @@ type PresenceStatus struct {
 	// +kubebuilder:validation:MaxItems=32
 	// +optional
 	NotAlive []MemberStatus `json:"notAlive,omitempty"`
-	// Up to 32 pods of a Service that are dead, hang, fail requests or are slow. Those that are the cause come first.
+	// Up to 32 pods that are dead, hang, fail requests or are slow. Those that are the cause come first.
 	// +listType=map
 	// +listMapKey=name
 	// +kubebuilder:validation:MaxItems=32

@@ -39,7 +39,7 @@ type TroubledPod struct {
 	// +kubebuilder:validation:MaxLength=1024
 	// +optional
 	HeldBack string `json:"heldBack,omitempty"`
-	// What has become of the pod's clients. Absent if it has none, or no severer counts them.
+	// What has become of the pod's clients. Absent if it has none, if no severer counts them, and for a heartbeat server.
 	// +optional
 	Clients ClientAccount `json:"clients,omitempty,omitzero"`
 }

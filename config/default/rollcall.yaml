@@ -3487,15 +3487,15 @@ spec:
                 - Clients
                 type: string
               troubledPods:
-                description: Up to 32 pods of a Service that are dead, hang, fail requests
-                  or are slow. Those that are the cause come first.
+                description: Up to 32 pods that are dead, hang, fail requests or are
+                  slow. Those that are the cause come first.
                 items:
                   description: TroubledPod is a pod that fails its clients or makes
                     them wait, or that is out of service because it did.
                   properties:
                     clients:
                       description: What has become of the pod's clients. Absent if it
-                        has none, or no severer counts them.
+                        has none, if no severer counts them, and for a heartbeat server.
                       properties:
                         fate:
                           description: 'What happens to the remaining ones: Move, Wait

@@ -30,6 +30,7 @@ func (a *heartbeatAssessor) assess(failovers []*v1alpha1.Failover) {
 
 	a.group.PlanPodStates = a.describeAllForPlan(all, failovers)
 	a.planMoves(plan.DecideForHeartbeatServers, failovers)
+	a.group.listTroubledPods(all, a.describeTroubledPod)
 }
 
 func (a *heartbeatAssessor) gatherAllEvidence() []verdict.PodEvidence {

@@ -31,7 +31,7 @@ func (a *podAssessor) assess(allFailovers []*v1alpha1.Failover) {
 	a.planMoves(plan.DecideForPods, failovers)
 	a.group.explainHungProcesses(a.result)
 	a.planHandovers(allFailovers)
-	a.listTroubledPods(all)
+	a.group.listTroubledPods(all, a.describeTroubledPod)
 }
 
 // gatherAllEvidence returns the evidence on each pod of the group, in the order of Pods.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
@@ -13,11 +14,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// listTroubledPods sets the group's TroubledPods. all is the evidence in the order of Pods.
-func (a *podAssessor) listTroubledPods(all []verdict.PodEvidence) {
+// troubleDescriber returns the entry of a pod in status.troubledPods, if it has one.
+type troubleDescriber func(*plan.PodState, *verdict.PodEvidence) (_ v1alpha1.TroubledPod, isTroubled bool)
+
+// listTroubledPods sets TroubledPods. all is the evidence in the order of Pods.
+func (g *MemberGroup) listTroubledPods(all []verdict.PodEvidence, describe troubleDescriber) {
 	var culprits, callers []v1alpha1.TroubledPod
 	for i := range all {
-		switch p, isTroubled := a.describeTroubledPod(&a.group.PlanPodStates[i], &all[i]); {
+		switch p, isTroubled := describe(&g.PlanPodStates[i], &all[i]); {
 		case !isTroubled:
 		case p.WaitsFor == nil:
 			culprits = append(culprits, p)
@@ -26,18 +30,38 @@ func (a *podAssessor) listTroubledPods(all []verdict.PodEvidence) {
 		}
 	}
 	troubled := slices.Concat(culprits, callers)
-	a.group.TroubledPods = troubled[:min(len(troubled), v1alpha1.MaxTroubledPods)]
+	g.TroubledPods = troubled[:min(len(troubled), v1alpha1.MaxTroubledPods)]
+}
+
+// newTroubledPod returns the part of an entry that a heartbeat server has too.
+func (g *MemberGroup) newTroubledPod(s *plan.PodState, symptom verdict.Symptom, since time.Time) v1alpha1.TroubledPod {
+	_, name, _ := strings.Cut(s.Name, "/")
+	return v1alpha1.TroubledPod{
+		Name: name, Symptom: v1alpha1.Symptom(symptom), Since: cluster.APIMicroTime(since), Message: g.DescribeTrouble(s),
+		OutOfService: g.IsOutOfService(s), Rule: string(g.PlanDecision.Rulings[s.Name].Rule), HeldBack: g.whyHeldBack(s),
+	}
+}
+
+// describeTroubledPod gives no account of the clients, because nobody measures their waits. The Failover counts them.
+func (a *heartbeatAssessor) describeTroubledPod(s *plan.PodState, _ *verdict.PodEvidence) (_ v1alpha1.TroubledPod, isTroubled bool) {
+	v := &s.Verdict
+	symptom := v.SymptomOfFailure()
+	if symptom == "" {
+		return v1alpha1.TroubledPod{}, false
+	}
+	return a.group.newTroubledPod(s, symptom, cmp.Or(v.DetectedAt, v.Since)), true
 }
 
 func (a *podAssessor) describeTroubledPod(s *plan.PodState, e *verdict.PodEvidence) (_ v1alpha1.TroubledPod, isTroubled bool) {
 	now, v := a.input.Now, &s.Verdict
 	t, finding := a.group.troubleOf(now, s, e), a.lastResult.findings[s.Name]
+	if v.Reason == verdict.ReasonExempt { // Rollcall takes no action for a paused pod, but its clients suffer all the same
+		t.Symptom, t.IsConfirmed = v.SymptomOfFailure(), true
+	}
 	if t.Symptom == "" || !t.IsConfirmed && !finding.IsCertain {
 		return v1alpha1.TroubledPod{}, false
 	}
-	_, name, _ := strings.Cut(s.Name, "/")
-	p := v1alpha1.TroubledPod{Name: name, Symptom: v1alpha1.Symptom(t.Symptom), Message: a.group.DescribeTrouble(s), OutOfService: a.group.IsOutOfService(s)}
-	p.Since = cluster.APIMicroTime(cmp.Or(timing.Earliest(v.DetectedAt, v.Slowness.StandsOutSince, finding.Since), now))
+	p := a.group.newTroubledPod(s, t.Symptom, cmp.Or(timing.Earliest(v.DetectedAt, v.Slowness.StandsOutSince, finding.Since), now))
 	if !t.HasOwnCause {
 		p.WaitsFor = a.lastResult.calleeOf(s.Name)
 	}
@@ -48,7 +72,6 @@ func (a *podAssessor) describeTroubledPod(s *plan.PodState, e *verdict.PodEviden
 	if p.WaitsFor == nil {
 		p.Dependency = a.group.dependencyOf(s, fo)
 	}
-	p.Rule, p.HeldBack = string(a.group.PlanDecision.Rulings[s.Name].Rule), a.group.whyHeldBack(s)
 	p.Clients = a.group.accountOfClients(s, &e.Kernel, fo)
 	switch {
 	case s.Move.Reason == plan.ReasonSlow && !v.State.IsFailed():

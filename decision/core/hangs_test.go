@@ -166,6 +166,12 @@ func TestTheOutcomeOfAHangSaysWhatRollcallDoes(t *testing.T) {
 			c.fault(w)
 			w.runFor(40 * time.Second)
 			w.wantHangs(strings.FieldsFunc(c.want, func(r rune) bool { return r == ',' })...)
+			for _, h := range w.presence.Status.Hangs {
+				isSamePod := func(p v1alpha1.TroubledPod) bool { return p.Name == h.Server && p.Symptom == v1alpha1.SymptomHangs }
+				if h.EndedAt == nil && !slices.ContainsFunc(w.presence.Status.TroubledPods, isSamePod) {
+					t.Errorf("%s hangs, but the troubled pods are %+v", h.Server, w.presence.Status.TroubledPods)
+				}
+			}
 		})
 	}
 }

@@ -48,6 +48,7 @@ func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
 			}
 			continue
 		}
+		d.EffectsToStart = withoutTroubledPods(c, e, d.EffectsToStart)
 		replayed, err := json.Marshal(toRecordedDecision(e.StoreUnavailableFor, d))
 		if err != nil {
 			t.Fatal(err)
@@ -102,6 +103,24 @@ func withoutPodEvents(decision any) any {
 		delete(fields, "start")
 	}
 	return decision
+}
+
+// withoutTroubledPods removes status.troubledPods, which version 1 lacks, from the effects of a decision. If the recorded
+// decision doesn't write that status, withoutTroubledPods completes the write and leaves it out.
+func withoutTroubledPods(c *Core, recorded RecordingEntry, effects []effect.Effect) (kept []effect.Effect) {
+	for _, e := range effects {
+		write, isWrite := e.(effect.WritePresenceStatus)
+		switch {
+		case !isWrite || len(write.Status.TroubledPods) == 0:
+			kept = append(kept, e)
+		case bytes.Contains(recorded.DecisionJSON, []byte(`"subject":"Servers"`)):
+			write.Status.TroubledPods = nil
+			kept = append(kept, write)
+		default:
+			c.Apply(recorded.At, EffectDone{effect.Result{Request: effect.Envelope{Effect: write}}})
+		}
+	}
+	return kept
 }
 
 // withoutClientCounts removes the writes of the Presence of clients from a decision. Version 1 miscounts moving clients:

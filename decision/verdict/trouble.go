@@ -60,15 +60,32 @@ func TroubleOf(now time.Time, v *Verdict, e *PodEvidence) Trouble {
 	return Trouble{Symptom: SymptomSlow}
 }
 
+// SymptomOfFailure returns the symptom of a pod that has failed, even if it is paused. Otherwise it returns "".
+func (v *Verdict) SymptomOfFailure() Symptom {
+	state := v.State
+	if v.Reason == ReasonExempt {
+		state = v.StateWithoutExemption
+	}
+	switch {
+	case state == Dead:
+		return SymptomDead
+	case state != Overloaded:
+		return ""
+	case v.Reason == ReasonRequestsFail, v.Reason == ReasonAnswersErrors:
+		return SymptomRequestsFail
+	case v.Reason == ReasonAnswersLate:
+		return SymptomSlow
+	}
+	return SymptomHangs
+}
+
 func confirmedSymptom(now time.Time, v *Verdict, k *KernelObservation) Symptom {
 	switch {
-	case v.State == Dead:
-		return SymptomDead
-	case v.Reason == ReasonRequestsFail, v.State == Overloaded && v.Reason == ReasonAnswersErrors:
+	case v.State.IsFailed():
+		return v.SymptomOfFailure()
+	case v.Reason == ReasonRequestsFail:
 		return SymptomRequestsFail
-	case v.State == Overloaded && v.Reason == ReasonAnswersLate:
-		return SymptomSlow
-	case v.State == Overloaded, k.StuckConnections(now).Count > 0:
+	case k.StuckConnections(now).Count > 0:
 		return SymptomHangs
 	case v.Slowness.IsSlow, v.HasBadRevision():
 		return SymptomSlow

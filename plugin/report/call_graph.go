@@ -52,7 +52,7 @@ func newCallGraph(s *cluster.Statuses) *callGraph {
 		if !cluster.IsPresenceAccepted(p) || p.Spec.Servers == nil {
 			continue
 		}
-		for _, t := range cluster.TroubledPods(p, s.Failovers) {
+		for _, t := range p.Status.TroubledPods {
 			g.pods = append(g.pods, &node{Namespace: p.Namespace, Presence: p.Name, Service: p.Spec.Servers.Service, Pod: t.Name, presence: p, trouble: &t})
 		}
 	}
@@ -83,7 +83,7 @@ func (g *callGraph) findCallee(n *node) *node {
 		return nil
 	}
 	for _, other := range g.pods {
-		if other.presence != n.presence && severityRank(other.trouble.Symptom) <= severityRank(cluster.SymptomOverloaded) &&
+		if other.presence != n.presence && WordsFor(other.trouble.Symptom).ServesNobody &&
 			strings.HasPrefix(dependency, other.Service+"."+other.Namespace+":") {
 			return other
 		}
@@ -127,8 +127,7 @@ func (g *callGraph) findPod(p *v1alpha1.Presence, pod string) *node {
 func (n *node) answersAgain() bool {
 	for _, h := range slices.Backward(n.presence.Status.Hangs) {
 		if h.Server == n.Pod {
-			isHang := n.trouble.Symptom == v1alpha1.SymptomHangs || n.trouble.Symptom == cluster.SymptomOverloaded
-			return isHang && h.EndedAt != nil && h.EndedAt.After(n.trouble.Since.Time)
+			return n.trouble.Symptom == v1alpha1.SymptomHangs && h.EndedAt != nil && h.EndedAt.After(n.trouble.Since.Time)
 		}
 	}
 	return false

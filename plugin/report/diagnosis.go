@@ -108,11 +108,9 @@ func (f *Fault) rank(now time.Time) []int {
 	harm := 1
 	switch c := f.Culprit; {
 	case f.IsStale:
-		harm = 4
+		harm = 3
 	case len(f.Callers) > 0:
 		harm = 0
-	case c.Symptom == cluster.SymptomSuspect:
-		harm = 3
 	case c.OutOfService && now.Sub(c.Since) >= containedAfter:
 		harm = 2
 	}

@@ -190,6 +190,7 @@ func TestWhyNamesTheRootCauseOfANamespace(t *testing.T) {
 			s.condition("cart", v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonUnreadyWithClients, "The pod shop/cart-0 isn't ready, and has 9 clients.")
 		}},
 		{"a paused pod hangs", func(s *shop) {
+			s.trouble("cart-0", v1alpha1.SymptomHangs, 12*time.Second, "It is exempt by annotation")
 			s.notAlive("cart-0", "Suspect", "It is exempt by annotation")
 			s.condition("cart", v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonSuspect, "")
 			s.presenceOf("cart").Status.Hangs = []v1alpha1.Hang{plugintest.HangAgo("cart-0", 13*time.Second, 0, v1alpha1.ReasonPaused)}
@@ -232,6 +233,7 @@ func TestWhyNamesTheRootCauseOfANamespace(t *testing.T) {
 		}},
 		{"no controller has written a status", func(s *shop) { s.presenceOf("cart").Status = v1alpha1.PresenceStatus{} }},
 		{"a heartbeat server is overloaded", func(s *shop) {
+			s.trouble("server-2", v1alpha1.SymptomHangs, 12*time.Second, hangEvidence).OutOfService = true
 			s.notAlive("server-2", "Overloaded", hangEvidence)
 			s.failover("server-2", v1alpha1.FailoverOverloaded, 10*time.Second, v1alpha1.ReasonMoving, "").Spec.Presence = "servers"
 			s.Presences[0].Name, s.Presences[0].Spec.Servers.Service = "servers", ""

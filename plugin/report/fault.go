@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/verdict"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
@@ -121,8 +122,6 @@ func (d faultDescriber) describePod(f *Fault, n *node) {
 		f.NextStep, f.Command = "Check whether the pod has crashed, and whether its node works.", podCommand("describe pod", n)
 	case t.Symptom == v1alpha1.SymptomSlow:
 		f.NextStep, f.Command = "Find out what keeps the pod busy. Also check its CPU limit, if it has one, and its node.", podCommand("describe pod", n)
-	case t.Symptom == cluster.SymptomSuspect:
-		f.NextStep, f.Command = "Look at the evidence.", podCommand("presence why", n)
 	default:
 		f.NextStep, f.Command = "Read the pod's log.", podCommand("logs", n)
 	}
@@ -232,7 +231,7 @@ const trialSentence = "The pod is out of service on trial: Rollcall checks wheth
 // isOnTrial reports whether a pod is out of service only because it is slow.
 func (n *node) isOnTrial() bool {
 	m := findNotAliveMember(n.presence, n.Pod)
-	return n.trouble.OutOfService && n.trouble.Symptom == v1alpha1.SymptomSlow && (m == nil || m.State != string(cluster.SymptomOverloaded))
+	return n.trouble.OutOfService && n.trouble.Symptom == v1alpha1.SymptomSlow && (m == nil || m.State != string(verdict.Overloaded))
 }
 
 // describeFailover says how far a Failover has come, or how it has ended.
@@ -254,8 +253,6 @@ func explainInaction(n *node) string {
 	switch mode := p.Spec.Servers.Failover.Mode; {
 	case hang != nil && hang.Outcome == v1alpha1.ReasonPaused && !isPaused:
 		return "Nothing, because Rollcall is paused for this pod or its node, or altogether. This command says how to resume: " + podCommand("presence why", n)
-	case n.trouble.Symptom == cluster.SymptomSuspect && !isPaused:
-		return "Nothing yet, because the evidence isn't enough."
 	case isPaused:
 		return fmt.Sprintf("Nothing, because the Presence is paused. To resume: kubectl presence resume %s -n %s", p.Name, p.Namespace)
 	case mode == v1alpha1.ModeOff:

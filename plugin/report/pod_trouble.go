@@ -81,7 +81,7 @@ func (r *Pod) writeHeadline(b *strings.Builder, now time.Time) {
 		state = &reportedPodState{State: j.State, Since: j.Since, Message: j.Message}
 	}
 	since, message, t := state.Since, state.Message, r.Trouble
-	if t != nil && t.Symptom != cluster.SymptomOverloaded && t.Symptom != cluster.SymptomSuspect {
+	if t != nil {
 		symptom, since = t.Symptom, t.Since
 		if state.State == string(verdict.Alive) { // the state's message is about probes, and not about the trouble
 			message = cmp.Or(t.Message, message)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/output"
 )
 
@@ -23,10 +22,8 @@ type SymptomWords struct {
 var symptomsBySeverity = []SymptomWords{
 	{v1alpha1.SymptomDead, "Dead", "is down", "are down", true},
 	{v1alpha1.SymptomHangs, "Hung", "hangs", "hang", true},
-	{cluster.SymptomOverloaded, "Overloaded", "answers late or not at all", "answer late or not at all", true},
 	{v1alpha1.SymptomRequestsFail, "Failing", "fails requests", "fail requests", false},
 	{v1alpha1.SymptomSlow, "Slow", "is slow", "are slow", false},
-	{cluster.SymptomSuspect, "Suspect", "may be failing", "may be failing", false},
 }
 
 // severityRank is 0 for the worst symptom. A symptom of a later release comes last.

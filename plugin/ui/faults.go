@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/plugin/report"
 )
 
@@ -22,12 +21,12 @@ const maxNamedCulprits = 2
 func keyOfParty(p report.Party) string { return cmp.Or(p.Dependency, p.Namespace+"/"+p.Presence) }
 
 // issuesOfFaults returns one issue for each Presence or dependency with a culprit. It leaves out the faults that are
-// uncertain or out of date, because the conditions say more about those.
+// out of date, because the conditions say more about those.
 func issuesOfFaults(faults []report.Fault) (issues []presenceIssue) {
 	var keys []string
 	byKey := map[string][]report.Fault{}
 	for _, f := range faults {
-		if key := keyOfParty(f.Culprit.Party); !f.IsStale && f.Culprit.Symptom != cluster.SymptomSuspect {
+		if key := keyOfParty(f.Culprit.Party); !f.IsStale {
 			if byKey[key] = append(byKey[key], f); len(byKey[key]) == 1 {
 				keys = append(keys, key)
 			}

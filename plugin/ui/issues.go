@@ -303,6 +303,8 @@ func (c *presenceIssue) setAction(p *v1alpha1.Presence, inactive *presenceIssue)
 		c.RollcallAction = "Nothing yet, because the evidence isn't enough to act."
 	case p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		c.RollcallAction = describeTaintPolicy(p)
+	case p.Spec.Servers != nil:
+		c.RollcallAction = "The status doesn't say what happens to the clients. Look at the Failovers."
 	default:
 		c.RollcallAction = "No Failover moves clients now."
 	}

@@ -64,20 +64,20 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 		{"a single replica is no issue", v1alpha1.ModeAutomatic, append(healthy[:3:3], plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "")), nil, false,
 			"", "", "", ""},
 		{"a restart is due", v1alpha1.ModeAutomatic, append(withHealth(overloaded), plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonTooFewHealthy, "")), nil, false,
-			severityFailed, "answers late", "Rollcall restarts shop/web-1", ""},
+			severityFailed, "hangs", "Rollcall restarts shop/web-1", ""},
 		{"no controller has seen it", v1alpha1.ModeAutomatic, nil, nil, false, severityFailoverBlocked, "doesn't watch", "", "kubectl get pods"},
 		{"clients move", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""), 3, 4), false, severityFailed,
-			"Pod web-1 of shop/web answers late or not at all", "is moving its clients", ""},
+			"Pod web-1 of shop/web hangs", "is moving its clients", ""},
 		{"clients have moved", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, ""), 7, 0), false, severityFailed,
-			"Pod web-1 of shop/web answers late or not at all", "as Moved", "kubectl logs"},
+			"Pod web-1 of shop/web hangs", "as Moved", "kubectl logs"},
 		{"the last move is undone", v1alpha1.ModeAutomatic, withHealth(overloaded), []v1alpha1.Failover{ended(v1alpha1.ReasonMoved, 0), undone}, false, severityFailed,
 			"Pod web-1", "as Undone", ""},
 		{"a second move stays", v1alpha1.ModeAutomatic, withHealth(overloaded), []v1alpha1.Failover{undone, ended(v1alpha1.ReasonMoved, time.Hour)}, false, severityFailed,
 			"Pod web-1", "as Moved", "kubectl logs"},
 		{"the undo belongs to an earlier failure", v1alpha1.ModeAutomatic, withHealth(overloaded), []v1alpha1.Failover{ended(v1alpha1.ReasonUndone, -time.Hour)}, false, severityFailed,
 			"Pod web-1", "no Failover moves its clients now", ""},
-		{"clients can't move", v1alpha1.ModeAutomatic, append(withHealth(overloaded), stuck), nil, false, severityFailed, "Pod web-1 of shop/web answers late or not at all", "doesn't select the label. " + adopt, ""},
-		{"clients can't move without a controller", v1alpha1.ModeAutomatic, withHealth(overloaded), nil, true, severityFailed, "Pod web-1 of shop/web answers late or not at all", "Nothing. There is no controller.", "kubectl get pods"},
+		{"clients can't move", v1alpha1.ModeAutomatic, append(withHealth(overloaded), stuck), nil, false, severityFailed, "Pod web-1 of shop/web hangs", "doesn't select the label. " + adopt, ""},
+		{"clients can't move without a controller", v1alpha1.ModeAutomatic, withHealth(overloaded), nil, true, severityFailed, "Pod web-1 of shop/web hangs", "Nothing. There is no controller.", "kubectl get pods"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			one := int32(1)
@@ -95,6 +95,7 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 			if tt.wantSeverity == severityFailed {
 				p.Status.Counts = v1alpha1.PresenceCounts{Members: 3, Alive: 2, Overloaded: &one}
 				p.Status.NotAlive = []v1alpha1.MemberStatus{{Name: "web-1", State: "Overloaded", Since: metav1.NewMicroTime(failedAt)}}
+				p.Status.TroubledPods = []v1alpha1.TroubledPod{{Name: "web-1", Symptom: v1alpha1.SymptomHangs, Since: metav1.NewMicroTime(failedAt)}}
 			}
 			all := findIssues(&cluster.Statuses{Presences: []v1alpha1.Presence{p}, Failovers: tt.failovers}, failedAt.Add(2*time.Hour), func(*v1alpha1.Presence) bool { return tt.noController })
 			if tt.wantSeverity == "" {

@@ -26,7 +26,7 @@ type PresenceStatusApplyConfiguration struct {
 	Counts *PresenceCountsApplyConfiguration `json:"counts,omitempty"`
 	// Up to 32 nodes or servers that aren't alive. Never clients.
 	NotAlive []MemberStatusApplyConfiguration `json:"notAlive,omitempty"`
-	// Up to 32 pods of a Service that are dead, hang, fail requests or are slow. Those that are the cause come first.
+	// Up to 32 pods that are dead, hang, fail requests or are slow. Those that are the cause come first.
 	TroubledPods []TroubledPodApplyConfiguration `json:"troubledPods,omitempty"`
 	// Up to 8 nodes that Rollcall has tainted, and how long it took to replace their pods.
 	Evacuations []EvacuationApplyConfiguration `json:"evacuations,omitempty"`

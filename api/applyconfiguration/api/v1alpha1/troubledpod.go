@@ -31,7 +31,7 @@ type TroubledPodApplyConfiguration struct {
 	Rule *string `json:"rule,omitempty"`
 	// Why that rule keeps the pod as it is, and what would change that. Absent if there is nothing to add to the evidence.
 	HeldBack *string `json:"heldBack,omitempty"`
-	// What has become of the pod's clients. Absent if it has none, or no severer counts them.
+	// What has become of the pod's clients. Absent if it has none, if no severer counts them, and for a heartbeat server.
 	Clients *ClientAccountApplyConfiguration `json:"clients,omitempty"`
 }
 
