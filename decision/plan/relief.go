@@ -62,6 +62,8 @@ func (p *podPlanner) planRelief() {
 func (p *podPlanner) planRound(slow []*PodState) (obstacle string) {
 	moves, h := p.roundForBusyPods(slow).moves(), &p.History
 	switch {
+	case len(moves) == 0 && slices.ContainsFunc(slow, func(s *PodState) bool { return s.PinnedCallers.Exist }):
+		return "callers pick the pod by its address, and their connections must stay"
 	case len(moves) == 0:
 		return ""
 	case slices.ContainsFunc(p.pods, p.mayFailNewClients):
@@ -105,7 +107,8 @@ func describeBackoff(until time.Time) string {
 	return "after the last attempt, the next one waits until " + formatClockTime(until)
 }
 
-// roundForBusyPods gives a surplus to each of the pods that has more than its share of the load.
+// roundForBusyPods gives a surplus to each of the pods that has more than its share of the load. It leaves out a pod with
+// pinned callers. These may be its whole surplus, and its other clients would then reconnect for nothing.
 func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
 	r, mean, fewest := &round{reason: ReasonSurplus}, p.meanConnections(), math.MaxInt
 	keep := connectionsToKeep(math.Ceil(mean))
@@ -114,7 +117,7 @@ func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
 		if slowness := &s.Verdict.Slowness; slowness.IsSlow {
 			one = surplus{s, connectionsToKeep(float64(s.Sessions) / max(1, slowness.Load)), s.Verdict.DescribeSlowness(), slowness.StandsOutSince}
 		}
-		if one.keep < s.Sessions {
+		if one.keep < s.Sessions && !s.PinnedCallers.Exist {
 			r.surpluses, fewest = append(r.surpluses, one), min(fewest, s.Sessions)
 		}
 	}

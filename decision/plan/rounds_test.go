@@ -85,6 +85,7 @@ func TestAnOverloadedPodGivesUpItsSurplusWithoutKnownWaits(t *testing.T) {
 	}{
 		"its peers have room":           {func(*slowFleet) {}, 43},
 		"it is too busy for its probes": {func(f *slowFleet) { f.pods[0].Verdict.State = verdict.Suspect }, 43},
+		"callers have picked it":        {func(f *slowFleet) { f.pods[0].PinnedCallers.Exist = true }, 0},
 		"it keeps up":                   {func(f *slowFleet) { f.pods[0].Verdict.Load.IsSaturated = false }, 0},
 		"it has only its share":         {func(f *slowFleet) { f.pods[1].Sessions, f.pods[2].Sessions = 90, 90 }, 0},
 		"its peers are busy too":        {func(f *slowFleet) { forPeers(hasLoad(0.8))(f, nil) }, 0},

@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -170,5 +171,14 @@ func TestNoSurplusMovesWhileItCouldReachABrokenPod(t *testing.T) {
 		if d := f.decideAfter(0); len(d.Moves) != c.moves {
 			t.Errorf("%s: got the moves %+v", name, d.Moves)
 		}
+	}
+}
+
+func TestASlowPodKeepsASurplusThatMayBePinnedCallers(t *testing.T) {
+	f := newSlowFleet(3)
+	f.pods[0].Verdict.Slowness.Load, f.pods[0].Verdict.Slowness.AnswersMost = 2, true
+	f.pods[0].PinnedCallers.Exist = true
+	if d := f.decideAfter(0); len(d.Moves) > 0 || !strings.Contains(d.ReliefObstacle, "by its address") {
+		t.Errorf("got the moves %+v and the obstacle %q", d.Moves, d.ReliefObstacle)
 	}
 }
