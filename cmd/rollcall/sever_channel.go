@@ -19,6 +19,7 @@ import (
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/kube"
 	"github.com/rollcall-dev/rollcall/severer/channel"
+	"github.com/rollcall-dev/rollcall/severer/memo"
 	"github.com/rollcall-dev/rollcall/severer/origin"
 	"github.com/rollcall-dev/rollcall/severer/sampler"
 )
@@ -64,7 +65,7 @@ func (o *channelOptions) connect(cfg linkConfig) (severerLinks, error) {
 	if err != nil {
 		return severerLinks{}, fmt.Errorf("creating the client of the Kubernetes API: %w", err)
 	}
-	token := client.TokenFile(o.channelTokenFile)
+	token := cachedToken(o.channelTokenFile)
 	others := channel.New(channel.Config{API: api, Namespace: cfg.namespace, Token: token, Audience: routeAudience, Port: o.channelPort})
 	witness := origin.NewWitness(origin.WitnessConfig{
 		Tables: origin.NewTables(cfg.tables), PodAt: cfg.cluster.PodAt,
@@ -113,4 +114,11 @@ func apiServerService() netip.AddrPort {
 	const port = 443
 	address, _ := netip.ParseAddr(os.Getenv("KUBERNETES_PORT_443_TCP_ADDR"))
 	return netip.AddrPortFrom(address, port)
+}
+
+// cachedToken reads a token's file only every few seconds, because each handover needs the token. The kubelet renews it
+// minutes before it expires.
+func cachedToken(file string) func(context.Context) (string, error) {
+	tokens := memo.New(1, 10*time.Second, func(ctx context.Context, file string) (string, error) { return client.TokenFile(file)(ctx) })
+	return func(ctx context.Context) (string, error) { return tokens.Get(ctx, file) }
 }

@@ -33,7 +33,7 @@ func HandleTunnels[Question any](c *Channel, path string, open func(ctx context.
 			t.Close()
 			return
 		}
-		t.Serve(conn)
+		go t.Serve(conn) // the server's goroutine would keep its large stack and its buffers for the tunnel's life
 	})
 }
 

@@ -13,10 +13,15 @@ func (n *Node) Session(uid types.UID, s sockets.Socket) (kind session.Kind) {
 	if n == nil {
 		return session.None
 	}
+	var b httpflow.Boundary
 	if p, _ := n.findPod(uid); p != nil { // Problem returns the error
-		p.withFlows(func(flows *httpflow.Table) { kind = flows.Session(keyOf(s)) })
+		p.withFlows(func(flows *httpflow.Table) {
+			kind = flows.Session(keyOf(s))
+			b, _ = flows.Boundary(keyOf(s))
+		})
 	}
-	if kind != session.None {
+	// The eBPF program knows no more about a connection that still has plain HTTP/1.x, and asking it takes two system calls.
+	if kind != session.None || b.Last != 0 {
 		return kind
 	}
 	return n.counter.Session(s.Local, s.Remote)

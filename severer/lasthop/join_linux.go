@@ -24,38 +24,36 @@ const (
 )
 
 // Join copies bytes, FINs and resets between a client's connection and that of a Path, and closes both in the end. Both
-// get a reset when ctx ends. observe sees all bytes before they are passed on, from one goroutine for each direction.
+// get a reset when ctx ends. observe sees all bytes before they are passed on, from one goroutine for each direction. It
+// must not keep the slice.
 func Join(ctx context.Context, client, app *buffers.Conn, observe func(data []byte, isFromApp bool)) {
 	ctx, abort := context.WithCancel(ctx)
 	defer abort()
 	_ = client.SetLinger(0) // it fails only if the connection is closed
 	from, to := &side{Conn: client}, &side{Conn: app}
-	var copies sync.WaitGroup
-	copies.Go(func() {
+	closeBoth := func() { _, _ = client.Close(), app.Close() } // the copies end with them
+	context.AfterFunc(ctx, closeBoth)
+	from.callOnError(ctx, abort)
+	var upload sync.WaitGroup
+	upload.Go(func() {
 		// After a failed write, the application's answer may still wait to be read.
 		if from.passTo(to, func(data []byte) { observe(data, false) }) != nil {
 			abort()
 		}
 	})
-	copies.Go(func() {
-		if to.passTo(from, func(data []byte) { observe(data, true) }) != nil {
-			from.flush(ctx)
-			abort()
-		}
-	})
-	go func() {
-		copies.Wait()
-		to.flush(ctx)
-		if ctx.Err() == nil {
-			_ = client.SetLinger(-1) // the kernel delivers the rest of the answer
-		}
+	if to.passTo(from, func(data []byte) { observe(data, true) }) != nil {
+		from.flush(ctx)
 		abort()
-	}()
-	for timing.Sleep(ctx, resetCheckInterval) == nil && !from.hasError() {
-		continue
 	}
-	_, _ = client.Close(), app.Close() // the copies end with them
+	upload.Wait()
+	to.flush(ctx)
+	if ctx.Err() == nil {
+		_ = client.SetLinger(-1) // the kernel delivers the rest of the answer
+	}
+	closeBoth()
 }
+
+var copyBuffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
 // side is one of the two connections of Join.
 type side struct {
@@ -66,8 +64,10 @@ type side struct {
 
 // passTo copies until this side ends, or a write fails. It returns an error if this side was reset.
 func (s *side) passTo(other *side, observe func([]byte)) error {
-	for buffer := make([]byte, bufferSize); ; {
-		n, err := s.Read(buffer)
+	buffer := copyBuffers.Get().(*[bufferSize]byte)
+	defer copyBuffers.Put(buffer)
+	for {
+		n, err := s.Read(buffer[:])
 		switch {
 		case n > 0:
 			observe(buffer[:n])
@@ -85,6 +85,19 @@ func (s *side) passTo(other *side, observe func([]byte)) error {
 			return nil
 		}
 	}
+}
+
+// callOnError calls f once the connection was reset, unless ctx ends first. It needs no goroutine while it waits.
+func (s *side) callOnError(ctx context.Context, f func()) {
+	time.AfterFunc(resetCheckInterval, func() {
+		switch {
+		case ctx.Err() != nil:
+		case s.hasError():
+			f()
+		default:
+			s.callOnError(ctx, f)
+		}
+	})
 }
 
 // flush waits until the peer has acknowledged all data, or has gone. The kernel has no event for that.
