@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
+	"net/http/httptest"
 	"runtime"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -19,6 +22,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/core"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
 const (
@@ -222,6 +226,31 @@ func BenchmarkRecording(b *testing.B) {
 				if x, err := l.Since(time.Time{}); err == nil {
 					b.ReportMetric(float64(x.Size())/(1<<20), "recording-MiB")
 				}
+			})
+		}
+	}
+}
+
+// BenchmarkDownload times `kubectl presence record` in a cluster with 1,000 pods and 5,000 nodes. A zone fails once a
+// minute.
+func BenchmarkDownload(b *testing.B) {
+	plugin := harness.Build(b, "cmd/kubectl-presence")
+	l, recorded := newLargeClusterLoop(Config{Time: time.Hour, Memory: 64 << 20}), 0
+	routes := http.NewServeMux()
+	(&Handler{Recording: l.Recording, ID: "controller-0", Leading: func() bool { return true }}).Register(routes)
+	controller := httptest.NewServer(routes)
+	defer controller.Close()
+	for _, minutes := range []int{1, 10} {
+		for ; recorded < minutes; recorded++ {
+			l.simulateZoneFailure()
+			for range 59 {
+				l.simulateIdleSecond()
+			}
+			l.flushEntries()
+		}
+		for _, command := range []string{"record", "record --hash-clients"} {
+			b.Run(fmt.Sprintf("%s/minutes=%d", command, minutes), func(b *testing.B) {
+				harness.TimeCommand(b, plugin, append(strings.Fields(command), "--controller", controller.URL)...)
 			})
 		}
 	}

@@ -2,7 +2,6 @@ package page
 
 import (
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -24,18 +23,8 @@ func BenchmarkCommands(b *testing.B) {
 		kubeconfig := c.start(b)
 		for _, command := range []string{"why", "why svc/web-0", "top", "check", "hangs"} {
 			b.Run(fmt.Sprintf("%s/services=%d", command, services), func(b *testing.B) {
-				for b.Loop() {
-					if out, err := exec.Command(plugin, append(strings.Fields(command), "-n", "shop", "--kubeconfig", kubeconfig)...).CombinedOutput(); err != nil {
-						b.Fatalf("%v: %s", err, out)
-					}
-				}
-				reportMilliseconds(b)
+				harness.TimeCommand(b, plugin, append(strings.Fields(command), "-n", "shop", "--kubeconfig", kubeconfig)...)
 			})
 		}
 	}
-}
-
-func reportMilliseconds(b *testing.B) {
-	b.ReportMetric(b.Elapsed().Seconds()*1000/float64(b.N), "ms")
-	b.ReportMetric(0, "ns/op")
 }
