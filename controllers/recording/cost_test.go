@@ -231,8 +231,8 @@ func BenchmarkRecording(b *testing.B) {
 	}
 }
 
-// BenchmarkDownload times `kubectl presence record` in a cluster with 1,000 pods and 5,000 nodes. A zone fails once a
-// minute.
+// BenchmarkDownload times `kubectl presence record` in a cluster with 1,000 pods and 5,000 nodes. A zone is down, and
+// its observers report that again each minute.
 func BenchmarkDownload(b *testing.B) {
 	plugin := harness.Build(b, "cmd/kubectl-presence")
 	l, recorded := newLargeClusterLoop(Config{Time: time.Hour, Memory: 64 << 20}), 0
