@@ -72,7 +72,7 @@ func (s *side) passTo(other *side, observe func([]byte)) error {
 		case n > 0:
 			observe(buffer[:n])
 			if _, err := other.Write(buffer[:n]); err != nil {
-				return nil //nolint:nilerr // the copy in the other direction meets the reset, too
+				return nil // the copy in the other direction meets the reset, too
 			}
 		case !errors.Is(err, io.EOF):
 			return err
