@@ -119,7 +119,7 @@ func (s guideStep) runs(b docs.CodeBlock) bool {
 }
 
 // onlyNamedPattern matches the commands that a sentence only names.
-var onlyNamedPattern = regexp.MustCompile(`^(helm \w+|kubectl drain|kubectl presence( why| drain)?)\n$`)
+var onlyNamedPattern = regexp.MustCompile(`^(helm \w+|kubectl drain|kubectl presence( why| drain| adopt)?)\n$`)
 
 func TestEachCommandOfTheGuidesHasAStep(t *testing.T) {
 	// hack/e2e builds the image and the plugin itself. The taint is Kubernetes' own, for a machine that is off.
