@@ -84,8 +84,9 @@ func (w *testEnv) createHungPod(evidence string) (*corev1.Pod, *v1alpha1.Presenc
 	w.updateStatus(fo)
 	p.Status = v1alpha1.PresenceStatus{
 		Subject: v1alpha1.SubjectServers, Mode: "Automatic", ObservedGeneration: p.Generation,
-		NotAlive: []v1alpha1.MemberStatus{{Name: "web-0", State: "Overloaded", Since: w.ago(20 * time.Minute), Message: evidence}},
-		Hangs:    []v1alpha1.Hang{{Server: "web-0", StartedAt: w.ago(20 * time.Minute), Outcome: v1alpha1.ReasonMoved, Cause: cause}},
+		NotAlive:     []v1alpha1.MemberStatus{{Name: "web-0", State: "Overloaded", Since: w.ago(20 * time.Minute), Message: evidence}},
+		TroubledPods: []v1alpha1.TroubledPod{{Name: "web-0", Symptom: v1alpha1.SymptomHangs, Since: w.ago(20 * time.Minute), Message: evidence, OutOfService: true}},
+		Hangs:        []v1alpha1.Hang{{Server: "web-0", StartedAt: w.ago(20 * time.Minute), Outcome: v1alpha1.ReasonMoved, Cause: cause}},
 		Conditions: []metav1.Condition{
 			{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonJudging, LastTransitionTime: metav1.Now()},
 			{Type: v1alpha1.ConditionFrozen, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonNotFrozen, LastTransitionTime: metav1.Now()},
@@ -115,7 +116,7 @@ func TestWhyNeedsOnlyTheRoleView(t *testing.T) {
 
 	fo.Annotations = map[string]string{"rollcall.dev/stacks": "web-0-stacks"}
 	w.requireNoError(w.kubeClient.Update(t.Context(), fo))
-	p.Status.NotAlive, p.Status.Hangs[0].EndedAt = nil, new(w.ago(15*time.Minute))
+	p.Status.NotAlive, p.Status.TroubledPods, p.Status.Hangs[0].EndedAt = nil, nil, new(w.ago(15*time.Minute))
 	w.updateStatus(p)
 	w.createPodEvent("web-0", v1alpha1.EventServerRecovered, "answers again: 3 of 3 observers get answers in time", 15*time.Minute)
 	runWhy("it has recovered, and its stacks are saved")
