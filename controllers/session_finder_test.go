@@ -17,17 +17,7 @@ import (
 
 func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 	ctx := t.Context()
-	s, err := store.Open(ctx, store.Config{
-		Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { s.Close() })
-	bucket, err := s.NewLeaseBucket(ctx, "im/server-1", "u.1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	s, bucket := newStoreWithLease(t)
 	since := time.UnixMilli(1_700_000_000_000).UTC()
 	online := record.Session{Server: "im/server-1", Incarnation: "u.1", Principal: "secret", Since: since.UnixMilli(), HeartbeatIntervalMillis: 30_000}
 	left := record.Session{Server: "im/server-2", Incarnation: "u.2", Offline: true, Since: since.UnixMilli(), LastSeen: since.Add(-time.Minute).UnixMilli()}
@@ -72,15 +62,7 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 }
 
 func TestAUserIsFoundWithItsOnlineDevicesOrItsLastOne(t *testing.T) {
-	s, err := store.Open(t.Context(), store.Config{Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { s.Close() })
-	bucket, err := s.NewLeaseBucket(t.Context(), "im/server-1", "u.1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	s, bucket := newStoreWithLease(t)
 	device := func(presence, client, user string, lastSeen int64) store.SessionWrite {
 		return store.SessionWrite{
 			Key: record.SessionKey{Namespace: "im", Presence: presence, Client: client}, Bucket: bucket.ID,
@@ -108,3 +90,18 @@ type fakeController struct{}
 
 func (fakeController) Clients() []string                      { return []string{"im/android", "im/ios", "im/web"} }
 func (fakeController) Duplicates() []record.DuplicateClientID { return nil }
+
+// newStoreWithLease returns a store on a real etcd, and a lease of the server im/server-1 for online sessions.
+func newStoreWithLease(t testing.TB) (*store.Store, store.Bucket) {
+	t.Helper()
+	s, err := store.Open(t.Context(), store.Config{Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Close() })
+	bucket, err := s.NewLeaseBucket(t.Context(), "im/server-1", "u.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, bucket
+}

@@ -2,7 +2,6 @@ package controllers
 
 import (
 	"fmt"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
-	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
@@ -45,15 +43,7 @@ func BenchmarkWho(b *testing.B) {
 }
 
 func storeWithDevices(b *testing.B, count int) *store.Store {
-	s, err := store.Open(b.Context(), store.Config{Endpoints: storetest.StartEtcd(b), Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() { s.Close() })
-	bucket, err := s.NewLeaseBucket(b.Context(), "im/server-1", "u.1")
-	if err != nil {
-		b.Fatal(err)
-	}
+	s, bucket := newStoreWithLease(b)
 	all := make([]store.SessionWrite, count)
 	for i := range all {
 		user := fmt.Sprint("user-", i)
