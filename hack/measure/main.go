@@ -59,7 +59,7 @@ var measurements = []measurement{
 	{"lookup-time", "lookups by HTTP", withAPIServer + goBench + "./server -bench Lookup -benchtime 300x", goBenchmarks},
 	{"leaving", "10,000 clients leave a server that stops or is drained", withAPIServer + goBench + "./client -bench Leaving -benchtime 1x", goBenchmarks},
 	{"decisions", "decisions of the controller in a large cluster", goBench + "./decision/core -bench LargeCluster", goBenchmarks},
-	{"recording", "what the recording adds to the controller", goBench + "./controllers/recording -bench . -skip Replay -benchtime 40x", goBenchmarks},
+	{"recording", "what the recording adds to the controller", goBench + "./controllers/recording -bench . -skip 'Replay|Download' -benchtime 40x", goBenchmarks},
 	{"sweep", "one sweep on a node with 100 pods. Needs root", goBench + "./severer/sweep -bench Sweep", goBenchmarks},
 	{"parsers", "our own parsers, and the libraries", goBench + "./agent/progress ./severer/sweep -bench 'Read10MB|ListConntrack'", goBenchmarks},
 	{"commands", "why, top, check, hangs, who, record, backup and restore, at the usual size and at ten times that", withAPIServer + goBench + "./test/page ./controllers ./controllers/recording ./cmd/rollcall -bench 'Commands|Who|Download|Backup' -benchtime 3x -benchmem=false", goBenchmarks},
