@@ -42,7 +42,8 @@ func (g *MemberGroup) newTroubledPod(s *plan.PodState, symptom verdict.Symptom, 
 	}
 }
 
-// describeTroubledPod gives no account of the clients, because nobody measures their waits. The Failover counts them.
+// describeTroubledPod gives no account of the clients, because no severer measures how long they wait for a heartbeat
+// server. The server's Failover counts the clients.
 func (a *heartbeatAssessor) describeTroubledPod(s *plan.PodState, _ *verdict.PodEvidence) (_ v1alpha1.TroubledPod, isTroubled bool) {
 	v := &s.Verdict
 	symptom := v.SymptomOfFailure()
