@@ -62,14 +62,12 @@ func TroubleOf(now time.Time, v *Verdict, e *PodEvidence) Trouble {
 
 // SymptomOfFailure returns the symptom of a pod that has failed, even if it is paused. Otherwise it returns "".
 func (v *Verdict) SymptomOfFailure() Symptom {
-	state := v.State
-	if v.Reason == ReasonExempt {
-		state = v.StateWithoutExemption
-	}
 	switch {
-	case state == Dead:
+	case v.Reason == ReasonExempt:
+		return v.SymptomWhilePaused
+	case v.State == Dead:
 		return SymptomDead
-	case state != Overloaded:
+	case v.State != Overloaded:
 		return ""
 	case v.Reason == ReasonRequestsFail, v.Reason == ReasonAnswersErrors:
 		return SymptomRequestsFail

@@ -61,6 +61,8 @@ type Verdict struct {
 	// StateWithoutExemption is the real state, Overloaded or Dead, of a failed pod that is exempt from
 	// failover. The State of such a pod is Suspect.
 	StateWithoutExemption State
+	// SymptomWhilePaused is set for a failed pod with ReasonExempt, because that reason hides how the pod has failed.
+	SymptomWhilePaused Symptom
 	// FailedAt is when the pod or node failed. It is zero if there is no current failure, and for a pod
 	// that is stopping only because its pod is being deleted.
 	FailedAt time.Time

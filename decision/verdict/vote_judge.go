@@ -182,6 +182,7 @@ func (v *Verdict) applyExemption(e *PodEvidence, prevState, last State) {
 	case e.Starting:
 		v.Reason, why = ReasonStarting, "Its pod hasn't been ready since it started"
 	case e.ExemptFromFailover:
+		v.SymptomWhilePaused = v.SymptomOfFailure()
 		v.Reason, why = ReasonExempt, "It is exempt by annotation"
 	case e.Terminating && (!e.HasLongTerminationGrace || v.Reason != ReasonNotAnswering && !last.IsFailed()):
 		v.Reason, why = ReasonTerminating, "Its pod is being deleted"
