@@ -20,6 +20,8 @@ type podChange struct {
 	isMovable           bool
 	waiting, cpuPercent int
 	hasBeenAway         bool
+	isUnready           bool
+	sessions            int
 	waits               wire.ClientWaits
 	requests            wire.RequestCounts
 }
@@ -43,9 +45,11 @@ func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verd
 		pod.setResults(c.probes, c.probes, c.probes)
 		pod.evidence.Name, pod.evidence.NodeState = fmt.Sprint("shop/web-", i), verdict.Alive
 		pod.evidence.IsOutOfService, pod.evidence.HasBeenAway = c.isOut, c.hasBeenAway
+		pod.evidence.IsUnready = c.isUnready
 		pod.evidence.Kernel = verdict.KernelObservation{
 			Result: string(cmp.Or(c.kernel, wire.ProbeOK)), FirstSeenAt: s.now, ObserverOnline: true, ObserverHealthy: !c.hasNodeStalled, WaitingConnections: c.waiting, Waits: c.waits,
 			Requests: c.requests, AreClientsMovable: c.isMovable, CPULoadPercent: c.cpuPercent,
+			Connections: c.sessions, HasMostlySessions: c.sessions > 0,
 		}
 		s.pods = append(s.pods, pod.evidence)
 	}
@@ -188,5 +192,25 @@ func TestASilenceAlsoNamesTheRequestsThatHaveFailed(t *testing.T) {
 	v := s.judgeFor(time.Second, silent, podChange{requests: wire.RequestCounts{Ended: 115}})
 	if want := ". 41 of 60 requests were abandoned after 5 s; its peers: 0 of 230"; v.Reason != verdict.ReasonClientsUnanswered || !strings.HasSuffix(v.Message, want) {
 		t.Errorf("got %s (%s), want it to end with %q", v.Reason, v.Message, want)
+	}
+}
+
+func TestAnUnreadyPodWithSessionsIsSuspect(t *testing.T) {
+	for _, probes := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeUnreachable} {
+		for name, c := range map[string]struct {
+			pod  podChange
+			want verdict.State
+		}{
+			"it is unready":             {podChange{isUnready: true, sessions: 10}, verdict.Suspect},
+			"it is ready":               {podChange{sessions: 10}, verdict.Alive},
+			"its sessions have left":    {podChange{isUnready: true}, verdict.Alive},
+			"Rollcall has taken it out": {podChange{isUnready: true, sessions: 10, isOut: true}, verdict.Alive},
+		} {
+			s := measuredService{now: epoch}
+			c.pod.probes = probes // if a NetworkPolicy blocks them, the kernel decides
+			if v := s.judgeFor(2*verdict.BlockedAfter, c.pod, podChange{probes: probes}); v.State != c.want {
+				t.Errorf("%s, %s: got %s (%s), want %s", name, probes, v.State, v.Message, c.want)
+			}
+		}
 	}
 }
