@@ -103,6 +103,7 @@ func (a *podAssessor) describeAllForPlan(all []verdict.PodEvidence) (pods []plan
 
 		pod.ServiceLacksAcceptingLabel, pod.CannotReceive = !diversion.CanDivertFrom(*p), !diversion.IsRoutable(*p)
 		pod.Move, pod.IsUnready, pod.IsIndispensable = a.moveOf(e), e.IsUnready, isLastEndpoint[p.Name]
+		pod.HasMostlySessions = e.Kernel.HasMostlySessions
 		pod.IsWithdrawing = (p.Terminating || !p.Ready) && !pod.Verdict.State.IsFailed() && !readsNothing(e.Kernel)
 		// The label takes even the last pod out of its Service.
 		if isLastEndpoint[p.Name] && !diversion.UsesAcceptingLabel() || pod.OutOfService && e.ClientsMoved {

@@ -25,6 +25,8 @@ type PodState struct {
 	HasAnswers bool
 	Move       Move
 	IsUnready  bool
+	// HasMostlySessions is true if most clients are WebSockets or the like, which move only by a reset.
+	HasMostlySessions bool
 	// IsWithdrawing is true if the pod terminates or isn't ready, and doesn't hang. Such a pod may refuse its probes.
 	IsWithdrawing bool
 	// IsIndispensable is true if one of the pod's Services has no other ready pod in service.

@@ -107,8 +107,7 @@ func describeBackoff(until time.Time) string {
 	return "after the last attempt, the next one waits until " + formatClockTime(until)
 }
 
-// roundForBusyPods gives a surplus to each of the pods that has more than its share of the load. It leaves out a pod with
-// pinned callers. These may be its whole surplus, and its other clients would then reconnect for nothing.
+// roundForBusyPods gives a surplus to each of the pods that has more than its share of the load.
 func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
 	r, mean, fewest := &round{reason: ReasonSurplus}, p.meanConnections(), math.MaxInt
 	keep := connectionsToKeep(math.Ceil(mean))
@@ -117,8 +116,8 @@ func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
 		if slowness := &s.Verdict.Slowness; slowness.IsSlow {
 			one = surplus{s, connectionsToKeep(float64(s.Sessions) / max(1, slowness.Load)), s.Verdict.DescribeSlowness(), slowness.StandsOutSince}
 		}
-		if one.keep < s.Sessions && !s.PinnedCallers.Exist {
-			r.surpluses, fewest = append(r.surpluses, one), min(fewest, s.Sessions)
+		if one.keep < s.Sessions && r.add(one) {
+			fewest = min(fewest, s.Sessions)
 		}
 	}
 	r.peers = slices.DeleteFunc(slices.Clone(p.pods), func(s *PodState) bool {

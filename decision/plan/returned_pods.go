@@ -8,6 +8,8 @@ import (
 
 // Clients that keep their connections don't come back by themselves. So a round gives a pod its share back, whatever made it
 // leave. Its former clients would otherwise go on waiting for longer than without Rollcall.
+//
+// Sessions are left out, because each would pay with a reconnect. They move only if their own pod is slow or overloaded.
 
 // returnMemory outlasts the warm-up of a pod that has restarted.
 const returnMemory = 2 * roundMemory
@@ -19,6 +21,9 @@ func (p *podPlanner) movesToReturnedPod() []ClientMove {
 		return nil
 	}
 	available, mean := p.availablePods()
+	if slices.ContainsFunc(available, func(s *PodState) bool { return s.HasMostlySessions }) {
+		return nil
+	}
 	i := slices.IndexFunc(available, func(s *PodState) bool {
 		lacking := mean - float64(s.Sessions)
 		// In a large Service, one pod's clients add little to each peer.

@@ -54,12 +54,30 @@ func (r *round) excess() (n int) {
 // gainOfEachPod returns how many clients reconnect to each pod on average, also to one with a surplus.
 func (r *round) gainOfEachPod() float64 { return max(0, float64(r.excess())/float64(len(r.peers))) }
 
+// add gives a pod its part in the round, and reports whether it has. A pod with pinned callers keeps its connections,
+// unless a user has asked for a rebalance. These callers may be its whole surplus, and its other clients would then
+// reconnect for nothing.
+func (r *round) add(s surplus) bool {
+	if s.pod.PinnedCallers.Exist && r.reason != ReasonRebalance {
+		return false
+	}
+	r.surpluses = append(r.surpluses, s)
+	return true
+}
+
 // addPeersAbove adds the peers that have more than limit connections, or will have once the clients reconnect. They
 // would otherwise need another round. The emptiest peer always remains.
 func (r *round) addPeersAbove(limit float64, keep int, describe func(*PodState) string) {
 	slices.SortStableFunc(r.peers, func(a, b *PodState) int { return b.Sessions - a.Sessions })
-	for len(r.peers) > 1 && r.peers[0].Sessions > 0 && float64(r.peers[0].Sessions)+r.gainOfEachPod() > limit {
-		r.surpluses, r.peers = append(r.surpluses, surplus{pod: r.peers[0], keep: keep, evidence: describe(r.peers[0])}), r.peers[1:]
+	for i := 0; i < len(r.peers)-1; {
+		switch s := r.peers[i]; {
+		case s.Sessions == 0 || float64(s.Sessions)+r.gainOfEachPod() <= limit:
+			return
+		case r.add(surplus{pod: s, keep: keep, evidence: describe(s)}):
+			r.peers = slices.Delete(r.peers, i, i+1)
+		default:
+			i++
+		}
 	}
 }
 

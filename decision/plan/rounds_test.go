@@ -33,6 +33,14 @@ func TestBusyPeersGiveARecoveredPodItsClientsBackOnce(t *testing.T) {
 	}
 }
 
+func TestAPeerWithPinnedCallersKeepsItsClientsWhenAPodReturns(t *testing.T) {
+	f := newFleetAfterStall()
+	f.pods[1].PinnedCallers.Exist = true
+	if moves := f.decideAfter(time.Second).Moves; len(moves) != 1 || moves[0].Pod != "web-2" {
+		t.Errorf("got %+v, want a move only for web-2", moves)
+	}
+}
+
 func TestARecoveredPodGetsNoClientsBack(t *testing.T) {
 	for name, change := range map[string]func(*slowFleet){
 		"the peers have room":           func(f *slowFleet) { f.setPeersWait(30 * time.Millisecond) },
@@ -45,6 +53,7 @@ func TestARecoveredPodGetsNoClientsBack(t *testing.T) {
 		"it warms up":                   func(f *slowFleet) { f.pods[0].Verdict.Slowness.IsCold = true },
 		"it has a queue":                func(f *slowFleet) { f.pods[0].Verdict.Load.IsSaturated = true },
 		"it is one of many pods":        func(f *slowFleet) { f.pods = append(f.pods, newSlowFleet(20).pods[3:]...) },
+		"the clients are sessions":      func(f *slowFleet) { f.pods[1].HasMostlySessions = true },
 		"it is unready":                 func(f *slowFleet) { f.pods[0].IsUnready = true },
 		"a peer looks broken":           func(f *slowFleet) { f.pods[1].Verdict.LooksBrokenSinceMillis = 1 },
 		"the last round was undone":     func(f *slowFleet) { f.policy.History.Backoffs.Surplus = policy.LongestBackoff(f.now) },
@@ -125,6 +134,19 @@ func TestAPeerJoinsARoundIfItCouldBecomeAsFullAsTheBusyPod(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: the pods %v give up a surplus, want %v", name, got, c.want)
 		}
+	}
+}
+
+func TestAPeerWithPinnedCallersJoinsNoRound(t *testing.T) {
+	f := newSlowFleet(4)
+	f.pods[0].Sessions, f.pods[1].Sessions, f.pods[2].Sessions, f.pods[3].Sessions = 11, 10, 10, 1
+	f.pods[0].Verdict.Slowness.Load, f.pods[1].PinnedCallers.Exist = 1.4, true
+	var got []string
+	for _, m := range f.decideAfter(time.Minute).Moves {
+		got = append(got, m.Pod)
+	}
+	if want := []string{"web-0", "web-2"}; !slices.Equal(got, want) {
+		t.Errorf("the pods %v give up a surplus, want %v", got, want)
 	}
 }
 
