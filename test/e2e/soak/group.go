@@ -71,7 +71,7 @@ func (p program) soak(ctx context.Context, sides pair, r *report) error {
 	}
 	var rollouts []period
 	began := time.Now()
-	for isAnotherRoundDue(time.Since(began), len(rollouts)) {
+	for len(rollouts) == 0 || time.Since(began) < *length {
 		if err := p.runOperations(ctx, sides, r); err != nil {
 			return err
 		}
@@ -89,11 +89,6 @@ func (p program) soak(ctx context.Context, sides pair, r *report) error {
 		watched: countLoads(watchedLog, rollouts), twin: countLoads(twinLog, rollouts),
 	})
 	return errors.Join(watchedErr, twinErr)
-}
-
-// isAnotherRoundDue reports whether one more round brings a program's time closer to the wanted length.
-func isAnotherRoundDue(elapsed time.Duration, rounds int) bool {
-	return rounds == 0 || elapsed+elapsed/time.Duration(2*rounds) < *length
 }
 
 func (p program) start(ctx context.Context, s side) error {

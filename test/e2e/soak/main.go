@@ -3,7 +3,7 @@
 // Rollcall has the recommended values. Each program runs in a namespace with the label for the mode Automatic, and in a
 // twin that Rollcall ignores. The servers go through their usual operations, and Rollcall's pods restart. No server
 // hangs. So the soak fails if Rollcall resets a connection, or if clients see more errors than in the twin. It also fails
-// if Rollcall's memory, descriptors or goroutines grow.
+// if a pod with sessions gets a Failover, or if Rollcall's memory, descriptors or goroutines grow.
 package main
 
 import (
@@ -25,11 +25,11 @@ import (
 
 const (
 	systemNamespace = "rollcall-system"
-	// fullLength is how long each group runs for the published table.
-	fullLength = 30 * time.Minute
+	// fullLength is how long each program runs for the published table. Its last round adds a few minutes.
+	fullLength = 28 * time.Minute
 )
 
-var length = flag.Duration("each", fullLength, "about how long each group of programs runs")
+var length = flag.Duration("each", fullLength, "how long each program runs at least")
 
 func main() {
 	flag.Usage = func() {

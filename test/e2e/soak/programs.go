@@ -46,3 +46,6 @@ var groups = [][]program{
 		{"redis", 3, []int{6379}, execReadiness("redis"), []operation{defragmentation, backup}},
 	},
 }
+
+// programsWithSessions must get no Failover at all, because even one for a slow pod may close its sessions.
+var programsWithSessions = []string{"socketio", "nats", "mosquitto", "redis"}

@@ -134,6 +134,8 @@ func (r *report) check() error {
 	for _, f := range r.failovers {
 		if f.resets() > 0 {
 			errs = append(errs, fmt.Errorf("the Failover of %s has reset %d connections", f.Spec.Server, f.resets()))
+		} else if slices.Contains(programsWithSessions, programOf(f.Spec.Server)) {
+			errs = append(errs, fmt.Errorf("%s has sessions and no fault, but has got a Failover", f.Spec.Server))
 		}
 	}
 	for _, p := range r.programs {

@@ -33,6 +33,7 @@ func TestTheSoakFailsAfterHarmAndWithoutEvidence(t *testing.T) {
 		"etcd-1 has reset 3 connections": func(r *report) {
 			r.failovers[0].Status.Severed = &v1alpha1.Severed{Connections: 9, HandedOver: 2, Drained: 4}
 		},
+		"nats-0 has sessions and no fault":  func(r *report) { r.failovers[0].Spec.Server = "nats-0" },
 		"grown from 50 to 70 goroutines":    func(r *report) { r.usages[1]["sever"] = usage{goroutines: 70} },
 		"sever: it has restarted":           func(r *report) { r.usages[1]["sever"] = usage{startedAt: 1} },
 		"the load of etcd has never passed": func(r *report) { r.programs[0].watched = loads{} },
