@@ -3,23 +3,23 @@
 # Where a value says that an upgrade keeps it, Helm looks at the installation in the cluster. `helm template` and
 # Argo CD can't, so they always render a new installation.
 
-# -- Replaces the chart's name in the names of objects.
+# -- Replaces the chart's name, `rollcall`, in the names of the Kubernetes objects that the chart creates.
 nameOverride: ""
-# -- Replaces the whole beginning of the names of objects.
+# -- Replaces the whole prefix of the names of the Kubernetes objects that the chart creates.
 fullnameOverride: ""
 # -- DNS domain of the cluster.
 clusterDomain: cluster.local
 
-# -- Where the pods run. `small`: each pod runs a heartbeat server, a controller and etcd, and needs no volume. `full`: each has its own pods, and etcd has volumes. `auto`: an upgrade keeps the profile. A new installation is `small`, unless you change a value that only `full` uses, such as `server.replicas` or `etcd.storage`.
+# -- How the chart arranges Rollcall's heartbeat servers, controllers and etcd. `small`: each pod runs one of each, and needs no volume. `full`: each of the three parts has its own pods, and etcd has volumes. `auto`: an upgrade keeps the current profile. A new installation gets `small`, unless you change a value that only `full` uses, such as `server.replicas` or `etcd.storage`.
 profile: auto
 
-# -- Only record what Rollcall would do, whatever the modes of Presences say. It then takes none of your pods out of service, closes none of their connections, and marks no node. `kubectl presence drain` still works. All alerts have the severity `warning`.
+# -- Make Rollcall only record what it would do, even for Services and Presences in the mode `Automatic`. Rollcall then takes none of your pods out of service, closes none of their connections, and marks no node as dead. You can still take a pod out of service yourself, with `kubectl presence drain`. All alerts then have the severity `warning`.
 observeOnly: false
 
 small:
-  # -- With `profile: small`: number of pods, 3 or 1. Three pods on three nodes survive the loss of any one node. With fewer nodes, they share them. `auto`: 3, or 1 if there is only one address for heartbeat servers, as with a fixed `server.advertise`.
+  # -- With `profile: small`: the number of pods that each run a heartbeat server, a controller and etcd, 3 or 1. With three pods on three nodes, Rollcall survives the loss of any one node. If the cluster has fewer nodes, the pods share nodes. `auto`: 3, but 1 if your values give all heartbeat servers the same address, as a fixed `server.advertise` does.
   replicas: auto
-  # -- With `profile: small`: requests and limits of the containers. `server.nodeSelector`, `.tolerations`, `.affinity`, `.podAnnotations` and `.priorityClassName` apply to the pods, and each part's `extraFlags` to its container.
+  # -- With `profile: small`: resource requests and limits of the three containers in each pod. The pods take their other settings from `server.nodeSelector`, `.tolerations`, `.affinity`, `.podAnnotations` and `.priorityClassName`. `server.extraFlags` and `controller.extraFlags` each apply to their own container.
   resources:
     server:
       requests: {cpu: 100m, memory: 64Mi}
@@ -31,17 +31,17 @@ small:
       requests: {cpu: 50m, memory: 64Mi}
       limits: {memory: 1Gi}
 
-# -- OpenShift: let the cluster choose user and group IDs, and give the severer the privileges that it needs. `auto` (if the cluster has security.openshift.io/v1), `true` or `false`.
+# -- Adapt the chart to OpenShift: let the cluster choose user and group IDs, and give the severer the privileges that it needs. `true`, `false`, or `auto`, which is true if the cluster has the API security.openshift.io/v1.
 openshift: auto
 
 image:
-  # -- A registry with all images, including etcd's, such as registry.example/mirror. It replaces the registry in `image.repository` and `etcd.image.repository`.
+  # -- A registry from which to pull both Rollcall's image and etcd's, such as registry.example/mirror. This value replaces the registry in `image.repository` and `etcd.image.repository`.
   registry: ""
   # -- Rollcall's image.
   repository: ghcr.io/rollcall-dev/rollcall
-  # -- Empty: the chart's appVersion.
+  # -- Tag of Rollcall's image. Empty: the chart's appVersion.
   tag: ""
-  # -- sha256:… It takes precedence over the tag.
+  # -- Digest of Rollcall's image (sha256:…). A digest takes precedence over the tag.
   digest: ""
   # -- Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
@@ -54,21 +54,21 @@ logLevel: info
 logFormat: json
 
 installation:
-  # -- Also handle Presences without the label rollcall.dev/installation. If the cluster has several installations, set it in only one of them. The others handle Presences whose label has their namespace.
+  # -- Make this the default installation of Rollcall, which handles the Presences without the label `rollcall.dev/installation`. If the cluster has several installations, set this to true in only one. Each other installation handles only the Presences on which that label names the installation's namespace.
   default: true
 
 crds:
   # -- Install the CustomResourceDefinitions with this release.
   enabled: true
-  # -- Keep them, and all Presences and Failovers, when you uninstall the release.
+  # -- Keep the CustomResourceDefinitions, and with them all Presences and Failovers, when you uninstall the release.
   keep: true
 
 controller:
-  # -- Number of controllers in the full profile. One leads, and the others are ready to take over.
+  # -- Number of controllers in the full profile. One is the leader, and the others are ready to take over.
   replicas: 2
-  # -- Derive a Presence from each Service. It advises, unless the label `rollcall.dev/mode` of the Service or its namespace is `Automatic` or `Off`. `false` deletes these Presences, with their history. `auto`: true, but an upgrade keeps it off.
+  # -- Watch all Services, by creating a Presence for each one, such as `web.derived`. Such a Presence only records what Rollcall would do. The label `rollcall.dev/mode` on the Service or its namespace changes that: `Automatic` lets Rollcall act, and `Off` ends the watching. Setting this value to `false` deletes these Presences, with their history. `auto`: on in a new installation, and an upgrade keeps the current setting.
   watchServices: auto
-  # -- Settings of the derived Presences in mode `Automatic`: `failover`, `followEndpoints`, `interchangeable`, `overload` and `rebalance`, as in `spec.servers` of a Presence. Changes reach the existing ones. The defaults move HTTP clients without a reset, and close sessions such as WebSockets. The chart leaves out those that need the severer or `agent.sever.handover` while that is off.
+  # -- Settings for the Services with the label `rollcall.dev/mode=Automatic`. Rollcall copies them into the Presences that it creates for these Services, including the existing ones. You can set the fields `failover`, `followEndpoints`, `interchangeable`, `overload` and `rebalance` of a Presence's `spec.servers`. The defaults move HTTP clients without a reset, and close long-lived connections such as WebSockets. If the severer or `agent.sever.handover` is off, the chart leaves out the settings that need it.
   derivedSettings:
     failover:
       handover: HTTP
@@ -77,30 +77,30 @@ controller:
       onErrors: true
       onSlowAnswers: true
     followEndpoints: {}
-  # -- Give new pods of Services with the label `rollcall.dev/mode=Automatic` a `preStop` hook that sleeps for this many seconds, and as much more grace. It has no effect without `watchServices`, or while `endpointSlices.admission` is off. 0: no hook. `auto`: 5, but an upgrade keeps 0.
+  # -- Length in seconds of the `preStop` hook that Rollcall adds to new pods of Services with the label `rollcall.dev/mode=Automatic`. The hook only sleeps, so that a terminating pod keeps serving while its clients move. The pod's grace period grows by the same time. Rollcall adds no hook if this value is 0, or if `controller.watchServices` or `endpointSlices.admission` is off. `auto`: 5, but if the hook is turned off, an upgrade leaves it off.
   preStopSeconds: auto
-  # -- The mode for failed nodes: `Automatic`, `Advise` or `Off`. With `Advise`, only the clients of labelled Services and of Presences in mode `Automatic` move. The controller keeps `nodes.failover.mode` of the Presence `nodes` at this value. Empty: that field is yours to edit, and starts as `Advise`.
+  # -- What Rollcall does when a node fails: `Automatic`, `Advise` or `Off`. With `Automatic`, it moves the clients of all the node's pods that haven't opted out. With `Advise`, it moves only the clients of labelled Services and of Presences in the mode `Automatic`. The controller writes this value to the field `nodes.failover.mode` of the Presence `nodes`, and undoes your edits there. Empty: you can edit that field yourself, and it starts as `Advise`.
   nodeFailover: ""
-  # -- Allow the controllers to patch nodes. `onDead: {mode: Taint}` of a Presence of nodes needs it.
+  # -- Allow the controllers to patch nodes, so that they can taint dead ones. You need this if the Presence that watches the nodes sets `onDead: {mode: Taint}`.
   taintNodes: false
-  # -- Allow the controllers to write the condition rollcall.dev/Dead to the status of nodes. Other tools can use it to fence dead nodes.
+  # -- Allow the controllers to write the condition `rollcall.dev/Dead` to the status of nodes. Other tools can use that condition to power dead nodes off.
   nodeCondition: false
-  # -- Allow the controllers to evict pods. `failover: {restart: {after}}` of a Presence of servers needs it.
+  # -- Allow the controllers to evict pods. You need this if a Presence tells Rollcall to restart hung pods, with `failover: {restart: {after}}`.
   evictServers: false
-  # -- Allow the controllers to write the status of pods. `failover: {divert: ReadinessGate}` of a Presence of servers needs it, and so do all pods with the readiness gate. `auto`: false, but an upgrade keeps it on.
+  # -- Allow the controllers to write the status of pods, so that they can set Rollcall's readiness gate. You need this if a Presence takes failed pods out of service by making them unready (`failover: {divert: ReadinessGate}`). You also need it as long as any pod has that gate. `auto`: off in a new installation, and an upgrade keeps the current setting.
   readinessGates: auto
-  # -- Requests and limits. The limit suffices for 5,000 nodes and 50,000 pods. In such a cluster, request 200m and 640Mi.
+  # -- Resource requests and limits of a controller in the full profile. The memory limit suffices for 5,000 nodes and 50,000 pods. In a cluster of that size, request 200m of CPU and 640Mi of memory.
   resources:
     requests: {cpu: 50m, memory: 96Mi}
     limits: {memory: 1Gi}
   recording:
-    # -- How much of what it has seen and decided each controller keeps in memory, for `kubectl presence record`. 0: nothing.
+    # -- How far back a controller's recording reaches. Each controller records in memory what it has seen and decided, and `kubectl presence record` downloads that recording. 0: the controllers record nothing.
     time: 1h
-    # -- The most memory for it. A controller keeps less than `recording.time` if that takes more. 0: it records nothing.
+    # -- Maximum memory for a controller's recording. If the recording would need more, it covers a shorter time than `controller.recording.time`. 0: the controllers record nothing.
     memory: 64Mi
-  # -- Namespaces, IP addresses and CIDRs that may read recordings and evidence directly from a controller: [monitoring, 10.0.8.0/24]. `kubectl presence` needs no entry, because it goes through the API server.
+  # -- Namespaces, IP addresses and CIDRs whose callers may read a controller's recording and its evidence about pods directly, such as [monitoring, 10.0.8.0/24]. `kubectl presence` needs no entry, because it goes through the API server.
   readers: []
-  # -- More flags for `rollcall controller`, by name: {log-level: debug}.
+  # -- More command-line flags for `rollcall controller`, as a map from a flag's name to its value, such as {log-level: debug}.
   extraFlags: {}
   # -- Node selector.
   nodeSelector: {}
@@ -110,95 +110,95 @@ controller:
   affinity: {}
   # -- Annotations of the pods.
   podAnnotations: {}
-  # -- An existing PriorityClass; empty: the one of `priorityClass`.
+  # -- Name of an existing PriorityClass for these pods. Empty: the PriorityClass that the chart creates (`priorityClass.create`).
   priorityClassName: ""
 
 server:
   # -- Number of heartbeat servers in the full profile.
   replicas: 3
-  # -- Number of sessions for which one server is sized. Above 50,000 with TLS, also raise its memory limit.
+  # -- Number of connected MQTT clients for which one heartbeat server is sized. For more than 50,000 clients with TLS, also raise the heartbeat server's memory limit.
   capacity: 100000
   tls:
-    # -- Use TLS for all clients and agents, on port 8883. `false`: use port 1883 without TLS, where anyone on the path can read the tokens.
+    # -- Make MQTT clients and agents connect to the heartbeat servers with TLS, on port 8883. `false`: they use port 1883 without TLS, so anyone on the network path can read their tokens.
     enabled: true
-    # -- Your own certificate for clients: a Secret of type kubernetes.io/tls in this namespace, for example one that cert-manager renews. It doesn't need a ca.crt. Agents keep using Rollcall's own certificate.
+    # -- Your own certificate, which the heartbeat servers show to MQTT clients. Name a Secret of type kubernetes.io/tls in Rollcall's namespace, for example one that cert-manager renews. The Secret doesn't need a ca.crt. Connections from agents keep using Rollcall's own certificate.
     secretName: ""
-    # -- Also create an RSA certificate, for old clients without ECDSA. They need the ca.crt of the Secret RELEASE-server-rsa.
+    # -- Also give the heartbeat servers an RSA certificate, for old clients that don't support ECDSA. These clients must trust the ca.crt in the Secret RELEASE-server-rsa.
     rsa: false
   webSocket:
-    # -- Accept MQTT over WebSocket, on port 8084, or 8083 without TLS.
+    # -- Let the heartbeat servers accept MQTT over WebSocket, on port 8084, or 8083 without TLS.
     enabled: false
-    # -- host:port that leads WebSocket clients to exactly one server, as in `server.advertise`. Empty: the host of that address, with the port above. If you set it, the Services of `server.perPod` don't have this port.
+    # -- The host:port at which WebSocket clients reach one particular heartbeat server. Write it like `server.advertise`. Empty: the host of `server.advertise`, with the WebSocket port. If you set this value, the Services that `server.perPod` creates don't expose the WebSocket port.
     advertise: ""
   http:
-    # -- Accept heartbeats by HTTP (PUT /v1/beats/NAMESPACE/PRESENCE/CLIENT), and lookups of clients (GET /v1/clients/...), on port 8443, or 8081 without TLS.
+    # -- Let the heartbeat servers accept HTTP requests, on port 8443, or 8081 without TLS. Clients can then send heartbeats (PUT /v1/beats/NAMESPACE/PRESENCE/CLIENT), and look up other clients (GET /v1/clients/...).
     enabled: false
-    # -- host:port that leads HTTP clients to exactly one server, as in `server.webSocket.advertise`.
+    # -- The host:port at which HTTP clients reach one particular heartbeat server. It works like `server.webSocket.advertise`.
     advertise: ""
   udp:
-    # -- Accept heartbeats by UDP, on port 8884. Clients get the key for them over TLS.
+    # -- Let the heartbeat servers accept heartbeats by UDP, on port 8884. A client first gets the key for its UDP heartbeats over its TLS connection.
     enabled: false
-    # -- host:port that leads UDP heartbeats to exactly one server, as in `server.webSocket.advertise`.
+    # -- The host:port at which UDP heartbeats reach one particular heartbeat server. It works like `server.webSocket.advertise`.
     advertise: ""
-  # -- Origins of web pages that may use WebSocket and HTTP, such as https://app.example.com. "*" allows all. Pages from the server's own host and port are always allowed, for example behind the same Ingress.
+  # -- Origins of the web pages that may connect to the heartbeat servers by WebSocket or HTTP, such as https://app.example.com. "*" allows all origins. A page with the same host and port as the heartbeat server is always allowed, for example if both are behind the same Ingress.
   allowedOrigins: []
   balanced:
-    # -- Create a second Service of type LoadBalancer, for a load balancer that sends a PROXY protocol v2 header. Servers then know their clients' addresses. See docs/install.md for AWS, Google Cloud and Azure.
+    # -- Give the heartbeat servers a second Service, of type LoadBalancer, for a load balancer that sends a PROXY protocol v2 header. That header tells the heartbeat servers each client's real address. See docs/install.md for AWS, Google Cloud and Azure.
     enabled: false
-    # -- Networks of the load balancer, as CIDRs. Don't add the networks of nodes or pods: anyone who connects from a trusted network can claim any address.
+    # -- Networks of the load balancer, as CIDRs. The heartbeat servers trust the PROXY headers that come from these networks. Don't add the networks of nodes or pods, because anyone who connects from a trusted network can claim any address.
     trusted: []
-    # -- The load balancer forwards connections under the client's own address (on AWS: `preserve_client_ip.enabled=true`, the default for instance targets). Servers then also accept connections from outside `trusted` if the header names the address that they come from.
+    # -- Set this to true if the load balancer keeps the client's address as the source of a connection. On AWS, it does so with `preserve_client_ip.enabled=true`, the default for instance targets. The heartbeat servers then also accept a connection from outside `server.balanced.trusted`, if its PROXY header names the connection's own source address.
     preservesClientAddress: false
-    # -- Annotations of the Service. On most clouds, one of them enables the PROXY protocol.
+    # -- Annotations of the load balancer's Service. On most clouds, you enable the PROXY protocol with an annotation.
     annotations: {}
-    # -- Its loadBalancerClass.
+    # -- The loadBalancerClass of the load balancer's Service.
     loadBalancerClass: ""
-    # -- Networks that may connect to it, as CIDRs.
+    # -- Networks that may connect to the load balancer, as CIDRs.
     loadBalancerSourceRanges: []
   limits:
-    # -- Maximum number of connections of one server; 0: 1.25 times `server.capacity`, plus 8192.
+    # -- Maximum number of connections to one heartbeat server. 0: 1.25 times `server.capacity`, plus 8192.
     connections: 0
-    # -- Maximum number of connections from one client address (IPv6: one /64 network) to one server; 0: no limit. Clients share an address behind NAT, and behind Services that hide addresses.
+    # -- Maximum number of connections from one client address (IPv6: one /64 network) to one heartbeat server. 0: no limit. Many clients can share one address, for example behind NAT, or behind a Service that replaces their source addresses.
     connectionsPerAddress: 0
-    # -- Maximum number of sessions of one Presence on one server; 0: no limit.
+    # -- Maximum number of MQTT clients of one Presence that may be connected to one heartbeat server. 0: no limit.
     sessionsPerPresence: 0
-  # -- Number of clients that can connect to one server per second. The server tells others when to try again.
+  # -- Number of clients that can connect to one heartbeat server per second. The heartbeat server tells any further clients when to try again.
   connectRate: 2000
-  # -- host:port that leads clients to exactly one server. Servers send it to clients that must move. $(POD_NAME), $(POD_IP), $(HOST_IP), $(NODE_NAME) and $(POD_INDEX) are replaced in each pod. Empty: the address of `server.perPod`, or the pod's name in the headless Service.
+  # -- The host:port at which MQTT clients reach one particular heartbeat server. When a client must move, Rollcall sends it this address of its new heartbeat server. Each pod fills in its own $(POD_NAME), $(POD_IP), $(HOST_IP), $(NODE_NAME) and $(POD_INDEX). Empty: the address of the pod's own Service if you use `server.perPod`, and otherwise the pod's DNS name in the headless Service.
   advertise: ""
   perPod:
-    # -- Create a Service for each server, for clients outside the cluster: None, NodePort or LoadBalancer.
+    # -- Create a Service of this type for each heartbeat server, so that clients outside the cluster can reach a particular one: NodePort or LoadBalancer. None: create no such Services.
     type: None
-    # -- NodePort: port of the first server. The next servers have the next ports. It must end in 0. The ports for WebSocket start at 10 more, for HTTP at 20 more and for UDP at 30 more.
+    # -- With the type NodePort: the MQTT node port of the first heartbeat server. The number must end in 0. Each further heartbeat server gets the next port. The ports for WebSocket start at this number plus 10, those for HTTP at plus 20, and those for UDP at plus 30.
     nodePortBase: 31880
-    # -- Host in the address that clients get. NodePort: $(HOST_IP) if empty. LoadBalancer: required, and must contain $(POD_NAME), such as $(POD_NAME).mqtt.example.com.
+    # -- The host at which clients reach a heartbeat server's own Service. With the type NodePort, empty means $(HOST_IP). With the type LoadBalancer, you must set a host that contains $(POD_NAME), such as $(POD_NAME).mqtt.example.com.
     host: ""
-    # -- Annotations of these Services, for example for external-dns. {{ .pod }} is replaced by the server's name.
+    # -- Annotations of each heartbeat server's own Service, for example for external-dns. The chart replaces {{ .pod }} with the name of the heartbeat server's pod.
     annotations: {}
-  # -- terminationGracePeriodSeconds. A server that ends moves its clients over this time, minus 10 s. 0: 30 s, plus the time that its clients need to connect to other servers (capacity / connectRate).
+  # -- Grace period of the heartbeat servers' pods. A terminating heartbeat server moves its clients to the others gradually, and finishes 10 s before this period ends. 0: 30 s, plus the time that its clients need to reconnect (`server.capacity` divided by `server.connectRate`).
   terminationGracePeriodSeconds: 0
   service:
-    # -- Type of the Service through which clients find their first server.
+    # -- Type of the Service through which MQTT clients first connect to a heartbeat server.
     type: ClusterIP
-    # -- Annotations of the Service.
+    # -- Annotations of the heartbeat servers' Service.
     annotations: {}
-    # -- For clusters with IPv4 and IPv6: PreferDualStack or RequireDualStack, for all Services of the servers; empty: the cluster's default, SingleStack.
+    # -- The ipFamilyPolicy of all Services of the heartbeat servers, for clusters with IPv4 and IPv6: PreferDualStack or RequireDualStack. Empty: the cluster's default, SingleStack.
     ipFamilyPolicy: ""
     # -- IPv4, IPv6 or both, with the preferred one first; empty: the cluster's default.
     ipFamilies: []
-    # -- For NodePort and LoadBalancer: `Local` shows servers their clients' addresses if the cloud's load balancer preserves them (Google Cloud, Azure). It also applies to the Services of `server.perPod`; empty: `Cluster`.
+    # -- The externalTrafficPolicy for the types NodePort and LoadBalancer. With `Local`, the heartbeat servers see their clients' real addresses, if the cloud's load balancer preserves them (Google Cloud, Azure). This value also applies to the Services that `server.perPod` creates. Empty: `Cluster`.
     externalTrafficPolicy: ""
     # -- For NodePort and LoadBalancer: a fixed node port; 0: any.
     nodePort: 0
-    # -- For LoadBalancer: the loadBalancerClass, also of `server.perPod`.
+    # -- For the type LoadBalancer: the Service's loadBalancerClass. This value also applies to the Services that `server.perPod` creates.
     loadBalancerClass: ""
-    # -- For LoadBalancer: networks that may connect, as CIDRs, also for `server.perPod`.
+    # -- For the type LoadBalancer: networks that may connect, as CIDRs. This value also applies to the Services that `server.perPod` creates.
     loadBalancerSourceRanges: []
-  # -- Requests and limits. A server needs about 10 kB per client with TLS, and 1 kB without. For more than 50,000 clients with TLS on one server, raise the limit. If it has to wait for the processor, it answers all clients late.
+  # -- Resource requests and limits of a heartbeat server in the full profile. It needs about 10 kB of memory per client with TLS, and 1 kB without. For more than 50,000 clients with TLS on one heartbeat server, raise the memory limit. A heartbeat server that lacks CPU time answers all its clients late.
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}
-  # -- More flags for `rollcall server`, by name.
+  # -- More command-line flags for `rollcall server`, as a map from a flag's name to its value.
   extraFlags: {}
   # -- Node selector.
   nodeSelector: {}
@@ -208,26 +208,26 @@ server:
   affinity: {}
   # -- Annotations of the pods.
   podAnnotations: {}
-  # -- An existing PriorityClass; empty: the one of `priorityClass`.
+  # -- Name of an existing PriorityClass for these pods. Empty: the PriorityClass that the chart creates (`priorityClass.create`).
   priorityClassName: ""
 
 agent:
   gossip:
-    # -- Run agents in their nodes' network. They gossip over it, and send heartbeats to servers over the pods' network. The status of a node then names the network that failed. The namespace must allow privileged pods.
+    # -- Run the agents with `hostNetwork`. The agents then gossip over the nodes' network, but still send their heartbeats over the pod network. Rollcall can then report which of a node's two networks has failed. Rollcall's namespace must allow privileged pods.
     hostNetwork: false
-    # -- Port for gossip, UDP and TCP.
+    # -- Port on which the agents gossip with each other, for both UDP and TCP.
     port: 7946
-    # -- With `hostNetwork`: the port on each node for metrics and health.
+    # -- With `hostNetwork`: the port on each node at which the agent serves its metrics and health checks.
     httpPort: 17946
-  # -- Requests and limits. An idle agent uses far less CPU time than it requests. The request makes a busy node run the agent soon enough, because reports of late agents don't count. Don't set a CPU limit: it delays the agent.
+  # -- Resource requests and limits of an agent. An idle agent uses far less CPU time than it requests. The request keeps the agent from being delayed on a busy node, because Rollcall ignores the reports of a delayed agent. Don't set a CPU limit, because throttling delays the agent too.
   resources:
     requests: {cpu: 100m, memory: 48Mi}
     limits: {memory: 128Mi}
-  # -- More flags for `rollcall agent`, by name.
+  # -- More command-line flags for `rollcall agent`, as a map from a flag's name to its value.
   extraFlags: {}
-  # -- Node selector. Nodes without an agent are Unknown, unless spec.nodes.selector of the Presence `nodes` excludes them too.
+  # -- Node selector of the agents. Rollcall shows a node without an agent in the state Unknown. To avoid that, also exclude such nodes with spec.nodes.selector of the Presence `nodes`.
   nodeSelector: {}
-  # -- Tolerations: all taints by default.
+  # -- Tolerations. By default, the agents tolerate all taints.
   tolerations:
     - operator: Exists
   # -- Replaces the chart's affinity, which keeps agents and severers off AWS Fargate and virtual nodes.
@@ -236,92 +236,92 @@ agent:
   maxUnavailable: 1
   # -- Annotations of the pods.
   podAnnotations: {}
-  # -- An existing PriorityClass; empty: the one of `priorityClass`.
+  # -- Name of an existing PriorityClass for these pods. Empty: the PriorityClass that the chart creates (`priorityClass.create`).
   priorityClassName: ""
   sever:
-    # -- Run the severer on all watched nodes. This privileged DaemonSet closes the connections of hung servers. `failover.sever.mode: Paced` in a Presence needs it. SECURITY.md lists its privileges. `auto`: true, but an upgrade keeps it off, unless you set `handover` to true.
+    # -- Run the severer on all watched nodes. This privileged DaemonSet moves or closes the connections of hung pods, and SECURITY.md lists its privileges. A Presence that has connections reset (`failover.sever.mode: Paced`) needs the severer. `auto`: on in a new installation, and an upgrade keeps the current setting. With `auto`, setting `agent.sever.handover` to true also turns the severer on.
     enabled: auto
-    # -- Also read from the node's kernel whether servers accept and read their connections, and how many they have. This applies to servers that aren't heartbeat servers. The severer reports it to a heartbeat server.
+    # -- Let the severer ask its node's kernel whether each watched pod accepts and reads its connections, and how many connections the pod has. The severer reports these figures to a heartbeat server. It doesn't measure Rollcall's own heartbeat servers in this way.
     askKernel: true
-    # -- With `askKernel`: count with eBPF how the requests of watched pods end, to find a pod that fails only some. For that the severer gets CAP_NET_RAW. No content leaves the kernel, and the severer reports only counters.
+    # -- Let the severer count with eBPF how the requests to watched pods end, so that Rollcall finds a pod that fails only some requests. This needs `agent.sever.askKernel`, and gives the severer CAP_NET_RAW. The counting copies no content of a request out of the kernel, and the severer reports only counters.
     countRequests: true
-    # -- How long kube-proxy may need to follow an EndpointSlice, from 1s to 30s. Drains and `followEndpoints` wait that long, so that clients don't reconnect to the same pod. Set it to kube-proxy's `minSyncPeriod`; empty: 1s.
+    # -- How long kube-proxy may need to apply a change of an EndpointSlice, from 1s to 30s. After a pod has left its Service, Rollcall waits that long before it drains the pod's connections or moves them with `followEndpoints`. Otherwise the clients could reconnect to the same pod. Set this value to kube-proxy's `minSyncPeriod`. Empty: 1s.
     proxyDelay: ""
     # -- Directory where the node's container runtime binds the network namespaces of pods.
     networkNamespaces: /run/netns
-    # -- Directory with the namespaces of the node itself. When another node fails, the severer finds connections through Services in this node's conntrack table. For that it gets CAP_SYS_PTRACE and no AppArmor profile; empty: off.
+    # -- Directory with the Linux namespaces of the node itself, through which the severer reads the node's conntrack table. That table shows which connections lead through a Service to a pod, for example to a pod of a failed node. The severer gets CAP_SYS_PTRACE for this, and runs without an AppArmor profile. Empty: the severer doesn't read the table.
     nodeNamespaces: /proc/1/ns
-    # -- Directory with the node's processes. If one process of a pod hangs while others work, the severer closes only its connections. It also finds Cilium's maps through it. For that it gets CAP_SYS_PTRACE, CAP_DAC_READ_SEARCH and no AppArmor profile; empty: off.
+    # -- Directory with the node's processes. It lets the severer close only the connections of a hung process, if the pod's other processes still work. The severer also finds Cilium's eBPF maps through this directory. The severer gets CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH for this, and runs without an AppArmor profile. Empty: the severer does neither.
     processes: /proc
-    # -- Grant what `failover.handover` in a Presence needs: hostPID, CAP_NET_RAW and CAP_NET_BIND_SERVICE. The severer then reads the HTTP traffic of the pods of these Presences, and pauses their servers with ptrace for a moment. It has no effect without the severer, `askKernel` and `processes`. `auto`: true, but an upgrade keeps it off.
+    # -- Give the severer the privileges for handovers, in which it passes a hung pod's unread requests to another pod: hostPID, CAP_NET_RAW and CAP_NET_BIND_SERVICE. The severer uses them on the pods whose Presence sets `failover.handover`. It reads the HTTP traffic of these pods, and stops their processes for a moment with ptrace. This value has no effect without `agent.sever.enabled`, `.askKernel` and `.processes`. `auto`: on in a new installation, and an upgrade keeps the current setting.
     handover: auto
-    # -- SELinux type of the severer. The type of ordinary containers can't close connections. Nodes without SELinux ignore it; empty: the runtime's default.
+    # -- SELinux type of the severer's container. With the type of ordinary containers, SELinux wouldn't let the severer close connections. Nodes without SELinux ignore this value. Empty: the container runtime's default.
     seLinuxType: spc_t
-    # -- With `askKernel`: directory where the node's cgroups are mounted (version 1 or 2). The severer then also reports servers that a CPU limit throttles, or that wait for a processor or memory; empty: off.
+    # -- Directory where the node's cgroups are mounted (version 1 or 2). The severer reads them to report pods that a CPU limit throttles, or that wait for CPU time or memory. This needs `agent.sever.askKernel`. Empty: the severer doesn't read cgroups.
     cgroups: /sys/fs/cgroup
-    # -- Requests and limits. A CPU request of `auto` is 100m with `handover` and without a CPU limit, so that a busy node doesn't lengthen the pauses of servers; otherwise 10m.
+    # -- Resource requests and limits of the severer. The CPU request `auto` means 100m if `agent.sever.handover` is on and you set no CPU limit, and otherwise 10m. Handovers need the higher request because the severer stops your pod's process for a moment, and a busy node would lengthen that stop.
     resources:
       requests: {cpu: auto, memory: 48Mi}
       limits: {memory: 128Mi}
-    # -- More flags for `rollcall sever`, by name.
+    # -- More command-line flags for `rollcall sever`, as a map from a flag's name to its value.
     extraFlags: {}
     # -- Annotations of the pods.
     podAnnotations: {}
 
 access:
-  # -- Required audience of ServiceAccount tokens. RBAC decides which ServiceAccounts can connect.
+  # -- The audience that a ServiceAccount token must have to connect to a heartbeat server. RBAC decides which ServiceAccounts may connect.
   audience: rollcall
-  # -- Accept clients without a credential, to try Rollcall out.
+  # -- Let the heartbeat servers accept MQTT clients without a credential. Use this only to try Rollcall out.
   anonymous: false
   clientCertificates:
-    # -- A Secret whose ca.crt signs client certificates; empty: accept only the agents' certificates.
+    # -- A Secret whose ca.crt is the CA of your MQTT clients' certificates. Empty: the heartbeat servers accept only the agents' certificates.
     secretName: ""
   jwt:
-    # -- Accept tokens with this issuer (iss), for clients outside the cluster; empty: none.
+    # -- Let the heartbeat servers accept JSON Web Tokens (JWTs) from this issuer (iss), for MQTT clients outside the cluster. Empty: they accept no such tokens.
     issuer: ""
-    # -- Required audience (aud) of these tokens.
+    # -- The audience (aud) that the JWTs of `access.jwt.issuer` must have.
     audience: ""
     # -- https URL of the issuer's keys (JWKS); empty: the URL that the issuer publishes.
     keys: ""
-    # -- Claim with the client's name.
+    # -- The JWT claim that holds the client's name.
     claim: sub
-    # -- Claim with the client's groups; empty: none.
+    # -- The JWT claim that holds the client's groups. Empty: Rollcall reads no groups from the token.
     groupsClaim: ""
 
 etcd:
-  # -- Your own etcd, as a list of https://host:port. The chart then installs none.
+  # -- The endpoints of your own etcd, as a list of https://host:port. If you set them, the chart installs no etcd.
   endpoints: []
   tls:
-    # -- With `endpoints`: a Secret with ca.crt, tls.crt and tls.key for them.
+    # -- With `etcd.endpoints`: a Secret with the ca.crt, tls.crt and tls.key that Rollcall uses to connect to your etcd.
     secretName: ""
   # -- Number of etcd members in the full profile: 1, 3 or 5.
   members: 3
-  # -- Run one member without a volume, to try Rollcall out. When its pod ends, all sessions are lost, and clients connect again.
+  # -- Run a single etcd member without a volume, to try Rollcall out. When its pod ends, Rollcall loses its records of all MQTT clients, and these clients connect again.
   ephemeral: false
-  # -- Set it to `existing` only while a member that has lost its volume joins again (see docs/operations.md).
+  # -- Set this to `existing` only while an etcd member that has lost its volume rejoins the other members (see docs/operations.md).
   initialClusterState: new
   image:
     # -- etcd's image.
     repository: gcr.io/etcd-development/etcd
-    # -- At least v3.6.
+    # -- Tag of etcd's image. Rollcall needs at least v3.6.
     tag: v3.7.5
-    # -- sha256:… It takes precedence over the tag.
+    # -- Digest of etcd's image (sha256:…). A digest takes precedence over the tag.
     digest: ""
     # -- Always, IfNotPresent or Never.
     pullPolicy: IfNotPresent
   storage:
-    # -- Size of each member's volume. It must be at least 1.2 times the quota.
+    # -- Size of each etcd member's volume. It must be at least 1.2 times `etcd.quota`.
     size: 10Gi
-    # -- StorageClass; empty: the cluster's default. Use fast disks, because etcd writes every change of a session to disk at once.
+    # -- StorageClass of etcd's volumes. Empty: the cluster's default. Use fast disks, because etcd writes every change of an MQTT client's state to disk at once.
     className: ""
-  # -- Size at which etcd accepts no more writes, at most 8Gi.
+  # -- Size of the database at which etcd accepts no more writes, at most 8Gi.
   quota: 8Gi
-  # -- How much history etcd keeps. Rollcall needs very little.
+  # -- How long etcd keeps the old revisions of its keys. Rollcall needs them only for a short time.
   compaction: 1m
   defragmentation:
-    # -- Return the space that compaction has freed to the disk, one member at a time.
+    # -- Run a CronJob that defragments etcd, one member at a time. Defragmenting shrinks etcd's database file by the space that is no longer used.
     enabled: true
-    # -- Schedule of the CronJob.
+    # -- Schedule of the CronJob that defragments etcd.
     schedule: 17 3 * * *
   # -- Requests and limits.
   resources:
@@ -335,72 +335,72 @@ etcd:
   affinity: {}
   # -- Annotations of the pods.
   podAnnotations: {}
-  # -- An existing PriorityClass; empty: the one of `priorityClass`.
+  # -- Name of an existing PriorityClass for these pods. Empty: the PriorityClass that the chart creates (`priorityClass.create`).
   priorityClassName: ""
 
 certificates:
-  # -- What issues the certificates: `auto` (cert-manager if it is installed, unless a Job has already issued them), `certManager` or `job`.
+  # -- What issues Rollcall's TLS certificates: `certManager`, or `job` for the chart's own Job. `auto`: cert-manager if it is installed, unless the Job has already issued the certificates.
   provider: auto
-  # -- More names and addresses of servers, besides those of the Services. Add the hosts of `server.perPod.host` and `server.advertise`.
+  # -- More DNS names and IP addresses for the heartbeat servers' certificate, which already has the names of their Services. Add the hosts that you have set in `server.perPod.host` and `server.advertise`.
   serverNames: []
-  # -- Schedule of the CronJob that renews certificates. They are valid for 90 days, and it renews them 30 days before they expire.
+  # -- Schedule of the CronJob that renews certificates. A certificate is valid for 90 days, and the CronJob renews it 30 days before it expires.
   schedule: 41 */6 * * *
 
 rbac:
-  # -- Allow everybody with the ClusterRoles view and edit to view and edit Presences and Failovers. With edit, a user can also run `kubectl presence top` for that namespace.
+  # -- Add Presences and Failovers to Kubernetes' ClusterRoles `view` and `edit`. A user with `edit` in a namespace can then also run `kubectl presence top` for that namespace.
   aggregate: true
 
 endpointSlices:
-  # -- What keeps a failed pod out of service in its EndpointSlices. `Policy`: a MutatingAdmissionPolicy (Kubernetes 1.36). `Webhook`: the controllers. `Off`: nothing, so pods need the label or the readiness gate. `auto`: `Policy` if the cluster supports it, otherwise `Webhook`; `Off` without `admissionPolicy.enabled`.
+  # -- How Rollcall marks a failed pod as not ready in its EndpointSlices, which takes the pod out of service. `Policy`: with a MutatingAdmissionPolicy (Kubernetes 1.36). `Webhook`: with a webhook that the controllers serve. `Off`: Rollcall doesn't change EndpointSlices, so your pods need the label `rollcall.dev/accepting` or Rollcall's readiness gate. `auto`: `Policy` if the cluster supports it, and otherwise `Webhook`. If `admissionPolicy.enabled` is false, `auto` means `Off`.
   admission: auto
-  # -- Port of the webhooks in the controllers' pods, for EndpointSlices and for the `preStop` hook. The API server must be able to reach it. The default is the kubelet's port, which firewalls such as that of a private GKE cluster leave open.
+  # -- Port on which the controllers serve their webhooks, the one for EndpointSlices and the one that adds the `preStop` hook. The API server must be able to reach this port. The default is the kubelet's port number, because firewalls such as that of a private GKE cluster leave it open.
   webhookPort: 10250
 
 admissionPolicy:
-  # -- Create admission policies. They restrict what Rollcall can change in pods, EndpointSlices and its webhook, and reject Presences of nodes outside the namespaces of installations.
+  # -- Create admission policies that restrict what Rollcall can change in pods, in EndpointSlices and in its webhook's configuration. The policies also reject a Presence that watches nodes, unless it is in a namespace where Rollcall is installed.
   enabled: true
-  # -- With `controller.readinessGates`: add the readiness gate to new pods of a Presence with `divert: ReadinessGate`, without a change to their Deployment. With `endpointSlices.admission: Off`, also of a Presence without `divert`. `auto`: if the cluster supports it (Kubernetes 1.36). After an upgrade of the cluster, run `helm upgrade` once.
+  # -- Add Rollcall's readiness gate to new pods automatically, so that you needn't change their Deployment. This needs `controller.readinessGates`, and applies to the pods of Presences with `divert: ReadinessGate`. With `endpointSlices.admission: Off`, it also applies to Presences that don't set `divert`. `auto`: on if the cluster supports it (Kubernetes 1.36). After you upgrade Kubernetes, run `helm upgrade` once, so that the chart notices the new version.
   readinessGates: auto
 
 priorityClass:
-  # -- Create a PriorityClass for all parts of Rollcall, so that they outlive the pods that they watch.
+  # -- Create a PriorityClass for all of Rollcall's pods, so that Kubernetes evicts them later than the pods that they watch.
   create: true
-  # -- Its value.
+  # -- The priority of Rollcall's PriorityClass.
   value: 900000000
   # -- `Never`: on a full node, Rollcall's pods wait for room, ahead of other pods. `PreemptLowerPriority`: the scheduler evicts other pods for them.
   preemptionPolicy: Never
 
 podDisruptionBudgets:
-  # -- Allow the eviction of at most one controller, server and etcd member at the same time.
+  # -- Create PodDisruptionBudgets that let Kubernetes evict at most one controller, one heartbeat server and one etcd member at the same time.
   enabled: true
 
 networkPolicies:
-  # -- Allow only the connections that each part needs.
+  # -- Create NetworkPolicies for Rollcall's pods, which allow only the connections that each part of Rollcall needs.
   enabled: true
-  # -- Who may connect to servers, as peers of a NetworkPolicy; empty: everybody.
+  # -- Who may connect to the heartbeat servers, written like the `from` list of a NetworkPolicy. Empty: everybody.
   clients: []
-  # -- Who may connect to the ports for metrics, health and `kubectl presence`, as peers of a NetworkPolicy; empty: everybody. Include the API server, because `kubectl presence` connects through it.
+  # -- Who may connect to Rollcall's ports for metrics, health checks and `kubectl presence`, written like the `from` list of a NetworkPolicy. Empty: everybody. Include the API server, because `kubectl presence` connects through it.
   http: []
 
 monitoring:
   # -- Create PodMonitors for the Prometheus operator: `auto` (if the operator is installed), `true` or `false`.
   podMonitors: auto
-  # -- Create a ServiceMonitor for etcd, likewise.
+  # -- Create a ServiceMonitor for etcd: `auto` (if the Prometheus operator is installed), `true` or `false`.
   serviceMonitor: auto
-  # -- Create a PrometheusRule with alerts, likewise.
+  # -- Create a PrometheusRule with Rollcall's alerts: `auto` (if the Prometheus operator is installed), `true` or `false`.
   rules: auto
-  # -- URL of the alerts' runbooks (docs/runbooks). It has a page for each alert.
+  # -- Base URL of the runbooks (docs/runbooks). Each alert links to its own page under this URL.
   runbooks: https://github.com/rollcall-dev/rollcall/blob/main/docs/runbooks
-  # -- Labels of all these objects, for the operator's selectors.
+  # -- Labels for the PodMonitors, the ServiceMonitor and the PrometheusRule, so that the Prometheus operator's selectors match them.
   labels: {}
   # -- Time between two scrapes.
   interval: 15s
   dashboard:
     # -- Create a ConfigMap with a dashboard for Grafana's sidecar.
     enabled: false
-    # -- Its labels.
+    # -- Labels of the dashboard's ConfigMap, by which Grafana's sidecar finds it.
     labels: {grafana_dashboard: "1"}
 
 tests:
-  # -- `helm test` fails if the test client isn't connected and counted within this number of seconds.
+  # -- Seconds that `helm test` waits for its test client to connect to a heartbeat server and be counted as online. After that time, the test fails.
   timeout: 60

@@ -38,7 +38,12 @@ func heartbeatCostsTable(string, []string) (string, error) {
 			profile.settings, fmt.Sprintf("%.0f kB", bytes/1000), formatRoundedDuration(profile.interval*3/2 + defaultClientOfflineGrace), formatRoundedDuration(profile.interval + time.Duration(profile.maxAttempts)*profile.ackTimeout),
 		})
 	}
-	return markdownTable([]string{"settings", "traffic a day, with TLS", "others see that it is gone after", "it leaves a hung server after"}, rows), nil
+	return markdownTable([]string{
+		"the client's settings",
+		"the client's traffic per day, with TLS",
+		"time until Rollcall marks a silent client as offline",
+		"time until the client leaves a hung heartbeat server",
+	}, rows), nil
 }
 
 func formatRoundedDuration(d time.Duration) string {
