@@ -10,7 +10,7 @@ type ClientsSpec struct {
 	// +kubebuilder:default={}
 	// +optional
 	Interval IntervalBounds `json:"interval,omitempty,omitzero"`
-	// How many intervals may pass without a heartbeat before the client is Late.
+	// How many intervals may pass without a heartbeat before the client gets the state Late.
 	// +kubebuilder:default=1
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100
@@ -23,15 +23,15 @@ type ClientsSpec struct {
 	// +kubebuilder:validation:Maximum=100
 	// +optional
 	MissesUntilOffline int32 `json:"missesUntilOffline,omitempty"`
-	// Extra time before a silent client is Offline.
+	// Extra time that Rollcall waits for an overdue heartbeat before it marks the client Offline.
 	// +kubebuilder:default="5s"
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('0s') && duration(self) <= duration('1h')",message="clients.grace must be a duration from 0s to 1h, such as 5s"
 	// +optional
 	Grace *metav1.Duration `json:"grace,omitempty"`
-	// What an MQTT DISCONNECT means. EndLease: the client is Offline at once. KeepLease: the client sleeps,
-	// and is Offline only if its next heartbeat doesn't come in time. Absent: EndLease.
+	// What happens when a client sends an MQTT DISCONNECT. With EndLease, the client is Offline at once. With
+	// KeepLease, it counts as asleep, and is Offline only if its next heartbeat doesn't come in time. Absent: EndLease.
 	// +optional
 	OnDisconnect DisconnectPolicy `json:"onDisconnect,omitempty"`
 	// How long to keep the record of an offline client.
@@ -41,7 +41,8 @@ type ClientsSpec struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('1m') && duration(self) <= duration('720h')",message="clients.retention must be a duration from 1m to 720h, such as 24h"
 	// +optional
 	Retention metav1.Duration `json:"retention,omitempty,omitzero"`
-	// Counts only signed heartbeats. Needs MQTT 5. Absent: every packet is a heartbeat.
+	// Makes Rollcall count only the heartbeats that the client has signed. Needs MQTT 5. Absent: every packet counts as
+	// a heartbeat.
 	// +optional
 	SignedBeats *SignedBeats `json:"signedBeats,omitempty"`
 }
@@ -60,7 +61,7 @@ const (
 
 // SignedBeats sets which signed heartbeats the servers accept.
 type SignedBeats struct {
-	// How much the client's clock may differ from the server's, including the network delay.
+	// How much the client's clock may differ from the heartbeat server's, including the network delay.
 	// +kubebuilder:default="30s"
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
@@ -74,12 +75,12 @@ type SignedBeats struct {
 // +kubebuilder:validation:XValidation:rule="!has(self.min) || !has(self.max) || [self.min, self.max].exists(d, !d.matches('^([0-9]{1,5}(h|m|s)){1,3}$')) || duration(self.min) <= duration(self.max)",message="clients.interval.min must not exceed clients.interval.max: lower the one or raise the other"
 // +kubebuilder:validation:XValidation:rule="!has(self.overrides) || !has(self.min) || !has(self.max) || [self.min, self.max].exists(d, !d.matches('^([0-9]{1,5}(h|m|s)){1,3}$')) || self.overrides.all(o, has(o.min) && !o.min.matches('^([0-9]{1,5}(h|m|s)){1,3}$') || has(o.max) && !o.max.matches('^([0-9]{1,5}(h|m|s)){1,3}$') || duration(has(o.min) ? o.min : self.min) <= duration(has(o.max) ? o.max : self.max))",message="clients.interval.overrides: the min of an override must not exceed its max. If you leave one out, clients.interval sets it"
 type IntervalBounds struct {
-	// The shortest interval. A client that asks for less gets this one.
+	// The shortest time between two heartbeats. A client that asks for less gets this interval.
 	// +kubebuilder:default="1s"
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}(h|m|s)){1,3}$') && duration(self) >= duration('1s') && duration(self) <= duration('18h')",message="clients.interval.min must be whole seconds from 1s to 18h, such as 30s"
 	// +optional
 	Min metav1.Duration `json:"min,omitempty,omitzero"`
-	// The longest interval. A client that asks for more, or for none, gets this one.
+	// The longest time between two heartbeats. A client that asks for more, or names no interval, gets this one.
 	// +kubebuilder:default="10m"
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}(h|m|s)){1,3}$') && duration(self) >= duration('1s') && duration(self) <= duration('18h')",message="clients.interval.max must be whole seconds from 1s to 18h, such as 10m"
 	// +optional

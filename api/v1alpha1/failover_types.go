@@ -108,17 +108,18 @@ const (
 // +kubebuilder:validation:XValidation:rule="!has(self.mode) || self.mode != 'Advise' || has(self.reason) && self.reason != 'Drain'",message="a drain always moves clients: leave out spec.mode",fieldPath=".mode"
 // +kubebuilder:validation:XValidation:rule="self.presence == oldSelf.presence && self.server == oldSelf.server && (has(self.scope) ? has(oldSelf.scope) && self.scope == oldSelf.scope : !has(oldSelf.scope)) && (has(self.incarnation) ? has(oldSelf.incarnation) && self.incarnation == oldSelf.incarnation : !has(oldSelf.incarnation)) && (has(self.reason) ? has(oldSelf.reason) && self.reason == oldSelf.reason : !has(oldSelf.reason)) && (has(self.evidence) ? has(oldSelf.evidence) && self.evidence == oldSelf.evidence : !has(oldSelf.evidence)) && (has(self.clients) ? has(oldSelf.clients) && self.clients == oldSelf.clients : !has(oldSelf.clients)) && (has(self.count) ? has(oldSelf.count) && self.count == oldSelf.count : !has(oldSelf.count)) && (has(self.keep) ? has(oldSelf.keep) && self.keep == oldSelf.keep : !has(oldSelf.keep)) && (has(self.takenOver) ? has(oldSelf.takenOver) && self.takenOver == oldSelf.takenOver : !has(oldSelf.takenOver)) && (has(self.targets) ? has(oldSelf.targets) && self.targets == oldSelf.targets : !has(oldSelf.targets)) && (has(self.detectedAt) ? has(oldSelf.detectedAt) && self.detectedAt == oldSelf.detectedAt : !has(oldSelf.detectedAt)) && (has(self.mode) ? has(oldSelf.mode) && self.mode == oldSelf.mode : !has(oldSelf.mode))",message="the spec of a Failover is immutable: delete the Failover, which cancels it, and create another one"
 type FailoverSpec struct {
-	// The Presence that the server belongs to, in the same namespace.
+	// The Presence that watches the pod or node. It is in the Failover's namespace.
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.presence must be the name of a servers Presence in this namespace"
 	// +required
 	Presence string `json:"presence"`
-	// The pod to move clients from, in the same namespace. If spec.scope is Node: the node.
+	// The pod whose clients move, in the Failover's namespace. If spec.scope is Node, this is the node's name.
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.server must be the name of a pod in this namespace, such as server-2"
 	// +required
 	Server string `json:"server"`
-	// Pod moves one pod's clients. Node moves those of all pods on a failed node. Absent: Pod.
+	// With Pod, the Failover moves one pod's clients. With Node, it moves the clients of all pods on a failed node.
+	// Absent: Pod.
 	// +optional
 	Scope FailoverScope `json:"scope,omitempty"`
 	// The ID of the server process to move clients from. Absent: the process running when the controller
@@ -126,13 +127,15 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:MaxLength=253
 	// +optional
 	Incarnation string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a busy pod has
-	// more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
+	// Why the clients move. The pod is Overloaded (which includes a hang), Dead, Slow, or Stuck (one of its processes
+	// hangs). With Surplus, a busy pod gives up part of its load. With Returned, a new or recovered pod gets its share.
+	// With Rebalance, the pod has long had more clients than the others. With Drain, a user has asked for the move.
 	// +kubebuilder:default=Drain
 	// +optional
 	Reason FailoverReason `json:"reason,omitempty"`
-	// Automatic: Rollcall moves the clients. Advise: it only records what it would do. Rollcall sets this in each
-	// Failover that it creates. Absent: the mode of the Presence decides, but the reason Drain always moves clients.
+	// With Automatic, Rollcall moves the clients. With Advise, it only records what it would do. Rollcall sets this
+	// field in each Failover that it creates. Absent: the Presence's mode decides, but a Failover with the reason Drain
+	// always moves clients.
 	// +kubebuilder:validation:Schemaless
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:Enum=Automatic;Advise
@@ -150,8 +153,8 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:Minimum=1
 	// +optional
 	Count *int32 `json:"count,omitempty"`
-	// How many connections the server keeps. The severer closes the others, and the server stays
-	// in service. Not for heartbeat servers.
+	// How many connections the pod keeps. Rollcall closes the others, and the pod stays in its Services. Not for
+	// heartbeat servers.
 	// +kubebuilder:validation:Minimum=1
 	// +optional
 	Keep *int32 `json:"keep,omitempty"`
@@ -188,12 +191,12 @@ type FailoverStatus struct {
 	// The generation of the spec that this status belongs to.
 	// +optional
 	ObservedGeneration int64 `json:"observedGeneration,omitempty"`
-	// How many servers receive clients.
+	// How many pods receive the moved clients.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Receivers int32 `json:"receivers"`
-	// How many clients have left the server. For heartbeat servers: how many have reached other servers. For
-	// a node: how many connections the severers have closed.
+	// How many clients have left the pod. For a heartbeat server, only the clients that have reached another one count.
+	// For a node, this is the number of connections that Rollcall has closed.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Moved int32 `json:"moved"`
@@ -204,8 +207,8 @@ type FailoverStatus struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Pending int32 `json:"pending"`
-	// How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
-	// aren't heartbeat servers.
+	// How many MQTT clients of a heartbeat server went Offline instead of moving. Always 0 for other pods, and if
+	// spec.count is set.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Lost int32 `json:"lost"`

@@ -29,7 +29,8 @@ type Hang struct {
 
 // HangCause says why a pod hangs, as far as the severer on its node can see.
 type HangCause struct {
-	// BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer or Unknown. Later releases may add reasons.
+	// Why the pod hangs: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer or Unknown. Later releases may add
+	// values.
 	// +kubebuilder:validation:MaxLength=64
 	Reason CauseReason `json:"reason"`
 	// One sentence, such as: The pod waits for postgres.shop:5432.

@@ -8,7 +8,7 @@ import (
 
 // NodesSpec selects nodes and sets what Rollcall does about dead ones.
 type NodesSpec struct {
-	// Selects nodes by label. Empty selects all.
+	// Selects the nodes to watch, by label. An empty selector selects all nodes.
 	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator == 'In' || e.operator == 'NotIn' ? has(e.values) && e.values.size() > 0 : (e.operator == 'Exists' || e.operator == 'DoesNotExist') && (!has(e.values) || e.values.size() == 0))",message="nodes.selector.matchExpressions: the operator must be In or NotIn with values, or Exists or DoesNotExist without"
 	// +kubebuilder:default={}
 	// +optional
@@ -17,22 +17,23 @@ type NodesSpec struct {
 	// +kubebuilder:default={}
 	// +optional
 	OnDead OnDeadPolicy `json:"onDead,omitempty,omitzero"`
-	// What to do for the clients of pods on a dead, frozen or cut-off node.
+	// What Rollcall does for the clients of a node's pods if the node dies, freezes, or is cut off from the other
+	// nodes.
 	// +optional
 	Failover NodeFailoverPolicy `json:"failover,omitempty,omitzero"`
 }
 
 // NodeFailoverPolicy sets what Rollcall does for the clients of a failed node's pods.
 type NodeFailoverPolicy struct {
-	// Automatic removes all pods of the node from their Services, and closes their clients' connections.
-	// Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
-	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
+	// With Automatic, Rollcall removes a failed node's pods from their Services, and closes their clients' connections.
+	// With Advise, it only records what it would do. With Off, it does neither. In every mode, it moves the clients of
+	// a pod whose own Presence has the mode Automatic. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`
-	// How long the node must be silent before all connections are closed, also those with a running request. If a
-	// pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s. If a pod has
-	// a Presence in mode Automatic, its idle connections close after 4s, or 8s on a frozen node. If the node is
-	// only cut off or frozen, requests get the deadlines of servers.failover.sever.
+	// How long a node must be silent before Rollcall closes all connections to its pods, even those with a running
+	// request. If a pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s, with two
+	// exceptions. If a pod's Presence has the mode Automatic, idle connections close after 4s, or after 8s on a frozen
+	// node. If the node is only cut off or frozen, requests may run until the deadlines in servers.failover.sever.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="nodes.failover.severAfter must be a duration from 0s to 5m, such as 4s"
@@ -73,13 +74,13 @@ const (
 
 // OnDeadPolicy sets what Rollcall does about a dead node, and when.
 type OnDeadPolicy struct {
-	// Taint taints dead nodes, so that Kubernetes recreates their pods elsewhere. Advise
-	// reports them in the status. Off only counts them.
+	// With Taint, Rollcall taints dead nodes, so that Kubernetes recreates their pods elsewhere. With Advise, it lists
+	// them in the status. With Off, it only counts them.
 	// +kubebuilder:default=Advise
 	// +optional
 	Mode OnDeadMode `json:"mode,omitempty"`
-	// How long a node must be Dead without a break before Rollcall taints it in mode Taint. The default
-	// outlasts a network switch's reboot.
+	// How long a node must stay Dead before Rollcall taints it, if nodes.onDead.mode is Taint. The default is longer
+	// than a network switch needs to reboot.
 	// +kubebuilder:default="5m"
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68

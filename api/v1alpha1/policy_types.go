@@ -9,44 +9,44 @@ import (
 
 // FailoverPolicy sets what Rollcall does about servers that don't answer, and limits those actions.
 type FailoverPolicy struct {
-	// Automatic moves the clients of a failed server. Advise records what it would do. Off
-	// only reports the server's state. Absent: Advise, unless servers.service has the label rollcall.dev/mode=Automatic.
+	// With Automatic, Rollcall moves the clients of a failed pod. With Advise, it only records what it would do. With
+	// Off, it only reports the pod's state. Absent: Advise, unless the Service in servers.service has the label
+	// rollcall.dev/mode=Automatic.
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`
-	// How many servers may be out of service at once, as a number or a percentage. One is
-	// always allowed. A hung server doesn't count once its clients have moved and no other
-	// server has failed for a minute.
-	// Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 10% for all others.
+	// How many pods Rollcall may keep out of their Services at once, as a number or a percentage. One pod is always
+	// allowed. A hung pod no longer counts once its clients have moved and no other pod has failed for a minute.
+	// Absent: 10%, but no limit for your application's pods that hang or fail nearly all requests.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxServers must be a number from 1 to 1000, or a share from 1% to 100%, such as 10%"
 	// +optional
 	MaxServers intstr.IntOrString `json:"maxServers,omitempty,omitzero"`
-	// How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
-	// common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
-	// or less if its clients have moved.
-	// Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 15% for all others.
+	// How many pods may fail at once, as a number or a percentage. If more fail, the cause is probably shared, so
+	// Rollcall moves no clients. One failed pod is always allowed. A failure counts for 10 minutes, or less if the
+	// pod's clients have moved. Absent: 15%, but no limit for your application's pods that hang or fail nearly all
+	// requests.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxFailed must be a number from 1 to 1000, or a share from 1% to 100%, such as 15%"
 	// +optional
 	MaxFailed intstr.IntOrString `json:"maxFailed,omitempty,omitzero"`
-	// How many clients move per second at first. Unless you lower this or set sever.clientsPerSecond, it doesn't limit the
-	// handovers and drains of a pod that has stalled or terminates.
+	// How many clients Rollcall moves per second when a Failover begins. If a pod hangs or terminates, its handovers
+	// and drains ignore this rate, unless you lower it or set sever.clientsPerSecond.
 	// +kubebuilder:default=500
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100000
 	// +optional
 	ClientsPerSecond int32 `json:"clientsPerSecond,omitempty"`
-	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
-	// moves no clients. Servers that refuse the probe count as healthy.
-	// Absent: 50%. If failover.maxFailed is absent too, an application's slow pods also count as healthy,
-	// but only for the failover of a pod that hangs, or fails nearly all requests.
+	// How many pods must be healthy for Rollcall to move any clients, as a number or a percentage. A pod that refuses
+	// the probe, such as with a 401, counts as healthy. Absent: 50%. If failover.maxFailed is absent too, your slow
+	// pods count as healthy when Rollcall decides about a pod that hangs or fails nearly all requests.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
 	// +optional
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
-	// How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
-	// Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
-	// that hangs leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
+	// How busy, in percent, the other pods may become when they take the clients of a failed, slow or unready pod. If
+	// they would be busier, Rollcall doesn't move these clients. It estimates the load from CPU time, queues and waits.
+	// Absent: 85, but Rollcall ignores that limit once a pod has hung for a minute. Not for heartbeat servers, which
+	// report their capacity.
 	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
 	// +optional
 	MaxLoad int32 `json:"maxLoad,omitempty"`
@@ -57,36 +57,40 @@ type FailoverPolicy struct {
 	// Heartbeat servers: Label only.
 	// +optional
 	Divert DivertMode `json:"divert,omitempty"`
-	// What to do about the open connections of a server that hangs.
+	// Whether and when Rollcall resets the open connections of a hung pod.
 	// +optional
 	Sever SeverPolicy `json:"sever,omitempty,omitzero"`
-	// Evicts a server that keeps hanging. Absent: never.
+	// Makes Rollcall evict a pod that keeps hanging. Absent: it evicts none.
 	// +optional
 	Restart *RestartPolicy `json:"restart,omitempty"`
-	// HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS instead of resetting their connections. It passes the
-	// requests that a hung pod hasn't read to another pod, and drains the connections of a pod that is out of service.
-	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
+	// With the value HTTP, Rollcall moves cleartext HTTP/1.x and HTTP/2 clients without a reset. It passes the requests
+	// that a hung pod hasn't read to another pod. It also asks the clients of a pod that is out of service to
+	// reconnect. Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat
+	// servers.
 	// +optional
 	Handover HandoverMode `json:"handover,omitempty"`
-	// Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
-	// The severer sees the statuses of plain HTTP/1.x. A 4xx other than 429, and a cleartext gRPC call that ends without
-	// any message, count too if most of the pod's clients get them. Absent: Rollcall only reports a pod with such
-	// statuses. Not for heartbeat servers.
+	// If true, Rollcall takes a pod out of service if it answers clearly more requests with a 5xx status than the other
+	// pods do. Rollcall sees the statuses of cleartext HTTP/1.x. Two more errors count if most of the pod's clients get
+	// them: a 4xx other than 429, and a cleartext gRPC call that ends without any message. Absent: Rollcall only
+	// reports such a pod. Not for heartbeat servers.
 	// +optional
 	OnErrors bool `json:"onErrors,omitempty"`
-	// Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no eviction. Open
-	// connections move only with failover.handover, and only failover.moveSessions resets any. Absent: Rollcall only reports
-	// such a pod. Not for heartbeat servers.
+	// If true, Rollcall moves clients away from a pod that answers clearly more slowly than the other pods. It doesn't
+	// evict the slow pod. Open connections move only if you also set failover.handover. Rollcall resets none, except
+	// the sessions that failover.moveSessions covers. Absent: Rollcall only reports a slow pod. Not for heartbeat
+	// servers.
 	// +optional
 	OnSlowAnswers bool `json:"onSlowAnswers,omitempty"`
-	// Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
-	// WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless you change sever.after.
-	// Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
+	// If true, Rollcall closes the sessions of a pod that hangs or lags, so that their clients reconnect to another
+	// pod. Sessions are WebSockets, event streams, MQTT and NATS connections, and Redis subscriptions. They close after
+	// 4s, unless you change sever.after. Needs failover.handover. Absent: Rollcall treats sessions like other
+	// connections. Not for heartbeat servers.
 	// +optional
 	MoveSessions bool `json:"moveSessions,omitempty"`
-	// Lets the last pod that works get the requests of a hung pod, so that a Service with two pods has a handover.
-	// Rollcall hands over no repeat of an HTTP/1.x request that the hung pod has read and not answered. If another request
-	// blocks the last pod too, the whole Service is down. Absent: a handover needs two pods that work.
+	// If true, Rollcall may pass a hung pod's requests to the last working pod, as a Service with two pods requires. An
+	// HTTP/1.x request that the hung pod has read and not answered may have caused the hang, so Rollcall passes on no
+	// repeat of it. If another request blocks the last pod too, the whole Service is down. Absent: a handover needs two
+	// working pods.
 	// +optional
 	HandoverToLastPod bool `json:"handoverToLastPod,omitempty"`
 }
@@ -94,18 +98,19 @@ type FailoverPolicy struct {
 // FollowEndpointsPolicy sets how clients leave a pod that Kubernetes has taken out of a Service. With
 // failover.handover, HTTP and gRPC clients move, and their running requests finish.
 type FollowEndpointsPolicy struct {
-	// How long after the pod has left the Service the severer resets the connections that it can't drain, such as those
-	// with TLS, WebSockets or a database's protocol. At most 1h. Absent: they stay open.
+	// How long after a pod has left the Service Rollcall resets the connections whose clients it can't ask to
+	// reconnect. Examples are TLS, WebSockets and database protocols. At most 1h. Absent: these connections stay open.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('1h')",message="followEndpoints.closeAfter must be a duration from 0s to 1h, such as 10s"
 	// +optional
 	CloseAfter *metav1.Duration `json:"closeAfter,omitempty"`
-	// Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
-	// DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
+	// If true, Rollcall resets the connections to a pod's own address even if another Service still routes to the pod,
+	// or gives it a DNS name. A database's former primary usually has such a Service. Absent: these connections stay
+	// open.
 	// +optional
 	IgnoreOtherServices bool `json:"ignoreOtherServices,omitempty"`
-	// Turns followEndpoints off, although the Service's label turns it on.
+	// If true, turns servers.followEndpoints off, even if the Service's label rollcall.dev/mode would turn it on.
 	// +optional
 	Disabled bool `json:"disabled,omitempty"`
 }
@@ -153,9 +158,8 @@ const (
 // RestartPolicy evicts the pod of a server that keeps hanging. If Rollcall can move the server's clients, it
 // does that first.
 type RestartPolicy struct {
-	// How long a server must hang before its pod is evicted. Rollcall evicts the
-	// next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
-	// and controller.evictServers=true in the chart.
+	// How long a pod must hang before Rollcall evicts it. Rollcall evicts another pod only after the last one has been
+	// replaced. Disruption budgets apply. Needs failover.mode=Automatic, and controller.evictServers=true in the chart.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('10s') && duration(self) <= duration('24h')",message="failover.restart.after must be a duration from 10s to 24h, such as 60s"
@@ -189,21 +193,22 @@ const DefaultDeadline = 30 * time.Second
 // SeverPolicy sets whether and how fast Rollcall closes the client connections of a server that
 // hangs. The severer must run on the server's node (agent.sever.enabled=true in the chart).
 type SeverPolicy struct {
-	// Paced closes the connections of a server that hangs. Needs agent.sever.enabled=true in
-	// the chart. Off leaves them open. Absent: Paced.
+	// With Paced, Rollcall closes a hung pod's connections, a few at a time. That needs agent.sever.enabled=true in the
+	// chart. With Off, they stay open. Absent: Paced.
 	// +optional
 	Mode SeverMode `json:"mode,omitempty"`
-	// The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-	// reset. A pod also stays that long in a Service with session affinity. At most 5m. Any value other than 30s
-	// also applies to sessions, and when a node dies. Absent: 30s. Heartbeat servers: 0s.
+	// The deadline: how long a pod, or one of its processes, may answer no client before Rollcall resets its
+	// connections. If a Service has session affinity, a hung pod also stays in it for that long. Any value other than
+	// 30s also applies to sessions such as WebSockets, and to the pods of a dead node. At most 5m. Absent: 30s, or 0s
+	// for heartbeat servers.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="failover.sever.after must be a duration from 0s to 5m, such as 4s"
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
-	// The deadline for requests that the server has read, if it is longer than sever.after. Such a request
-	// can still run after its reset, and overwrite newer data. At most 1h. Absent: a GET or a HEAD gets 60s,
-	// and all others stay open. Not for heartbeat servers.
+	// How long Rollcall waits before it resets a request that the hung pod has already read. It waits at least for
+	// sever.after. The pod can still run such a request after the reset, and overwrite newer data. At most 1h. Absent:
+	// 60s for a GET or a HEAD, and other requests get no reset. Not for heartbeat servers.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('1h')",message="failover.sever.runningRequestsAfter must be a duration from 0s to 1h, such as 60s"
@@ -231,8 +236,9 @@ func (p SeverPolicy) SessionDeadline() time.Duration {
 // clients reconnect through their Service. The severer must run on the servers' nodes
 // (agent.sever.enabled=true in the chart).
 type RebalancePolicy struct {
-	// Automatic closes surplus connections. Advise only reports what Rollcall would do, in the condition
-	// Balanced. Off does neither. Needs agent.sever.enabled=true in the chart.
+	// With Automatic, Rollcall closes some connections of the pods that have more than their share. With Advise, it
+	// only reports what it would do, in the condition Balanced. With Off, it does neither. Needs
+	// agent.sever.enabled=true in the chart.
 	// +kubebuilder:default=Advise
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`

@@ -87,13 +87,14 @@ const (
 // +kubebuilder:validation:XValidation:rule="has(self.service) != has(self.selector)",message="set either servers.service, such as service: web, or servers.selector",fieldPath=".selector"
 // +kubebuilder:validation:XValidation:rule="has(self.service) || has(self.port)",message="servers.port is required with servers.selector: name the container port that clients use",fieldPath=".port"
 type ServersSpec struct {
-	// Selects pods by label in the Presence's namespace. Set it and servers.port, or servers.service.
+	// Selects the pods to watch, by label, in the Presence's namespace. Set either this field and servers.port, or
+	// servers.service.
 	// +kubebuilder:validation:XValidation:rule="has(self.matchLabels) && self.matchLabels.size() > 0 || has(self.matchExpressions) && self.matchExpressions.size() > 0",message="servers.selector must not be empty: name a label of the server pods, such as matchLabels: {app: broker}"
 	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator == 'In' || e.operator == 'NotIn' ? has(e.values) && e.values.size() > 0 : (e.operator == 'Exists' || e.operator == 'DoesNotExist') && (!has(e.values) || e.values.size() == 0))",message="servers.selector.matchExpressions: the operator must be In or NotIn with values, or Exists or DoesNotExist without"
 	// +optional
 	Selector metav1.LabelSelector `json:"selector,omitempty,omitzero"`
-	// The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the other
-	// ports that its Services route to.
+	// The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the connections to
+	// the other ports that the pod's Services route to.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 65535 : self.matches('^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$') && self.matches('[a-z]')",message="servers.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
 	// +optional
@@ -111,24 +112,25 @@ type ServersSpec struct {
 	// +kubebuilder:default={}
 	// +optional
 	Failover FailoverPolicy `json:"failover,omitempty,omitzero"`
-	// Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
-	// heartbeat servers, which always rebalance.
+	// Spreads connections evenly across the pods, for example when a new pod starts. Absent: Off. Not for heartbeat
+	// servers, which always rebalance.
 	// +optional
 	Rebalance *RebalancePolicy `json:"rebalance,omitempty"`
-	// A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
-	// the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored. If the
-	// Service has the label rollcall.dev/mode=Automatic, the Presence also takes each setting of the label that it doesn't set.
+	// The Service whose pods Rollcall watches, in the Presence's namespace. Unless you set a port and a probe, Rollcall
+	// uses the Service's port and the pods' readiness probe, and ignores the default probe.mqtt. If the Service has the
+	// label rollcall.dev/mode=Automatic, the label's settings apply wherever the Presence sets none.
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')",message="servers.service must be the name of a Service in the Presence's namespace, such as web"
 	// +optional
 	Service string `json:"service,omitempty"`
 	// Moves the clients of a pod that Kubernetes has taken out of a Service, because the pod terminates, isn't ready,
-	// or is no longer selected. Needs failover.mode=Automatic, and failover.handover or followEndpoints.closeAfter.
-	// Absent: these clients stay. Not for heartbeat servers.
+	// or is no longer selected. Needs failover.mode=Automatic, and either failover.handover or
+	// followEndpoints.closeAfter. Absent: these clients stay with the pod. Not for heartbeat servers.
 	// +optional
 	FollowEndpoints *FollowEndpointsPolicy `json:"followEndpoints,omitempty"`
-	// True if any pod can serve any caller. A caller that picks a pod by its address then moves like the clients of the
-	// pod's Services. Absent: such a caller keeps its pod, which may have its sessions or its data.
+	// Set this to true if any pod can serve any caller. Rollcall then also moves the callers that connect to a pod's
+	// own address instead of a Service. Absent: such a caller stays with its pod, which may hold its sessions or its
+	// data.
 	// +optional
 	Interchangeable bool `json:"interchangeable,omitempty"`
 }
@@ -150,14 +152,14 @@ type OverloadSpec struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('10ms') && duration(self) <= duration('60s')",message="overload.answerTime must be a duration from 10ms to 60s, such as 500ms"
 	// +optional
 	AnswerTime metav1.Duration `json:"answerTime,omitempty,omitzero"`
-	// How long answers must be late before the server counts as slow.
+	// How long a pod must answer the probe late before an agent reports it as slow.
 	// +kubebuilder:default="1s"
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('200ms') && duration(self) <= duration('5m')",message="overload.window must be a duration from 200ms to 5m, such as 1s"
 	// +optional
 	Window metav1.Duration `json:"window,omitempty,omitzero"`
-	// How long answers must be in time before a failed server is back in service.
+	// How long a failed pod must answer in time before Rollcall puts it back in service.
 	// +kubebuilder:default="5s"
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
@@ -207,16 +209,18 @@ type PresenceStatus struct {
 	// The generation of the spec that this status belongs to.
 	// +optional
 	ObservedGeneration int64 `json:"observedGeneration,omitempty"`
-	// The kind of members: Nodes, Servers or Clients.
+	// What the Presence watches: Nodes, Servers (pods) or Clients (of MQTT).
 	// +kubebuilder:validation:Enum=Nodes;Servers;Clients
 	// +optional
 	Subject string `json:"subject,omitempty"`
-	// For servers: servers.failover.mode. For nodes: nodes.onDead.mode, but Automatic if
-	// nodes.failover.mode is Automatic and nodes.onDead.mode isn't Taint. Absent for clients.
+	// What Rollcall may do about a failure. For pods, this is servers.failover.mode. For nodes, it is Taint if
+	// nodes.onDead.mode is Taint, else Automatic if nodes.failover.mode is Automatic, else nodes.onDead.mode. Absent
+	// for MQTT clients.
 	// +kubebuilder:validation:Enum=Automatic;Taint;Advise;Off
 	// +optional
 	Mode string `json:"mode,omitempty"`
-	// The most urgent problem, or else why Rollcall wouldn't act on a failure. Absent if there is neither.
+	// The Presence's most urgent problem. If it has none: why Rollcall wouldn't act on a failure. Absent if there is
+	// neither.
 	// +kubebuilder:validation:MaxLength=64
 	// +optional
 	Reason string `json:"reason,omitempty"`
@@ -336,30 +340,30 @@ type SessionAffinity struct {
 
 // PresenceCounts are the numbers that kubectl get presence prints.
 type PresenceCounts struct {
-	// How many members there are: the sum of counts.alive, counts.suspect, counts.overloaded and
-	// counts.dead.
+	// How many nodes, pods or MQTT clients the Presence watches. It is the sum of counts.alive, counts.suspect,
+	// counts.overloaded and counts.dead.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Members int32 `json:"members"`
-	// Nodes or servers that are Alive, or clients that are Online.
+	// How many nodes or pods are Alive, or how many MQTT clients are Online.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Alive int32 `json:"alive"`
-	// Nodes or servers that are Suspect or Unknown. Also nodes that are AgentDown, Isolated or Silent, and
-	// clients that are Late or Orphaned.
+	// How many nodes, pods or MQTT clients may have failed. Their state is Suspect or Unknown (nodes and pods),
+	// AgentDown, Isolated or Silent (nodes), or Late or Orphaned (clients).
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Suspect int32 `json:"suspect"`
-	// Overloaded servers. Absent for nodes and clients.
+	// How many pods hang or are overloaded. Absent for nodes and MQTT clients.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Overloaded *int32 `json:"overloaded,omitempty"`
-	// Client connections of servers that aren't heartbeat servers. Absent if no severer counts
-	// them.
+	// How many client connections the pods have. Absent for heartbeat servers, and if no severer counts the
+	// connections.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Connections *int32 `json:"connections,omitempty"`
-	// Dead nodes and servers.
+	// How many nodes or pods are Dead.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Dead int32 `json:"dead"`

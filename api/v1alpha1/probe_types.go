@@ -28,8 +28,8 @@ type ProbeSpec struct {
 	// Sends bytes, and waits for the expected answer.
 	// +optional
 	TCP *TCPProbe `json:"tcp,omitempty"`
-	// Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
-	// alone, or with probe.http, probe.grpc or probe.tcp.
+	// Reads the pod's own Prometheus metrics, to tell a hung pod from a busy one. Use this probe alone, or with
+	// probe.http, probe.grpc or probe.tcp.
 	// +optional
 	Progress *ProgressProbe `json:"progress,omitempty"`
 	// The container port of the health check, by name or number. Absent: servers.port.
@@ -37,11 +37,11 @@ type ProbeSpec struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 65535 : self.matches('^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$') && self.matches('[a-z]')",message="probe.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
 	// +optional
 	Port *intstr.IntOrString `json:"port,omitempty"`
-	// Sends no requests, and relies on what the kernel of the pod's node shows. Needs the severer.
+	// Sends the pod no requests. Rollcall relies on the socket statistics that the severer reads on the pod's node.
 	// +optional
 	Kernel *KernelProbe `json:"kernel,omitempty"`
-	// The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
-	// six a second. Absent: healthy pods get six a second, too.
+	// The time between two health checks of a healthy pod, counting those of all agents. A pod that may have failed
+	// gets up to six checks a second. Absent: every pod gets six a second.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('1s') && duration(self) <= duration('1m')",message="probe.interval must be a duration from 1s to 1m, such as 5s"
@@ -112,7 +112,8 @@ type HTTPProbe struct {
 	// Headers from a Secret.
 	// +optional
 	HeadersFrom *HTTPHeadersFrom `json:"headersFrom,omitempty"`
-	// Status codes of a good answer, or ranges of them. Other codes of 500 or above count as failures.
+	// The status codes of a good answer, or ranges of them. A code of 500 or above that isn't listed counts as a
+	// failure.
 	// +kubebuilder:default={"200-399"}
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=16
@@ -206,8 +207,8 @@ type TCPProbe struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([^\\\\\\\\]|\\\\\\\\[rnt\\\\\\\\]|\\\\\\\\x[0-9a-fA-F]{2})*$')",message="probe.tcp.send: after a backslash comes one of r, n, t, \\ and xNN (a byte in hexadecimal), such as PING\\r\\n"
 	// +optional
 	Send string `json:"send,omitempty"`
-	// What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
-	// only after a request.
+	// The text that the answer must contain, with the same escapes as in tcp.send. Choose text that the pod sends only
+	// in answer to a request.
 	// +kubebuilder:validation:MinLength=1
 	// +kubebuilder:validation:MaxLength=1024
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([^\\\\\\\\]|\\\\\\\\[rnt\\\\\\\\]|\\\\\\\\x[0-9a-fA-F]{2})*$')",message="probe.tcp.expect: after a backslash comes one of r, n, t, \\ and xNN (a byte in hexadecimal), such as +PONG"

@@ -31,7 +31,7 @@ type ProgressProbe struct {
 	// +listType=set
 	// +optional
 	Waiting []string `json:"waiting,omitempty"`
-	// Counters that increase while work gets done. Exclude the probes' own requests.
+	// Prometheus counters that increase as the pod finishes work. They must not count the probes' own requests.
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=8
 	// +kubebuilder:validation:items:MaxLength=512
@@ -39,8 +39,8 @@ type ProgressProbe struct {
 	// +listType=set
 	// +optional
 	Done []string `json:"done,omitempty"`
-	// How long the server may complete no work while requests wait. Choose more than the server ever needs
-	// for one piece of work. Absent: the preset's value, or 30s.
+	// How long the pod may finish no work while requests wait, before it counts as hung. Choose more than its longest
+	// piece of work takes. Absent: the preset's value, or 30s.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('10s') && duration(self) <= duration('1h')",message="probe.progress.stalledAfter must be a duration from 10s to 1h, such as 30s"

@@ -6,10 +6,10 @@ type Protection struct {
 	// One line that says what holds in a hang and in a rollout, why, and which step would improve that most.
 	// +kubebuilder:validation:MaxLength=2048
 	Message string `json:"message"`
-	// What happens if a pod hangs, in a few words. In the mode Advise: what would happen in the mode Automatic.
+	// What clients get if a pod hangs, in a few words. In the mode Advise, it shows what they would get with Automatic.
 	// +kubebuilder:validation:MaxLength=64
 	Hang string `json:"hang"`
-	// What happens in a rollout, in a few words. In the mode Advise: what would happen in the mode Automatic.
+	// What clients get in a rollout, in a few words. In the mode Advise, it shows what they would get with Automatic.
 	// +kubebuilder:validation:MaxLength=64
 	Rollout string `json:"rollout"`
 	// The step that would improve this most, in a few words. Absent: Rollcall knows of none.
