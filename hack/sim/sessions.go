@@ -87,6 +87,11 @@ func sessionFactTable(sessions, http []comparison) string {
 	add("clients wait clearly less", func(c comparison) bool { return c.VerdictOnWaits() == services.Better })
 	add("Rollcall closes a session", func(c comparison) bool { return c.ClosedSessions > 0 })
 	add("it closes more than two of one client", func(c comparison) bool { return c.MostReconnects > 2 })
-	add("the application reads a message only in the twin", func(c comparison) bool { return c.Undelivered > 0 })
+	addForSessions := func(fact string, is func(comparison) bool) {
+		rows = append(rows, []string{fact, share(sessions, is), "not measured"})
+	}
+	addForSessions("the application reads a message only in the twin", func(c comparison) bool { return c.Undelivered > 0 })
+	addForSessions("the same, although the client has written it to a connection", func(c comparison) bool { return c.Undelivered > c.Unsent })
+	addForSessions("the application reads a message only with Rollcall", func(c comparison) bool { return c.Saved > 0 })
 	return results.Table(rows)
 }

@@ -24,8 +24,11 @@ type Result struct {
 	ClosedServed int
 	// ClosedSessions counts the reconnects that Rollcall has caused. MostReconnects is the most for one client.
 	ClosedSessions, MostReconnects int
-	// Undelivered counts the messages of Askers that the application reads only in the twin.
-	Undelivered int
+	// Undelivered counts the messages of Askers that the application reads only in the twin. Unsent is how many of them
+	// their client has dropped itself, because no pod answered its handshake in time.
+	Undelivered, Unsent int
+	// Saved counts the messages that the application reads only with Rollcall.
+	Saved int
 }
 
 // Compare runs a world with Rollcall, and its twin without. timeline receives what happens, and may be nil. An
@@ -45,7 +48,8 @@ func Compare(ctx context.Context, w World, timeline io.Writer) (r Result, err er
 	r.EarlyResets = with.countResets(func(c *conn) bool { return !c.isSession() && c.stallAtReset < w.Deadline() })
 	r.ClosedServed = with.countResets(func(c *conn) bool { return !c.wasStalled })
 	r.ClosedSessions, r.MostReconnects = with.countClosedSessions()
-	r.Undelivered = countUndelivered(with, twin)
+	r.Undelivered, r.Unsent = countUndelivered(with, twin)
+	r.Saved, _ = countUndelivered(twin, with)
 	return r, with.rollcall.err
 }
 

@@ -153,16 +153,22 @@ func countHarmed(with, twin *simulation) (harmed, inReconnects int) {
 	return harmed, inReconnects
 }
 
-// countUndelivered returns how many messages of Askers the application reads only in the twin.
-func countUndelivered(with, twin *simulation) (undelivered int) {
-	for i, c := range with.clients {
+// countUndelivered returns how many messages of Askers the application reads only in the other run. unsent is how many of
+// them never had a connection in this run.
+func countUndelivered(run, other *simulation) (undelivered, unsent int) {
+	for i, c := range run.clients {
 		for _, r := range c.sent {
-			if n, wasSent := twin.clients[i].findSent(r.number); wasSent && twin.clients[i].sent[n].isDelivered && !r.isDelivered {
-				undelivered++
+			n, wasSent := other.clients[i].findSent(r.number)
+			if r.isDelivered || !wasSent || !other.clients[i].sent[n].isDelivered {
+				continue
+			}
+			undelivered++
+			if r.conn == nil {
+				unsent++
 			}
 		}
 	}
-	return undelivered
+	return undelivered, unsent
 }
 
 func (c *client) findSent(number int) (index int, wasSent bool) {
