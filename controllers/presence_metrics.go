@@ -44,7 +44,7 @@ func newPresenceMetrics() *presenceMetrics {
 			"When a Presence last had a Failover with this result: Acted, Advised, TimedOut or Undone. Failovers that only spread load are left out, unless they were undone.",
 			[]string{workloadNamespaceLabel, "presence", "result"}, nil),
 		failoverStopped: prometheus.NewDesc("rollcall_failover_stopped",
-			"1 while failover is stopped, by reason. It names a Presence and its mode only if that Presence's own servers are the cause.",
+			"1 while Rollcall has stopped moving clients, by reason. If the cause lies in the pods of one Presence, the labels name that Presence and its mode.",
 			[]string{workloadNamespaceLabel, "presence", "mode", "reason"}, nil),
 		lacksRoom: prometheus.NewDesc("rollcall_peers_lack_room",
 			"1 while the clients of a failed, slow or unready pod stay, because its peers are too busy to take them.",

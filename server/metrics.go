@@ -50,7 +50,7 @@ func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
 		{"client", (*session.Class).Live, false, false}, {"late", (*session.Class).Late, false, false},
 		{"probe", (*session.Class).Live, true, false}, {"viewer", (*session.Class).Live, true, true},
 	} {
-		gauge("rollcall_server_sessions", "Sessions, by kind: clients, late ones among them, probes, and clients that only subscribe.", prometheus.Labels{"kind": k.kind}, func() float64 {
+		gauge("rollcall_server_sessions", "MQTT sessions on this heartbeat server, by kind: clients, those of them whose heartbeat is late, probes, and clients that only subscribe.", prometheus.Labels{"kind": k.kind}, func() float64 {
 			n := 0
 			for _, c := range s.sessions.Classes() {
 				if c.Probe == k.probe && c.Viewer == k.viewer {

@@ -10,7 +10,8 @@ type ClientsSpec struct {
 	// +kubebuilder:default={}
 	// +optional
 	Interval IntervalBounds `json:"interval,omitempty,omitzero"`
-	// How many intervals may pass without a heartbeat before the client gets the state Late.
+	// How many intervals may pass without a heartbeat before the client gets the state Late. Rollcall allows a quarter of
+	// an interval more, for jitter.
 	// +kubebuilder:default=1
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100

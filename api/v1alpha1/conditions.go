@@ -32,29 +32,31 @@ const (
 const (
 	// ConditionAccepted is True if the spec of the Presence is valid and in effect. Positive polarity.
 	ConditionAccepted = "Accepted"
-	// ConditionReady is True if the controller receives reports and can detect failures. Otherwise the counts
-	// may be stale. Positive polarity.
+	// ConditionReady is True if the controller receives reports and can detect failures. Otherwise the counts in the
+	// Presence's status may be stale. Positive polarity.
 	ConditionReady = "Ready"
-	// ConditionHealthy is True if every member is alive, and False if one isn't, or fails its clients. It is Unknown if
-	// there is no evidence, or if Rollcall couldn't act as the Presence asks. Late clients don't change it. If several
-	// reasons apply, it gives the first of Dead, Overloaded, StuckConnections, BadRevision, RequestsFail, Orphaned,
-	// Suspect, AgentDown, Isolated, Silent. Positive polarity.
+	// ConditionHealthy is True if every watched pod or node is alive. It is False if one of them isn't alive, or fails
+	// its clients. It is Unknown if Rollcall has no evidence, or couldn't act on a failure. An MQTT client whose
+	// heartbeat is merely late doesn't change it. If several reasons apply, the condition shows the first one in this
+	// order: Dead, Overloaded, StuckConnections, BadRevision, RequestsFail, Orphaned, Suspect, AgentDown, Isolated,
+	// Silent. Positive polarity.
 	ConditionHealthy = "Healthy"
-	// ConditionFrozen is True while failover is stopped, for example by a pause. Rollcall still reports the
-	// states of members. Negative polarity.
+	// ConditionFrozen is True while Rollcall has stopped moving clients, for example because you have paused it.
+	// Rollcall still reports which pods and nodes have failed. Negative polarity.
 	ConditionFrozen = "Frozen"
-	// ConditionFewObservers is True if too few agents can probe a server. Heartbeat servers are then also
-	// probed by other servers and the controller. Negative polarity.
+	// ConditionFewObservers is True if too few agents can probe a pod. If that pod is one of Rollcall's heartbeat
+	// servers, the other heartbeat servers and the controller probe it too. Negative polarity.
 	ConditionFewObservers = "FewObservers"
-	// ConditionKernelAsked is True if the severer on every server's node reports socket statistics from the
-	// kernel. Otherwise Rollcall has only probes, and can't count connections. For nodes: True if every
+	// ConditionKernelAsked is True if the severers report the kernel's socket statistics for every watched pod.
+	// Otherwise Rollcall has only its probes, and can't count connections. In a Presence of nodes, it is True if every
 	// severer can close connections to a dead node. Positive polarity.
 	ConditionKernelAsked = "KernelAsked"
-	// ConditionDiverted is True if Services would stop routing new clients to a failed server. Otherwise
-	// Rollcall can't move clients off some or all servers. Positive polarity.
+	// ConditionDiverted is True if Rollcall can make the Services stop routing new clients to a failed pod. Otherwise
+	// Rollcall can't move the clients of some or all pods. Positive polarity.
 	ConditionDiverted = "Diverted"
-	// ConditionCalibrating is True while the usual answer time of the servers is unknown, or
-	// too close to servers.overload.answerTime. Negative polarity.
+	// ConditionCalibrating is True while Rollcall doesn't know how long the pods usually take to answer a probe. It is
+	// also True if that time is too close to servers.overload.answerTime, the limit at which an answer counts as late.
+	// Negative polarity.
 	ConditionCalibrating = "Calibrating"
 	// ConditionProbeAccepted is True if no server rejects the health probe. Positive polarity.
 	ConditionProbeAccepted = "ProbeAccepted"
@@ -64,24 +66,24 @@ const (
 	// ConditionClientsFollow is True if clients leave a pod that Kubernetes has taken out of a Service. Present only
 	// if servers.followEndpoints is set. Positive polarity.
 	ConditionClientsFollow = "ClientsFollow"
-	// ConditionSpread is True if Rollcall would outlive any one node, and could prove its failure. Present only
-	// on Presences of nodes. Positive polarity.
+	// ConditionSpread is True if Rollcall would keep working after the failure of any one node, and could prove that
+	// failure. Present only on Presences of nodes. Positive polarity.
 	ConditionSpread = "Spread"
 )
 
 // Conditions of a Failover. Only the leading controller sets them.
 const (
-	// ConditionProcessing is True while clients are being moved, and stays False afterwards. kubectl get
-	// failovers prints its reason as STATE.
+	// ConditionProcessing is True while Rollcall moves the clients, and stays False afterwards. kubectl get failovers
+	// prints the reason of this condition in its column STATE.
 	ConditionProcessing = "Processing"
-	// ConditionSucceeded is Unknown until the Failover ends. It is then True if no client remains on a failed
-	// server, and False if some may remain. Its reason is always that of Processing. Positive polarity.
+	// ConditionSucceeded is Unknown until the Failover ends. It is then True if no client remains on a failed pod, and
+	// False if some may remain. It always has the same reason as the condition Processing. Positive polarity.
 	ConditionSucceeded = "Succeeded"
 )
 
 // This condition of a Failover is set by the severer, the per-node process that closes connections.
 const (
-	// ConditionSevering is True while the severer on the server's node closes connections.
-	// Absent if no severer was asked, or none runs there. Only the severer writes it.
+	// ConditionSevering is True while the severer on the pod's node closes connections. The condition is absent if the
+	// controller hasn't asked for that, or if the node has no severer. Only the severer writes it.
 	ConditionSevering = "Severing"
 )

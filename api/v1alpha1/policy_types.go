@@ -45,8 +45,8 @@ type FailoverPolicy struct {
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
 	// How busy, in percent, the other pods may become when they take the clients of a failed, slow or unready pod. If
 	// they would be busier, Rollcall doesn't move these clients. It estimates the load from CPU time, queues and waits.
-	// Absent: 85, but Rollcall ignores that limit once a pod has hung for a minute. Not for heartbeat servers, which
-	// report their capacity.
+	// Absent: 85, but Rollcall ignores that limit once a pod has hung for a minute. Once a pod has failed nearly all
+	// requests for a minute, the limit is 100. Not for heartbeat servers, which report their capacity.
 	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
 	// +optional
 	MaxLoad int32 `json:"maxLoad,omitempty"`

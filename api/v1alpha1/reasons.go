@@ -2,26 +2,28 @@ package v1alpha1
 
 // These are the reasons of a Failover's Severing condition.
 const (
-	// ReasonSevering (Severing=True): the severer closes connections.
+	// ReasonSevering (Severing=True): the severer is closing the pod's connections.
 	ReasonSevering = "Severing"
-	// ReasonNoneLeft (Severing=False): the pod's port has no client connections left. The severer keeps checking
-	// for new ones until its order ends.
+	// ReasonNoneLeft (Severing=False): the pod's port has no client connections left. The severer keeps looking for new
+	// connections for as long as the controller asks it to close them.
 	ReasonNoneLeft = "NoneLeft"
-	// ReasonNotDiverted (Severing=False): a Service still routes to the pod, so clients would reconnect to it. The
-	// condition Diverted of the Presence says what to change.
+	// ReasonNotDiverted (Severing=False): the severer closes no connections yet, because a Service still routes to the
+	// pod, and the clients would reconnect to that same pod. The Presence's condition Diverted says what to change.
 	ReasonNotDiverted = "NotDiverted"
-	// ReasonCallersPickedPod (Severing=False): the remaining callers have picked the pod by its address, so another pod
-	// may lack their sessions or their data.
+	// ReasonCallersPickedPod (Severing=False): the severer leaves the remaining connections open, because their callers
+	// have connected to the pod's own address. Another pod may lack the data that these callers need.
 	ReasonCallersPickedPod = "CallersPickedPod"
-	// ReasonNoSurplus (Severing=False): no surplus connections are left to close.
+	// ReasonNoSurplus (Severing=False): the Failover was to close the pod's extra connections, and the severer has none
+	// left that it may close.
 	ReasonNoSurplus = "NoSurplus"
-	// ReasonWaiting (Severing=False): the severer monitors the connections, and waits for the controller's order to
-	// close them.
+	// ReasonWaiting (Severing=False): the severer watches the pod's connections, but the controller hasn't yet told it
+	// to close them.
 	ReasonWaiting = "Waiting"
 	// ReasonServerProgresses (Severing=False): the pod still answers clients, so their connections stay open.
 	ReasonServerProgresses = "ServerProgresses"
-	// ReasonRequestsRunning (Severing=False): only requests that could still run after a reset are left, or
-	// connections that wait for a handover. To reset these requests anyway, set failover.sever.runningRequestsAfter.
+	// ReasonRequestsRunning (Severing=False): the severer leaves the remaining connections open. Either the pod could
+	// still run their requests after a reset, or they wait for a handover to another pod. To reset them anyway, set
+	// failover.sever.runningRequestsAfter.
 	ReasonRequestsRunning = "RequestsRunning"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"
@@ -30,7 +32,7 @@ const (
 	ReasonHostNetwork = "HostNetwork"
 	// ReasonNoSuchPod (Severing=False): the pod is gone, or has no address yet.
 	ReasonNoSuchPod = "NoSuchPod"
-	// ReasonNoSuchPort (Severing=False): no container of the pod has a port with that name.
+	// ReasonNoSuchPort (Severing=False): servers.port names a port that no container of the pod has.
 	ReasonNoSuchPort = "NoSuchPort"
 	// ReasonNoNamespace (Severing=False): the severer doesn't find the pod's network namespace.
 	ReasonNoNamespace = "NoNamespace"
@@ -39,8 +41,8 @@ const (
 	// ReasonNotSupported (Severing=False): the node's kernel can't close connections of other processes
 	// (CONFIG_INET_DIAG_DESTROY), as on Docker Desktop.
 	ReasonNotSupported = "NotSupported"
-	// ReasonSeveringFailed (Severing=False): closing connections failed with the error in the message. The severer
-	// retries.
+	// ReasonSeveringFailed (Severing=False): the severer has failed to close connections, and will try again. The
+	// message has the error.
 	ReasonSeveringFailed = "SeveringFailed"
 )
 
@@ -48,17 +50,20 @@ const (
 const (
 	// ReasonHonoured (Accepted=True): the spec of the Presence is valid and in effect.
 	ReasonHonoured = "Honoured"
-	// ReasonForeign (Accepted=False, Ready=False): a Presence of nodes works only in the installation's namespace.
+	// ReasonForeign (Accepted=False, Ready=False): this Presence watches nodes, and such a Presence works only in the
+	// namespace in which Rollcall is installed.
 	ReasonForeign = "NotInstallationNamespace"
-	// ReasonConflict (Accepted=False, Ready=False): an older Presence selects the same pods.
+	// ReasonConflict (Accepted=False, Ready=False): this Presence has no effect, because an older Presence selects the
+	// same pods.
 	ReasonConflict = "SelectedByAnother"
 	// ReasonInvalidSelector (Accepted=False, Ready=False): the selector has a label key or value that Kubernetes
 	// doesn't allow.
 	ReasonInvalidSelector = "InvalidSelector"
-	// ReasonServiceUnusable (Accepted=False, Ready=False): Rollcall can't take the pods and the port from
-	// servers.service. The message says why.
+	// ReasonServiceUnusable (Accepted=False, Ready=False): Rollcall can't find out which pods and which port to watch
+	// from the Service that servers.service names. The message says why.
 	ReasonServiceUnusable = "ServiceUnusable"
-	// ReasonTooManyPresences (Accepted=False, Ready=False): the installation has 1,000 other Presences of pods.
+	// ReasonTooManyPresences (Accepted=False, Ready=False): Rollcall ignores this Presence, because it has reached its
+	// limit of 1,000 Presences that watch pods.
 	ReasonTooManyPresences = "TooManyPresences"
 )
 
@@ -77,20 +82,22 @@ const (
 // These are the reasons of a Presence's Healthy condition. If the condition isn't True, the reason names the
 // state that some members are in.
 const (
-	// ReasonAllAlive (Healthy=True): every member is alive. No client is Orphaned. With servers.followEndpoints, pods
-	// that start or terminate don't count.
+	// ReasonAllAlive (Healthy=True): every pod or node that the Presence watches is alive. In a Presence of MQTT
+	// clients, no client is left on a failed heartbeat server. If servers.followEndpoints is set, Rollcall ignores pods
+	// that start or terminate.
 	ReasonAllAlive = "AllAlive"
-	// ReasonSlowAnswers (Healthy=True): every pod is alive, but the clients of one wait clearly longer than those of its
-	// peers, or it is out of service for that reason.
+	// ReasonSlowAnswers (Healthy=True): every pod is alive, but one pod makes its clients wait clearly longer than the
+	// other pods do. Rollcall may have taken that pod out of service.
 	ReasonSlowAnswers = "SlowAnswers"
-	// ReasonRequestsFail (Healthy=False): every pod is alive, but one fails many requests, and stays in service. The
-	// message says why.
+	// ReasonRequestsFail (Healthy=False): every pod is alive, but one pod fails many requests. Rollcall leaves that pod
+	// in service, and the message says why.
 	ReasonRequestsFail = "RequestsFail"
-	// ReasonBadRevision (Healthy=False): the pods of a new revision fail requests or are slow, and older pods work. They
-	// stay in service, so that a release gate sees that.
+	// ReasonBadRevision (Healthy=False): the pods of a new revision fail requests or are slow, while older pods work.
+	// Rollcall leaves the new pods in service, so that your canary analysis sees their errors.
 	ReasonBadRevision = "BadRevision"
-	// ReasonWaitsForCallee (Healthy=True, Healthy=False): the clients of some pods wait or fail, because a pod that these
-	// call is slow or has failed. The message names that pod, or its Service if it is in another namespace.
+	// ReasonWaitsForCallee (Healthy=True, Healthy=False): some pods answer late or fail requests only because they call
+	// another pod that is slow or has failed. The message names the called pod. If that pod is in another namespace,
+	// the message names only its Service.
 	ReasonWaitsForCallee = "WaitsForCallee"
 	// ReasonUnreadyWithClients (Healthy=True, Healthy=Unknown): a pod isn't ready, but clients keep their connections to
 	// it. The message names the pod.
@@ -102,23 +109,26 @@ const (
 	// ReasonOverloaded (Healthy=False): a pod accepts connections, but doesn't answer in time, or fails more
 	// requests than its peers.
 	ReasonOverloaded = "Overloaded"
-	// ReasonOrphaned (Healthy=False): clients of a failed heartbeat server haven't reached another one yet.
+	// ReasonOrphaned (Healthy=False): a heartbeat server has failed, and some of its MQTT clients haven't reached
+	// another heartbeat server yet.
 	ReasonOrphaned = "Orphaned"
-	// ReasonSuspect (Healthy=False): there is evidence against a node or a pod, but not enough to act.
+	// ReasonSuspect (Healthy=False): a node or a pod may have failed, but Rollcall doesn't have enough evidence to act.
 	ReasonSuspect = "Suspect"
 	// ReasonStuckConnections (Healthy=False): one process of a pod hangs, while others work. The message says how many
 	// connections wait.
 	ReasonStuckConnections = "StuckConnections"
 	// ReasonAgentDown (Healthy=False): a node is running, but its agent is broken or missing.
 	ReasonAgentDown = "AgentDown"
-	// ReasonIsolated (Healthy=False): a node is running, but gossip or other nodes can't reach it.
+	// ReasonIsolated (Healthy=False): a node is running, but the agents of the other nodes can't reach it.
 	ReasonIsolated = "Isolated"
-	// ReasonSilent (Healthy=False): a node takes part in gossip, but its heartbeats don't arrive.
+	// ReasonSilent (Healthy=False): the agents of the other nodes can reach a node, but that node's heartbeats don't
+	// arrive at Rollcall's heartbeat servers.
 	ReasonSilent = "Silent"
-	// ReasonUnknown (Healthy=Unknown): nothing is known about some members. The others seem fine.
+	// ReasonUnknown (Healthy=Unknown): Rollcall has no evidence about some of the watched pods or nodes. The others
+	// seem fine.
 	ReasonUnknown = "Unknown"
-	// ReasonCannotAct (Healthy=Unknown): no member has failed, but Rollcall couldn't handle a failure. REASON and the
-	// message say why.
+	// ReasonCannotAct (Healthy=Unknown): nothing has failed, but Rollcall would be unable to act if a pod or a node did
+	// fail. The column REASON and the message say why.
 	ReasonCannotAct = "CannotAct"
 )
 
@@ -126,38 +136,46 @@ const (
 const (
 	// ReasonSpread (Spread=True): the replicas of Rollcall's own pods run on different nodes.
 	ReasonSpread = "Spread"
-	// ReasonNodeAtRisk (Spread=False): one node runs most of Rollcall's own pods, so its failure would stop Rollcall.
-	// Rollcall moves a pod once another node has room.
+	// ReasonNodeAtRisk (Spread=False): one node runs most of Rollcall's own pods, so the failure of that node would
+	// stop Rollcall. As soon as another node has room, Rollcall evicts one of its own pods, which then starts there.
 	ReasonNodeAtRisk = "NodeAtRisk"
-	// ReasonTooFewNodes (Spread=False): Rollcall needs three nodes to handle the failure of one.
+	// ReasonTooFewNodes (Spread=False): the cluster has fewer than three nodes, so Rollcall can't handle the failure of
+	// a node.
 	ReasonTooFewNodes = "TooFewNodes"
 )
 
 // These are the reasons of a Presence's Frozen condition.
 const (
-	// ReasonNotFrozen (Frozen=False): nothing stops a failover.
+	// ReasonNotFrozen (Frozen=False): nothing keeps Rollcall from moving clients.
 	ReasonNotFrozen = "NotFrozen"
-	// ReasonTooManyLost (Frozen=True): too many members failed at once.
+	// ReasonTooManyLost (Frozen=True): so many pods or nodes have failed at once that Rollcall suspects a common cause,
+	// and moves no clients.
 	ReasonTooManyLost = "TooManyLost"
-	// ReasonTooFewHealthy (Frozen=True): fewer pods are healthy than servers.failover.minHealthy.
+	// ReasonTooFewHealthy (Frozen=True): Rollcall moves no clients, because fewer pods are healthy than
+	// servers.failover.minHealthy demands.
 	ReasonTooFewHealthy = "TooFewHealthy"
 	// ReasonPaused (Frozen=True): a user ran rollcall pause, or the Presence has the annotation rollcall.dev/paused.
 	ReasonPaused = "Paused"
-	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): no pod has capacity left, or the
-	// load of the other pods would be above servers.failover.maxLoad. So clients stay.
+	// ReasonNoHeadroom (Frozen=True on a Presence, Processing=True on a Failover): Rollcall leaves the clients where
+	// they are, because the other pods have no room for them. Either these pods are full, or their load would rise
+	// above servers.failover.maxLoad.
 	ReasonNoHeadroom = "NoHeadroom"
-	// ReasonSharedPeer (Frozen=True): a hung pod waits for a dependency, such as a database, that the other pods use too.
+	// ReasonSharedPeer (Frozen=True): a pod hangs because it waits for a dependency, such as a database. The other pods
+	// use that dependency too, so moving the clients wouldn't help.
 	ReasonSharedPeer = "SharedPeer"
 )
 
 // These are the reasons of a Presence's Calibrating condition.
 const (
-	// ReasonCalibrated (Calibrating=False): the pods' usual answer time is known, and is well below
-	// servers.overload.answerTime.
+	// ReasonCalibrated (Calibrating=False): Rollcall knows how long the pods usually take to answer a probe. That time
+	// is well below servers.overload.answerTime, the limit at which an answer counts as late.
 	ReasonCalibrated = "Calibrated"
-	// ReasonMeasuring (Calibrating=True): answer times haven't been steady for 30 s yet.
+	// ReasonMeasuring (Calibrating=True): Rollcall is still measuring how long the pods usually take to answer a probe.
+	// It needs 30 s of steady answer times.
 	ReasonMeasuring = "Measuring"
-	// ReasonAnswerTimeTooShort (Calibrating=True): healthy pods take more than half of servers.overload.answerTime.
+	// ReasonAnswerTimeTooShort (Calibrating=True): even healthy pods need more than half of servers.overload.answerTime
+	// to answer a probe. That setting is the limit at which an answer counts as late, so Rollcall could mistake a
+	// healthy pod for an overloaded one.
 	ReasonAnswerTimeTooShort = "AnswerTimeTooShort"
 )
 
@@ -165,37 +183,43 @@ const (
 const (
 	// ReasonKernelAsked (KernelAsked=True): a severer reports the kernel's socket statistics for every pod.
 	ReasonKernelAsked = "KernelAsked"
-	// ReasonPortClosed (KernelAsked=True): nothing listens on servers.port of a pod.
+	// ReasonPortClosed (KernelAsked=True): a pod doesn't listen on the port that servers.port names.
 	ReasonPortClosed = "PortClosed"
 	// ReasonErrorsIgnored (KernelAsked=True): a pod answers clearly more requests with an error than its peers do,
 	// and stays in service.
 	ReasonErrorsIgnored = "ErrorsIgnored"
-	// ReasonRequestsNotCounted (KernelAsked=True): a severer doesn't count how requests end, because that is off or
-	// its kernel refuses eBPF. Probes and waiting clients still decide.
+	// ReasonRequestsNotCounted (KernelAsked=True): a severer doesn't count the failed requests of its node's pods,
+	// because you have turned that off, or because the kernel refuses eBPF programs. Rollcall still finds hangs by its
+	// probes, and by how long clients wait.
 	ReasonRequestsNotCounted = "RequestsNotCounted"
-	// ReasonUnmovableConnections (KernelAsked=True): at least a quarter of a pod's connections can't be handed over or
-	// drained, because they are older than the severer or than failover.handover.
+	// ReasonUnmovableConnections (KernelAsked=True): at least a quarter of a pod's connections can only be reset, and
+	// can't be handed over or drained. They were opened before the severer started, or before you turned on
+	// failover.handover.
 	ReasonUnmovableConnections = "UnmovableConnections"
-	// ReasonNoSeverer (KernelAsked=False): no severer reports from a node.
+	// ReasonNoSeverer (KernelAsked=False): a node has no severer, or its severer sends no reports.
 	ReasonNoSeverer = "NoSeverer"
-	// ReasonKernelBlind (KernelAsked=False): a severer can't see a pod's connections, as with hostNetwork, Kata or
-	// gVisor. The message says why.
+	// ReasonKernelBlind (KernelAsked=False): a severer can't see a pod's connections, for example because the pod uses
+	// hostNetwork, Kata or gVisor. The message says why.
 	ReasonKernelBlind = "KernelBlind"
-	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, or SELinux denies it. Clients of
-	// a hung pod there reconnect only after their own timeout.
+	// ReasonCannotClose (KernelAsked=False): the severer can't close connections on a node, because the kernel lacks
+	// that feature or SELinux denies it. If a pod on that node hangs, its clients reconnect only after their own
+	// timeout.
 	ReasonCannotClose = "CannotClose"
-	// ReasonOriginsUnknown (KernelAsked=False): a node can't tell which Service a connection came through. Such a client
-	// keeps its pod until the deadline, and doesn't move in a rollout. The message says why.
+	// ReasonOriginsUnknown (KernelAsked=False): a severer can't tell whether a client has connected to a Service or to
+	// the pod's own address. Such a client may need its pod, so Rollcall leaves it with a hung pod until the deadline,
+	// and doesn't move it in a rollout. The message says why.
 	ReasonOriginsUnknown = "OriginsUnknown"
-	// ReasonCannotHandOver (KernelAsked=False): no request can be handed over, so clients get resets. Usually, the
-	// chart lacks agent.sever.handover=true, or a pod has failed and too few others work: a handover needs two, or one
-	// with failover.handoverToLastPod.
+	// ReasonCannotHandOver (KernelAsked=False): Rollcall can't hand a hung pod's requests over to another pod, so the
+	// clients get resets instead. Usually, the Helm value agent.sever.handover is off, or too few other pods work. A
+	// handover needs two working pods, or one if failover.handoverToLastPod is true.
 	ReasonCannotHandOver = "CannotHandOver"
-	// ReasonHandoverStopped (KernelAsked=False): the pod that got a hung pod's requests has stalled or ended, too. The
-	// requests may be the cause, so none is handed over until the pods have recovered.
+	// ReasonHandoverStopped (KernelAsked=False): Rollcall handed a hung pod's requests over to another pod, and that
+	// pod then stalled or ended too. The requests may be the cause, so Rollcall hands no more over until the pods have
+	// recovered.
 	ReasonHandoverStopped = "HandoverStopped"
-	// ReasonNoConntrack (KernelAsked=False): a severer can't read its node's conntrack table, or Services bypass it.
-	// When another node dies, connections through Services stay open. The message says why.
+	// ReasonNoConntrack (KernelAsked=False): a severer can't find its node's connections to Services in the conntrack
+	// table. If another node dies, the severer can't close the connections that lead through a Service to that node.
+	// The message says why.
 	ReasonNoConntrack = "NoConntrack"
 )
 
@@ -203,85 +227,93 @@ const (
 const (
 	// ReasonFollowsEndpoints (ClientsFollow=True): the severers move the clients of a pod that has left its Services.
 	ReasonFollowsEndpoints = "FollowsEndpoints"
-	// ReasonFollowSuspended (ClientsFollow=False): the mode isn't Automatic, or Rollcall is paused, so clients stay.
+	// ReasonFollowSuspended (ClientsFollow=False): Rollcall leaves clients with a pod that has left its Services,
+	// because the mode isn't Automatic, or because Rollcall is paused.
 	ReasonFollowSuspended = "FollowSuspended"
 	// ReasonCannotFollow (ClientsFollow=False): the setting servers.followEndpoints has no effect, because another
 	// setting or the severer is missing. The message says which.
 	ReasonCannotFollow = "CannotFollow"
-	// ReasonExitsTooEarly (ClientsFollow=False): a pod with clients stopped serving within 3 s of its deletion, which is
-	// too soon for a drain.
+	// ReasonExitsTooEarly (ClientsFollow=False): a pod with clients stopped serving within 3 s of its deletion. That
+	// left Rollcall too little time to ask the clients to reconnect to another pod.
 	ReasonExitsTooEarly = "ExitsTooEarly"
 )
 
 // These are the reasons of a Presence's Diverted condition.
 const (
-	// ReasonDiverted (Diverted=True): the Services stop routing to a pod that is out of service.
+	// ReasonDiverted (Diverted=True): when Rollcall takes a pod out of service, its Services stop routing to it.
 	ReasonDiverted = "Diverted"
-	// ReasonNotFollowing (Diverted=False): a Service would go on routing to a pod that is out of service. The message
-	// says what to change.
+	// ReasonNotFollowing (Diverted=False): if Rollcall took a pod out of service, one of its Services would still route
+	// to it. The message says what to change.
 	ReasonNotFollowing = "NotFollowing"
-	// ReasonNoAdmission (Diverted=False): Rollcall can't change EndpointSlices, or the API server doesn't reach its
-	// webhook. The message says what to change.
+	// ReasonNoAdmission (Diverted=False): Rollcall can't take pods out of their EndpointSlices. Either that feature is
+	// off, or the API server can't reach Rollcall's webhook. The message says what to change.
 	ReasonNoAdmission = "NoAdmission"
 	// ReasonNoService (Diverted=False): the pods have no Service from which Rollcall could remove a pod.
 	ReasonNoService = "NoService"
 	// ReasonNoPort (Diverted=False): no container of the pods has a port with the name in servers.port.
 	ReasonNoPort = "NoPort"
-	// ReasonNotLabelled (Diverted=False): some pods lack the label rollcall.dev/accepting.
+	// ReasonNotLabelled (Diverted=False): some pods lack the label rollcall.dev/accepting, which Rollcall would change
+	// to take them out of service.
 	ReasonNotLabelled = "NotLabelled"
-	// ReasonNotGated (Diverted=False): some pods lack the readiness gate.
+	// ReasonNotGated (Diverted=False): some pods lack the readiness gate with which Rollcall would take them out of
+	// service.
 	ReasonNotGated = "NotGated"
-	// ReasonMayNotSetGates (Diverted=False): the controller isn't allowed to write the status of pods.
+	// ReasonMayNotSetGates (Diverted=False): Rollcall can't close a pod's readiness gate, because the controller isn't
+	// allowed to write the status of pods.
 	ReasonMayNotSetGates = "MayNotSetGates"
-	// ReasonNotAsked (Diverted=False): the Presence has divert: None, so Rollcall moves no clients.
+	// ReasonNotAsked (Diverted=False): servers.failover.divert is None, so Rollcall takes no pod out of service, and
+	// moves no clients.
 	ReasonNotAsked = "NotAsked"
 	// ReasonNoEndpoints (Diverted=False, Healthy=False): clients can't connect, because a Service selects the label
 	// rollcall.dev/accepting, which its pods lack.
 	ReasonNoEndpoints = "NoEndpoints"
-	// ReasonLabelInSelector (Diverted=False): a workload selects its pods by the label rollcall.dev/accepting, so
-	// changing the label would orphan a pod.
+	// ReasonLabelInSelector (Diverted=False): a workload selects its pods by the label rollcall.dev/accepting. If
+	// Rollcall changed that label to take a pod out of service, the pod would no longer belong to its workload.
 	ReasonLabelInSelector = "LabelInSelector"
-	// ReasonHeadlessService (Diverted=True): failover works, but clients of a headless Service first reconnect to the
-	// failed pod.
+	// ReasonHeadlessService (Diverted=True): Rollcall can move clients, but a failed pod stays in a headless Service.
+	// The clients of that Service may reconnect to the failed pod first.
 	ReasonHeadlessService = "HeadlessService"
-	// ReasonOtherPortNotDiverted (Diverted=True): a Service for another port would go on routing to a failed pod, so
-	// its clients would wait. The message says what to change.
+	// ReasonOtherPortNotDiverted (Diverted=True): the pods have a second Service, for another port. That Service would
+	// go on routing to a failed pod, so its clients would wait. The message says what to change.
 	ReasonOtherPortNotDiverted = "OtherPortNotDiverted"
-	// ReasonLoadBalancerNotDiverted (Diverted=True): a load balancer of AWS or GKE ignores the readiness gate.
+	// ReasonLoadBalancerNotDiverted (Diverted=True): Rollcall takes these pods out of service with a readiness gate,
+	// but their load balancer of AWS or GKE ignores that gate.
 	ReasonLoadBalancerNotDiverted = "LoadBalancerNotDiverted"
 )
 
 // These are the reasons of a Presence's FewObservers condition.
 const (
-	// ReasonEnough (FewObservers=False): enough agents observe every pod.
+	// ReasonEnough (FewObservers=False): enough agents probe every pod.
 	ReasonEnough = "EnoughObservers"
-	// ReasonFewNodes (FewObservers=True): too few nodes have an agent that can observe.
+	// ReasonFewNodes (FewObservers=True): too few nodes have an agent that can probe the pods.
 	ReasonFewNodes = "FewNodes"
-	// ReasonOneSource (FewObservers=True): there are fewer than two sources of evidence on a pod, so Rollcall takes
-	// no action.
+	// ReasonOneSource (FewObservers=True): Rollcall can't act on a pod, because it needs two independent sources of
+	// evidence, such as an agent and a severer, and has only one.
 	ReasonOneSource = "OneSource"
 )
 
 // Reasons of Processing and Succeeded. kubectl get failovers prints them in the column STATE.
 // Processing can also have the reason NoHeadroom.
 const (
-	// ReasonPending (Processing=True): the Failover hasn't started yet. It waits while failover is stopped, unless a
-	// user created it.
+	// ReasonPending (Processing=True): the Failover hasn't started yet. A Failover that Rollcall has created waits for
+	// as long as the Presence's condition Frozen is True.
 	ReasonPending = "Pending"
 	// ReasonMoving (Processing=True): clients are being moved.
 	ReasonMoving = "Moving"
 	// ReasonMoved (Processing=False, Succeeded=True): every client has reached another pod, or is gone.
 	ReasonMoved = "Moved"
-	// ReasonRecovered (Processing=False, Succeeded=True): the pod or node answers again and keeps the remaining
-	// clients.
+	// ReasonRecovered (Processing=False, Succeeded=True): the pod or node answers again, so the clients that haven't
+	// moved yet stay with it.
 	ReasonRecovered = "Recovered"
-	// ReasonUndone (Processing=False, Succeeded=False): the move has made clients worse off, or hasn't helped them. The
-	// pod gets clients again. This reason can replace Moved for as long as the Failover keeps its pod out of service.
+	// ReasonUndone (Processing=False, Succeeded=False): Rollcall has put the pod back in service, because moving its
+	// clients made them worse off, or didn't help them. Even a Failover that has ended as Moved can become Undone, for
+	// as long as its pod is out of service.
 	ReasonUndone = "Undone"
 	// ReasonAdvised (Processing=False, Succeeded=False): the mode is Advise, so nothing was done.
 	ReasonAdvised = "Advised"
-	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the pod is gone, no
-	// connection could be drained, a user paused it, or a user's drain has taken over.
+	// ReasonCancelled (Processing=False, Succeeded=False): Rollcall has ended the Failover early. That happens if the
+	// Presence changes, the pod is deleted, or no connection can be drained. It also happens if a user pauses Rollcall,
+	// or takes the pod out of service by hand.
 	ReasonCancelled = "Cancelled"
 	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the pod when the Failover's
 	// time ran out.
@@ -301,11 +333,11 @@ const (
 	// ReasonProbeBlocked (ProbeAccepted=False): the agents can't connect to a running pod, probably because of a
 	// NetworkPolicy.
 	ReasonProbeBlocked = "ProbeBlocked"
-	// ReasonProgressUnknown (ProbeAccepted=False): a pod's metrics don't show whether it makes progress, so only
-	// its health check is used. The message names the setting to change.
+	// ReasonProgressUnknown (ProbeAccepted=False): Rollcall can't tell from a pod's metrics whether the pod gets work
+	// done, so it relies on the health check alone. The message names the setting to change.
 	ReasonProgressUnknown = "ProgressUnknown"
-	// ReasonKernelOnly (ProbeAccepted=True): the pods get no probes, so Rollcall notices a hang only if
-	// clients wait or give up.
+	// ReasonKernelOnly (ProbeAccepted=True): the agents send these pods no probes, so Rollcall notices a hang only if
+	// real clients wait or give up.
 	ReasonKernelOnly = "KernelOnly"
 )
 
@@ -313,12 +345,13 @@ const (
 const (
 	// ReasonBalanced (Balanced=True): no pod has more than its share of connections.
 	ReasonBalanced = "Balanced"
-	// ReasonUneven (Balanced=False): a pod has more than its share of connections. If this lasts for a minute,
-	// Rollcall closes the surplus.
+	// ReasonUneven (Balanced=False): a pod has more than its share of connections. If this lasts for a minute, Rollcall
+	// closes the extra connections.
 	ReasonUneven = "Uneven"
-	// ReasonRebalancing (Balanced=False): Rollcall closes surplus connections.
+	// ReasonRebalancing (Balanced=False): Rollcall is closing the extra connections of the fullest pods.
 	ReasonRebalancing = "Rebalancing"
-	// ReasonRebalanceAdvised (Balanced=False): Rollcall would close surplus connections, but the mode is Advise.
+	// ReasonRebalanceAdvised (Balanced=False): Rollcall would close the extra connections of the fullest pods, but the
+	// mode is Advise.
 	ReasonRebalanceAdvised = "RebalanceAdvised"
 	// ReasonMovedRecently (Balanced=False): clients have moved in the last ten minutes. Rollcall delays rebalancing,
 	// so that no client moves twice.
@@ -329,8 +362,8 @@ const (
 	ReasonServerNotAlive = "ServerNotAlive"
 	// ReasonFailoverInProgress (Balanced=False): rebalancing waits until a running Failover has ended.
 	ReasonFailoverInProgress = "FailoverInProgress"
-	// ReasonFailoverStopped (Balanced=False): rebalancing waits while failover is stopped. The condition Frozen says
-	// why.
+	// ReasonFailoverStopped (Balanced=False): Rollcall doesn't rebalance while it has stopped moving clients. The
+	// condition Frozen says why it has stopped.
 	ReasonFailoverStopped = "FailoverStopped"
 	// ReasonClientsReturn (Balanced=False): closing connections didn't help, because the clients reconnected to the
 	// same pods.
@@ -350,18 +383,19 @@ const (
 	ReasonObserveOnly = "ObserveOnly"
 	// ReasonModeOff (status.reason): the mode is Off, so Rollcall does nothing about failures.
 	ReasonModeOff = "ModeOff"
-	// ReasonMayNotTaint (status.reason): the mode is Taint, and the controller isn't allowed to patch nodes.
+	// ReasonMayNotTaint (status.reason): the Presence asks Rollcall to taint dead nodes, but the controller isn't
+	// allowed to patch nodes.
 	ReasonMayNotTaint = "MayNotTaint"
-	// ReasonMayNotEvict (status.reason): the Presence sets servers.failover.restart, and the controller isn't allowed
-	// to evict pods.
+	// ReasonMayNotEvict (status.reason): the Presence asks Rollcall to restart hung pods (servers.failover.restart),
+	// but the controller isn't allowed to evict pods.
 	ReasonMayNotEvict = "MayNotEvict"
 	// ReasonOnlyServer (status.problems): a pod has failed, and no other pod can take its clients.
 	ReasonOnlyServer = "OnlyServer"
-	// ReasonNotRestartable (status.reason): only a restart could help, but no workload would replace the pod, or a
-	// disruption budget forbids its eviction.
+	// ReasonNotRestartable (status.reason): only a restart could free a hung pod's clients, but Rollcall can't evict
+	// the pod. Either no workload would replace it, or a disruption budget forbids the eviction.
 	ReasonNotRestartable = "NotRestartable"
-	// ReasonRestartsUsedUp (status.reason): only a restart could help, but Rollcall has reached
-	// servers.failover.restart.maxPerHour.
+	// ReasonRestartsUsedUp (status.reason): only a restart could free a hung pod's clients, but Rollcall has already
+	// restarted as many pods in this hour as servers.failover.restart.maxPerHour allows.
 	ReasonRestartsUsedUp = "RestartsUsedUp"
 	// ReasonRestartDue (status.problems): Rollcall can't take a hung pod out of service, and will restart it.
 	ReasonRestartDue = "RestartDue"

@@ -22,7 +22,7 @@ func (p *plugin) checkCommand() *cobra.Command {
 	var allNamespaces bool
 	cmd := &cobra.Command{
 		Use:   "check [SERVICE]",
-		Short: "Prove that the installation handles a hang. With -n, say what each Service gets",
+		Short: "Test that Rollcall handles a hang. With -n, show how it protects each Service",
 		Long: `With -n, -A or a SERVICE, print for each Service what holds in a hang and in a rollout, and
 the step that would improve that most. For a Service without the label, print what the
 label would give. This changes nothing, and needs only the role view in the namespace.

@@ -18,7 +18,7 @@ func (p *plugin) drainCommand() *cobra.Command {
 	var wait bool
 	cmd := &cobra.Command{
 		Use:   "drain SERVER",
-		Short: "Take a server out of service. A heartbeat server also sends its clients to others",
+		Short: "Take a pod out of service by hand, and move its clients where that is possible",
 		Long: `Create a Failover with the reason Drain. Services then send no new clients to the
 server. A heartbeat server also sends its clients to other servers, at a rate that
 those can handle. Connections of other servers stay open until the clients close them.

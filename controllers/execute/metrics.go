@@ -21,7 +21,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 			Name: "rollcall_failovers_decided_total", Help: "Failovers that this controller has created, by reason.",
 		}, []string{"reason"}),
 		failoversFinished: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "rollcall_failovers_finished_total", Help: "Failovers that have ended, by outcome. Each counts once: a move that is undone after its end stays under Moved. The outcome Advised isn't counted for nodes or for derived Presences.",
+			Name: "rollcall_failovers_finished_total", Help: "Failovers that have ended, by outcome. A Failover that has ended as Moved isn't counted again if Rollcall undoes it later. The outcome Advised isn't counted for nodes, or for the Presences that Rollcall creates for Services.",
 		}, []string{"outcome"}),
 		firstDirectiveLatency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "rollcall_failover_directed_seconds",

@@ -248,7 +248,7 @@ func TestTheStatusNamesAnUnreadyPodThatKeepsItsClients(t *testing.T) {
 	w.runFor(10 * time.Second)
 	w.wantCondition("", kind, "alive")
 	w.runFor(10 * time.Second)
-	w.wantCondition(reason, kind, ": shop/app-0. Their requests may fail. Open connections: 10. To move them, set servers.followEndpoints")
+	w.wantCondition(reason, kind, ": shop/app-0. Their requests may fail. Open connections: 10. To move these clients, set servers.followEndpoints")
 	w.wantHealthy(true)
 	w.editPresence(func(p *v1alpha1.Presence) {
 		p.Spec.Servers.FollowEndpoints, p.Spec.Servers.Failover.Handover = &v1alpha1.FollowEndpointsPolicy{}, v1alpha1.HandoverHTTP

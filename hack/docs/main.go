@@ -102,7 +102,7 @@ func regeneratePage(root, page string) (string, error) {
 }
 
 // codeSpanPattern matches commands, settings and labels in the text of a comment.
-var codeSpanPattern = regexp.MustCompile(`\b(?:kubectl presence [a-z-]+|kubectl get [a-z]+|rollcall (?:pause|resume)|observeOnly=\w+|endpointSlices\.\w+=\w+|rollcall\.dev/[a-z-]+|[a-z]+(?:\.[a-zA-Z0-9/]+)+(?:=\w+)?|CAP_[A-Z_]+|CONFIG_[A-Z_]+)\b`)
+var codeSpanPattern = regexp.MustCompile(`\b(?:kubectl presence [a-z-]+(?: -o wide)?|kubectl get [a-z]+|rollcall (?:pause|resume)|observeOnly=\w+|endpointSlices\.\w+=\w+|rollcall\.dev/[a-z-]+(?:=\w+)?|[a-z]+(?:\.[a-zA-Z0-9/]+)+(?:=\w+)?|CAP_[A-Z_]+|CONFIG_[A-Z_]+)\b`)
 
 // commentToMarkdown converts a comment to Markdown.
 func commentToMarkdown(text string) string {

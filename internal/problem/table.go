@@ -15,7 +15,7 @@ const (
 	listPods   = "kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall"
 	listAgents = listPods + ",app.kubernetes.io/component=agent"
 
-	dockerNamespaces    = "Docker's are in /var/run/docker/netns."
+	dockerNamespaces    = "Docker keeps its network namespaces in /var/run/docker/netns."
 	useKernelThatCloses = "Use nodes whose kernel has CONFIG_INET_DIAG_DESTROY, or set the Helm value agent.sever.handover=true."
 )
 
@@ -46,7 +46,7 @@ var table = map[string]entry{
 	v1alpha1.ReasonIsolated:         {fix: "Open port 7946 between the nodes, for UDP and TCP."},
 	v1alpha1.ReasonSilent:           {fix: "Check the pod network on the node."},
 	v1alpha1.ReasonUnreadyWithClients: {
-		fix: "To move them, set servers.followEndpoints in the mode Automatic. Add servers.failover.handover for HTTP and gRPC, " +
+		fix: "To move these clients, set servers.followEndpoints and the mode Automatic. Add servers.failover.handover for HTTP and gRPC, " +
 			"or servers.followEndpoints.closeAfter for other connections.",
 	},
 
@@ -59,7 +59,7 @@ var table = map[string]entry{
 	v1alpha1.ReasonTooFewHealthy: {fix: "Look for overload, or for something that all pods need."},
 	v1alpha1.ReasonPaused:        {fix: "Run rollcall resume in a controller pod, or remove the annotation rollcall.dev/paused."},
 	v1alpha1.ReasonNoHeadroom:    {fix: "Add pods. If their load is the limit, you can also raise servers.failover.maxLoad."},
-	v1alpha1.ReasonSharedPeer:    {fix: "Check the server that the pod waits for."},
+	v1alpha1.ReasonSharedPeer:    {fix: "Check the dependency that the pod waits for."},
 
 	// The conditions Calibrating and FewObservers.
 	v1alpha1.ReasonAnswerTimeTooShort: {fix: "Set a longer servers.overload.answerTime."},
@@ -70,7 +70,7 @@ var table = map[string]entry{
 	v1alpha1.ReasonErrorsIgnored: {fix: "Set servers.failover.onErrors to take such a pod out of service."},
 	v1alpha1.ReasonNoSeverer:     {isOfInstallation: true, fix: "Run the severer on all nodes (Helm value agent.sever.enabled=true)."},
 	v1alpha1.ReasonKernelBlind: {
-		fix: "If it finds no network namespace, set the Helm value agent.sever.networkNamespaces. " + dockerNamespaces +
+		fix: "If the severer finds no network namespace, set the Helm value agent.sever.networkNamespaces. " + dockerNamespaces +
 			" If the kernel can't list sockets, use nodes whose kernel has CONFIG_INET_TCP_DIAG.",
 	},
 	v1alpha1.ReasonUnmovableConnections: {fix: "Wait until the clients have reconnected, or restart them or the pods at a quiet time."},
@@ -83,7 +83,7 @@ var table = map[string]entry{
 	v1alpha1.ReasonExitsTooEarly: {fix: "Give the container a preStop hook that sleeps for 5 s, and a grace period that is longer."},
 
 	// The condition Diverted.
-	v1alpha1.ReasonNotFollowing:            {fix: "Change the Service, or set another servers.failover.divert."},
+	v1alpha1.ReasonNotFollowing:            {fix: "Change the Service, or choose another way to take pods out of service, in servers.failover.divert."},
 	v1alpha1.ReasonNoAdmission:             {isOfInstallation: true, fix: "Set the Helm value endpointSlices.admission=auto."},
 	v1alpha1.ReasonNoService:               {fix: "Let clients connect through a Service."},
 	v1alpha1.ReasonNoPort:                  {fix: "Set servers.port to the port's name or number."},
@@ -110,12 +110,12 @@ var table = map[string]entry{
 	v1alpha1.ReasonConnectionsUnknown: {fix: "Look at the condition KernelAsked, which has the cause and the fix."},
 
 	// The condition Processing of a Failover.
-	v1alpha1.ReasonUndone: {fix: "Add pods before you repair or delete the faulty one."},
+	v1alpha1.ReasonUndone: {fix: "Add pods to take the load, before you repair or delete the faulty pod."},
 
 	// The condition Severing of a Failover.
 	v1alpha1.ReasonHostNetwork:  {fix: "Remove hostNetwork from the pod, or set servers.failover.sever.mode to Off."},
 	v1alpha1.ReasonNoSuchPort:   {fix: "Correct servers.port."},
-	v1alpha1.ReasonNoNamespace:  {fix: "Set the Helm value agent.sever.networkNamespaces to where your container runtime keeps them. " + dockerNamespaces},
+	v1alpha1.ReasonNoNamespace:  {fix: "Set the Helm value agent.sever.networkNamespaces to the directory in which your container runtime keeps network namespaces. " + dockerNamespaces},
 	v1alpha1.ReasonNotPermitted: {fix: "Allow privileged pods, and check AppArmor and the Helm value agent.sever.seLinuxType."},
 	v1alpha1.ReasonNotSupported: {fix: useKernelThatCloses + " Until then, restart a pod that hangs."},
 

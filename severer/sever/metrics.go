@@ -38,13 +38,13 @@ func newMetrics(r prometheus.Registerer, node *handover.Node) (*severMetrics, er
 			Name: "rollcall_sever_refusals_total", Help: "How often severing couldn't begin or continue, by reason.",
 		}, []string{"reason"}),
 		handoversTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "rollcall_sever_handovers_total", Help: "Unread requests of hung pods: answered by another pod, failed there, or unproven and reset.",
+			Name: "rollcall_sever_handovers_total", Help: "Requests that hung pods had left unread, by result: answered by another pod, failed on that pod, or unproven, which means reset without a handover.",
 		}, []string{"result"}),
 		departuresTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_follow_departures_total", Help: "How often a pod with followEndpoints has left a Service: terminating, deselected, or unready.",
 		}, []string{"cause"}),
 		followedConnsTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "rollcall_follow_connections_total", Help: "Connections that have followed the endpoints of their Service: drained, or closed.",
+			Name: "rollcall_follow_connections_total", Help: "Connections that this severer has drained or closed, because their pod had left its Service.",
 		}, []string{"way"}),
 		stayingConns: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_follow_staying_connections", Help: "Connections that stay on a pod that has left a Service, by reason.",

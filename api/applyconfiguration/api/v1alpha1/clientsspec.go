@@ -14,19 +14,21 @@ import (
 type ClientsSpecApplyConfiguration struct {
 	// Bounds of the time between two heartbeats.
 	Interval *IntervalBoundsApplyConfiguration `json:"interval,omitempty"`
-	// How many intervals may pass without a heartbeat before the client is Late.
+	// How many intervals may pass without a heartbeat before the client gets the state Late. Rollcall allows a quarter of
+	// an interval more, for jitter.
 	MissesUntilLate *int32 `json:"missesUntilLate,omitempty"`
 	// A client is Offline after missesUntilOffline x 1.5 intervals without a heartbeat, plus
 	// clients.grace.
 	MissesUntilOffline *int32 `json:"missesUntilOffline,omitempty"`
-	// Extra time before a silent client is Offline.
+	// Extra time that Rollcall waits for an overdue heartbeat before it marks the client Offline.
 	Grace *v1.Duration `json:"grace,omitempty"`
-	// What an MQTT DISCONNECT means. EndLease: the client is Offline at once. KeepLease: the client sleeps,
-	// and is Offline only if its next heartbeat doesn't come in time. Absent: EndLease.
+	// What happens when a client sends an MQTT DISCONNECT. With EndLease, the client is Offline at once. With
+	// KeepLease, it counts as asleep, and is Offline only if its next heartbeat doesn't come in time. Absent: EndLease.
 	OnDisconnect *apiv1alpha1.DisconnectPolicy `json:"onDisconnect,omitempty"`
 	// How long to keep the record of an offline client.
 	Retention *v1.Duration `json:"retention,omitempty"`
-	// Counts only signed heartbeats. Needs MQTT 5. Absent: every packet is a heartbeat.
+	// Makes Rollcall count only the heartbeats that the client has signed. Needs MQTT 5. Absent: every packet counts as
+	// a heartbeat.
 	SignedBeats *SignedBeatsApplyConfiguration `json:"signedBeats,omitempty"`
 }
 

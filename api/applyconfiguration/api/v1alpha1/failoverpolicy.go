@@ -12,30 +12,30 @@ import (
 //
 // FailoverPolicy sets what Rollcall does about servers that don't answer, and limits those actions.
 type FailoverPolicyApplyConfiguration struct {
-	// Automatic moves the clients of a failed server. Advise records what it would do. Off
-	// only reports the server's state. Absent: Advise, unless servers.service has the label rollcall.dev/mode=Automatic.
+	// With Automatic, Rollcall moves the clients of a failed pod. With Advise, it only records what it would do. With
+	// Off, it only reports the pod's state. Absent: Advise, unless the Service in servers.service has the label
+	// rollcall.dev/mode=Automatic.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
-	// How many servers may be out of service at once, as a number or a percentage. One is
-	// always allowed. A hung server doesn't count once its clients have moved and no other
-	// server has failed for a minute.
-	// Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 10% for all others.
+	// How many pods Rollcall may keep out of their Services at once, as a number or a percentage. One pod is always
+	// allowed. A hung pod no longer counts once its clients have moved and no other pod has failed for a minute.
+	// Absent: 10%, but no limit for your application's pods that hang or fail nearly all requests.
 	MaxServers *intstr.IntOrString `json:"maxServers,omitempty"`
-	// How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
-	// common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
-	// or less if its clients have moved.
-	// Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 15% for all others.
+	// How many pods may fail at once, as a number or a percentage. If more fail, the cause is probably shared, so
+	// Rollcall moves no clients. One failed pod is always allowed. A failure counts for 10 minutes, or less if the
+	// pod's clients have moved. Absent: 15%, but no limit for your application's pods that hang or fail nearly all
+	// requests.
 	MaxFailed *intstr.IntOrString `json:"maxFailed,omitempty"`
-	// How many clients move per second at first. Unless you lower this or set sever.clientsPerSecond, it doesn't limit the
-	// handovers and drains of a pod that has stalled or terminates.
+	// How many clients Rollcall moves per second when a Failover begins. If a pod hangs or terminates, its handovers
+	// and drains ignore this rate, unless you lower it or set sever.clientsPerSecond.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
-	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
-	// moves no clients. Servers that refuse the probe count as healthy.
-	// Absent: 50%. If failover.maxFailed is absent too, an application's slow pods also count as healthy,
-	// but only for the failover of a pod that hangs, or fails nearly all requests.
+	// How many pods must be healthy for Rollcall to move any clients, as a number or a percentage. A pod that refuses
+	// the probe, such as with a 401, counts as healthy. Absent: 50%. If failover.maxFailed is absent too, your slow
+	// pods count as healthy when Rollcall decides about a pod that hangs or fails nearly all requests.
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
-	// How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
-	// Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
-	// that hangs leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
+	// How busy, in percent, the other pods may become when they take the clients of a failed, slow or unready pod. If
+	// they would be busier, Rollcall doesn't move these clients. It estimates the load from CPU time, queues and waits.
+	// Absent: 85, but Rollcall ignores that limit once a pod has hung for a minute. Once a pod has failed nearly all
+	// requests for a minute, the limit is 100. Not for heartbeat servers, which report their capacity.
 	MaxLoad *int32 `json:"maxLoad,omitempty"`
 	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
 	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not
@@ -43,30 +43,34 @@ type FailoverPolicyApplyConfiguration struct {
 	// select the label, ReadinessGate if all pods have the gate, otherwise EndpointSlice.
 	// Heartbeat servers: Label only.
 	Divert *apiv1alpha1.DivertMode `json:"divert,omitempty"`
-	// What to do about the open connections of a server that hangs.
+	// Whether and when Rollcall resets the open connections of a hung pod.
 	Sever *SeverPolicyApplyConfiguration `json:"sever,omitempty"`
-	// Evicts a server that keeps hanging. Absent: never.
+	// Makes Rollcall evict a pod that keeps hanging. Absent: it evicts none.
 	Restart *RestartPolicyApplyConfiguration `json:"restart,omitempty"`
-	// HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS instead of resetting their connections. It passes the
-	// requests that a hung pod hasn't read to another pod, and drains the connections of a pod that is out of service.
-	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
+	// With the value HTTP, Rollcall moves cleartext HTTP/1.x and HTTP/2 clients without a reset. It passes the requests
+	// that a hung pod hasn't read to another pod. It also asks the clients of a pod that is out of service to
+	// reconnect. Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat
+	// servers.
 	Handover *apiv1alpha1.HandoverMode `json:"handover,omitempty"`
-	// Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
-	// The severer sees the statuses of plain HTTP/1.x. A 4xx other than 429, and a cleartext gRPC call that ends without
-	// any message, count too if most of the pod's clients get them. Absent: Rollcall only reports a pod with such
-	// statuses. Not for heartbeat servers.
+	// If true, Rollcall takes a pod out of service if it answers clearly more requests with a 5xx status than the other
+	// pods do. Rollcall sees the statuses of cleartext HTTP/1.x. Two more errors count if most of the pod's clients get
+	// them: a 4xx other than 429, and a cleartext gRPC call that ends without any message. Absent: Rollcall only
+	// reports such a pod. Not for heartbeat servers.
 	OnErrors *bool `json:"onErrors,omitempty"`
-	// Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no eviction. Open
-	// connections move only with failover.handover, and only failover.moveSessions resets any. Absent: Rollcall only reports
-	// such a pod. Not for heartbeat servers.
+	// If true, Rollcall moves clients away from a pod that answers clearly more slowly than the other pods. It doesn't
+	// evict the slow pod. Open connections move only if you also set failover.handover. Rollcall resets none, except
+	// the sessions that failover.moveSessions covers. Absent: Rollcall only reports a slow pod. Not for heartbeat
+	// servers.
 	OnSlowAnswers *bool `json:"onSlowAnswers,omitempty"`
-	// Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
-	// WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless you change sever.after.
-	// Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
+	// If true, Rollcall closes the sessions of a pod that hangs or lags, so that their clients reconnect to another
+	// pod. Sessions are WebSockets, event streams, MQTT and NATS connections, and Redis subscriptions. They close after
+	// 4s, unless you change sever.after. Needs failover.handover. Absent: Rollcall treats sessions like other
+	// connections. Not for heartbeat servers.
 	MoveSessions *bool `json:"moveSessions,omitempty"`
-	// Lets the last pod that works get the requests of a hung pod, so that a Service with two pods has a handover.
-	// Rollcall hands over no repeat of an HTTP/1.x request that the hung pod has read and not answered. If another request
-	// blocks the last pod too, the whole Service is down. Absent: a handover needs two pods that work.
+	// If true, Rollcall may pass a hung pod's requests to the last working pod, as a Service with two pods requires. An
+	// HTTP/1.x request that the hung pod has read and not answered may have caused the hang, so Rollcall passes on no
+	// repeat of it. If another request blocks the last pod too, the whole Service is down. Absent: a handover needs two
+	// working pods.
 	HandoverToLastPod *bool `json:"handoverToLastPod,omitempty"`
 }
 

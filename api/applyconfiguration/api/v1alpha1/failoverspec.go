@@ -12,20 +12,23 @@ import (
 //
 // FailoverSpec says which clients to move, and where to. It can't be changed.
 type FailoverSpecApplyConfiguration struct {
-	// The Presence that the server belongs to, in the same namespace.
+	// The Presence that watches the pod or node. It is in the Failover's namespace.
 	Presence *string `json:"presence,omitempty"`
-	// The pod to move clients from, in the same namespace. If spec.scope is Node: the node.
+	// The pod whose clients move, in the Failover's namespace. If spec.scope is Node, this is the node's name.
 	Server *string `json:"server,omitempty"`
-	// Pod moves one pod's clients. Node moves those of all pods on a failed node. Absent: Pod.
+	// With Pod, the Failover moves one pod's clients. With Node, it moves the clients of all pods on a failed node.
+	// Absent: Pod.
 	Scope *apiv1alpha1.FailoverScope `json:"scope,omitempty"`
 	// The ID of the server process to move clients from. Absent: the process running when the controller
 	// first sees the Failover.
 	Incarnation *string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a busy pod has
-	// more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
+	// Why the clients move. The pod is Overloaded (which includes a hang), Dead, Slow, or Stuck (one of its processes
+	// hangs). With Surplus, a busy pod gives up part of its load. With Returned, a new or recovered pod gets its share.
+	// With Rebalance, the pod has long had more clients than the others. With Drain, a user has asked for the move.
 	Reason *apiv1alpha1.FailoverReason `json:"reason,omitempty"`
-	// Automatic: Rollcall moves the clients. Advise: it only records what it would do. Rollcall sets this in each
-	// Failover that it creates. Absent: the mode of the Presence decides, but the reason Drain always moves clients.
+	// With Automatic, Rollcall moves the clients. With Advise, it only records what it would do. Rollcall sets this
+	// field in each Failover that it creates. Absent: the Presence's mode decides, but a Failover with the reason Drain
+	// always moves clients.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
 	// Describes the server's state at the time of the decision.
 	Evidence *string `json:"evidence,omitempty"`
@@ -33,8 +36,8 @@ type FailoverSpecApplyConfiguration struct {
 	Clients *int32 `json:"clients,omitempty"`
 	// How many clients to move at most. Absent: all.
 	Count *int32 `json:"count,omitempty"`
-	// How many connections the server keeps. The severer closes the others, and the server stays
-	// in service. Not for heartbeat servers.
+	// How many connections the pod keeps. Rollcall closes the others, and the pod stays in its Services. Not for
+	// heartbeat servers.
 	Keep *int32 `json:"keep,omitempty"`
 	// How many clients had moved from spec.incarnation to other servers before this Failover. status.moved
 	// excludes them.

@@ -14,17 +14,17 @@ import (
 type FailoverStatusApplyConfiguration struct {
 	// The generation of the spec that this status belongs to.
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
-	// How many servers receive clients.
+	// How many pods receive the moved clients.
 	Receivers *int32 `json:"receivers,omitempty"`
-	// How many clients have left the server. For heartbeat servers: how many have reached other servers. For
-	// a node: how many connections the severers have closed.
+	// How many clients have left the pod. For a heartbeat server, only the clients that have reached another one count.
+	// For a node, this is the number of connections that Rollcall has closed.
 	Moved *int32 `json:"moved,omitempty"`
 	// The moved clients, counted by why they left.
 	MovedBy *MovedByApplyConfiguration `json:"movedBy,omitempty"`
 	// How many clients are still expected to move.
 	Pending *int32 `json:"pending,omitempty"`
-	// How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
-	// aren't heartbeat servers.
+	// How many MQTT clients of a heartbeat server went Offline instead of moving. Always 0 for other pods, and if
+	// spec.count is set.
 	Lost *int32 `json:"lost,omitempty"`
 	// When the first evidence of the fault was seen.
 	DetectedAt *v1.MicroTime `json:"detectedAt,omitempty"`

@@ -12,13 +12,14 @@ import (
 // FollowEndpointsPolicy sets how clients leave a pod that Kubernetes has taken out of a Service. With
 // failover.handover, HTTP and gRPC clients move, and their running requests finish.
 type FollowEndpointsPolicyApplyConfiguration struct {
-	// How long after the pod has left the Service the severer resets the connections that it can't drain, such as those
-	// with TLS, WebSockets or a database's protocol. At most 1h. Absent: they stay open.
+	// How long after a pod has left the Service Rollcall resets the connections whose clients it can't ask to
+	// reconnect. Examples are TLS, WebSockets and database protocols. At most 1h. Absent: these connections stay open.
 	CloseAfter *v1.Duration `json:"closeAfter,omitempty"`
-	// Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
-	// DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
+	// If true, Rollcall resets the connections to a pod's own address even if another Service still routes to the pod,
+	// or gives it a DNS name. A database's former primary usually has such a Service. Absent: these connections stay
+	// open.
 	IgnoreOtherServices *bool `json:"ignoreOtherServices,omitempty"`
-	// Turns followEndpoints off, although the Service's label turns it on.
+	// If true, turns servers.followEndpoints off, even if the Service's label rollcall.dev/mode would turn it on.
 	Disabled *bool `json:"disabled,omitempty"`
 }
 

@@ -11,7 +11,8 @@ import (
 //
 // HangCause says why a pod hangs, as far as the severer on its node can see.
 type HangCauseApplyConfiguration struct {
-	// BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer or Unknown. Later releases may add reasons.
+	// Why the pod hangs: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer or Unknown. Later releases may add
+	// values.
 	Reason *apiv1alpha1.CauseReason `json:"reason,omitempty"`
 	// One sentence, such as: The pod waits for postgres.shop:5432.
 	Message *string `json:"message,omitempty"`

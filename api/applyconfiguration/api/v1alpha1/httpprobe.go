@@ -16,7 +16,8 @@ type HTTPProbeApplyConfiguration struct {
 	Headers []HTTPHeaderApplyConfiguration `json:"headers,omitempty"`
 	// Headers from a Secret.
 	HeadersFrom *HTTPHeadersFromApplyConfiguration `json:"headersFrom,omitempty"`
-	// Status codes of a good answer, or ranges of them. Other codes of 500 or above count as failures.
+	// The status codes of a good answer, or ranges of them. A code of 500 or above that isn't listed counts as a
+	// failure.
 	Codes []string `json:"codes,omitempty"`
 	// Uses HTTPS. Absent: HTTP.
 	TLS *ProbeTLSApplyConfiguration `json:"tls,omitempty"`

@@ -11,9 +11,9 @@ import (
 //
 // IntervalBounds limits the heartbeat interval that a client may ask for.
 type IntervalBoundsApplyConfiguration struct {
-	// The shortest interval. A client that asks for less gets this one.
+	// The shortest time between two heartbeats. A client that asks for less gets this interval.
 	Min *v1.Duration `json:"min,omitempty"`
-	// The longest interval. A client that asks for more, or for none, gets this one.
+	// The longest time between two heartbeats. A client that asks for more, or names no interval, gets this one.
 	Max *v1.Duration `json:"max,omitempty"`
 	// Other bounds for clients that report their network or region. The first match applies.
 	Overrides []IntervalOverrideApplyConfiguration `json:"overrides,omitempty"`

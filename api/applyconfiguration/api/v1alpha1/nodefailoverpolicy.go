@@ -12,14 +12,14 @@ import (
 //
 // NodeFailoverPolicy sets what Rollcall does for the clients of a failed node's pods.
 type NodeFailoverPolicyApplyConfiguration struct {
-	// Automatic removes all pods of the node from their Services, and closes their clients' connections.
-	// Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
-	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
+	// With Automatic, Rollcall removes a failed node's pods from their Services, and closes their clients' connections.
+	// With Advise, it only records what it would do. With Off, it does neither. In every mode, it moves the clients of
+	// a pod whose own Presence has the mode Automatic. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
-	// How long the node must be silent before all connections are closed, also those with a running request. If a
-	// pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s. If a pod has
-	// a Presence in mode Automatic, its idle connections close after 4s, or 8s on a frozen node. If the node is
-	// only cut off or frozen, requests get the deadlines of servers.failover.sever.
+	// How long a node must be silent before Rollcall closes all connections to its pods, even those with a running
+	// request. If a pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s, with two
+	// exceptions. If a pod's Presence has the mode Automatic, idle connections close after 4s, or after 8s on a frozen
+	// node. If the node is only cut off or frozen, requests may run until the deadlines in servers.failover.sever.
 	SeverAfter *v1.Duration `json:"severAfter,omitempty"`
 }
 

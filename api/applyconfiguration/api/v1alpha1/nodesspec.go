@@ -11,11 +11,12 @@ import (
 //
 // NodesSpec selects nodes and sets what Rollcall does about dead ones.
 type NodesSpecApplyConfiguration struct {
-	// Selects nodes by label. Empty selects all.
+	// Selects the nodes to watch, by label. An empty selector selects all nodes.
 	Selector *v1.LabelSelectorApplyConfiguration `json:"selector,omitempty"`
 	// What to do about dead nodes.
 	OnDead *OnDeadPolicyApplyConfiguration `json:"onDead,omitempty"`
-	// What to do for the clients of pods on a dead, frozen or cut-off node.
+	// What Rollcall does for the clients of a node's pods if the node dies, freezes, or is cut off from the other
+	// nodes.
 	Failover *NodeFailoverPolicyApplyConfiguration `json:"failover,omitempty"`
 }
 

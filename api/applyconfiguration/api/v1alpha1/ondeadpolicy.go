@@ -12,11 +12,11 @@ import (
 //
 // OnDeadPolicy sets what Rollcall does about a dead node, and when.
 type OnDeadPolicyApplyConfiguration struct {
-	// Taint taints dead nodes, so that Kubernetes recreates their pods elsewhere. Advise
-	// reports them in the status. Off only counts them.
+	// With Taint, Rollcall taints dead nodes, so that Kubernetes recreates their pods elsewhere. With Advise, it lists
+	// them in the status. With Off, it only counts them.
 	Mode *apiv1alpha1.OnDeadMode `json:"mode,omitempty"`
-	// How long a node must be Dead without a break before Rollcall taints it in mode Taint. The default
-	// outlasts a network switch's reboot.
+	// How long a node must stay Dead before Rollcall taints it, if nodes.onDead.mode is Taint. The default is longer
+	// than a network switch needs to reboot.
 	After *v1.Duration `json:"after,omitempty"`
 }
 

@@ -13,9 +13,9 @@ import (
 type OverloadSpecApplyConfiguration struct {
 	// How long a healthy server may take to answer a probe.
 	AnswerTime *v1.Duration `json:"answerTime,omitempty"`
-	// How long answers must be late before the server counts as slow.
+	// How long a pod must answer the probe late before an agent reports it as slow.
 	Window *v1.Duration `json:"window,omitempty"`
-	// How long answers must be in time before a failed server is back in service.
+	// How long a failed pod must answer in time before Rollcall puts it back in service.
 	Recovery *v1.Duration `json:"recovery,omitempty"`
 	// How many agents probe each server, from different zones if possible.
 	Observers *int32 `json:"observers,omitempty"`

@@ -7,20 +7,20 @@ package v1alpha1
 //
 // PresenceCounts are the numbers that kubectl get presence prints.
 type PresenceCountsApplyConfiguration struct {
-	// How many members there are: the sum of counts.alive, counts.suspect, counts.overloaded and
-	// counts.dead.
+	// How many nodes, pods or MQTT clients the Presence watches. It is the sum of counts.alive, counts.suspect,
+	// counts.overloaded and counts.dead.
 	Members *int32 `json:"members,omitempty"`
-	// Nodes or servers that are Alive, or clients that are Online.
+	// How many nodes or pods are Alive, or how many MQTT clients are Online.
 	Alive *int32 `json:"alive,omitempty"`
-	// Nodes or servers that are Suspect or Unknown. Also nodes that are AgentDown, Isolated or Silent, and
-	// clients that are Late or Orphaned.
+	// How many nodes, pods or MQTT clients may have failed. Their state is Suspect or Unknown (nodes and pods),
+	// AgentDown, Isolated or Silent (nodes), or Late or Orphaned (clients).
 	Suspect *int32 `json:"suspect,omitempty"`
-	// Overloaded servers. Absent for nodes and clients.
+	// How many pods hang or are overloaded. Absent for nodes and MQTT clients.
 	Overloaded *int32 `json:"overloaded,omitempty"`
-	// Client connections of servers that aren't heartbeat servers. Absent if no severer counts
-	// them.
+	// How many client connections the pods have. Absent for heartbeat servers, and if no severer counts the
+	// connections.
 	Connections *int32 `json:"connections,omitempty"`
-	// Dead nodes and servers.
+	// How many nodes or pods are Dead.
 	Dead *int32 `json:"dead,omitempty"`
 }
 

@@ -15,12 +15,14 @@ import (
 type PresenceStatusApplyConfiguration struct {
 	// The generation of the spec that this status belongs to.
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
-	// The kind of members: Nodes, Servers or Clients.
+	// What the Presence watches: Nodes, Servers (pods) or Clients (of MQTT).
 	Subject *string `json:"subject,omitempty"`
-	// For servers: servers.failover.mode. For nodes: nodes.onDead.mode, but Automatic if
-	// nodes.failover.mode is Automatic and nodes.onDead.mode isn't Taint. Absent for clients.
+	// What Rollcall may do about a failure. For pods, this is servers.failover.mode. For nodes, it is Taint if
+	// nodes.onDead.mode is Taint, else Automatic if nodes.failover.mode is Automatic, else nodes.onDead.mode. Absent
+	// for MQTT clients.
 	Mode *string `json:"mode,omitempty"`
-	// The most urgent problem, or else why Rollcall wouldn't act on a failure. Absent if there is neither.
+	// The Presence's most urgent problem. If it has none: why Rollcall wouldn't act on a failure. Absent if there is
+	// neither.
 	Reason *string `json:"reason,omitempty"`
 	// The numbers that kubectl get presence prints.
 	Counts *PresenceCountsApplyConfiguration `json:"counts,omitempty"`

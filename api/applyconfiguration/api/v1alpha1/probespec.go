@@ -24,15 +24,15 @@ type ProbeSpecApplyConfiguration struct {
 	GRPC *GRPCProbeApplyConfiguration `json:"grpc,omitempty"`
 	// Sends bytes, and waits for the expected answer.
 	TCP *TCPProbeApplyConfiguration `json:"tcp,omitempty"`
-	// Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
-	// alone, or with probe.http, probe.grpc or probe.tcp.
+	// Reads the pod's own Prometheus metrics, to tell a hung pod from a busy one. Use this probe alone, or with
+	// probe.http, probe.grpc or probe.tcp.
 	Progress *ProgressProbeApplyConfiguration `json:"progress,omitempty"`
 	// The container port of the health check, by name or number. Absent: servers.port.
 	Port *intstr.IntOrString `json:"port,omitempty"`
-	// Sends no requests, and relies on what the kernel of the pod's node shows. Needs the severer.
+	// Sends the pod no requests. Rollcall relies on the socket statistics that the severer reads on the pod's node.
 	Kernel *apiv1alpha1.KernelProbe `json:"kernel,omitempty"`
-	// The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
-	// six a second. Absent: healthy pods get six a second, too.
+	// The time between two health checks of a healthy pod, counting those of all agents. A pod that may have failed
+	// gets up to six checks a second. Absent: every pod gets six a second.
 	Interval *v1.Duration `json:"interval,omitempty"`
 }
 

@@ -21,10 +21,10 @@ type ProgressProbeApplyConfiguration struct {
 	// Gauges of the requests that wait or are being served, written as in PromQL, such as
 	// requests_in_flight{handler!="/metrics"}. Requests count as waiting if any gauge is above 0.
 	Waiting []string `json:"waiting,omitempty"`
-	// Counters that increase while work gets done. Exclude the probes' own requests.
+	// Prometheus counters that increase as the pod finishes work. They must not count the probes' own requests.
 	Done []string `json:"done,omitempty"`
-	// How long the server may complete no work while requests wait. Choose more than the server ever needs
-	// for one piece of work. Absent: the preset's value, or 30s.
+	// How long the pod may finish no work while requests wait, before it counts as hung. Choose more than its longest
+	// piece of work takes. Absent: the preset's value, or 30s.
 	StalledAfter *v1.Duration `json:"stalledAfter,omitempty"`
 	// The container port of the metrics, by name or number. Absent: the preset's port, or servers.port.
 	Port *intstr.IntOrString `json:"port,omitempty"`

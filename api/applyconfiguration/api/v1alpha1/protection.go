@@ -10,9 +10,9 @@ package v1alpha1
 type ProtectionApplyConfiguration struct {
 	// One line that says what holds in a hang and in a rollout, why, and which step would improve that most.
 	Message *string `json:"message,omitempty"`
-	// What happens if a pod hangs, in a few words. In the mode Advise: what would happen in the mode Automatic.
+	// What clients get if a pod hangs, in a few words. In the mode Advise, it shows what they would get with Automatic.
 	Hang *string `json:"hang,omitempty"`
-	// What happens in a rollout, in a few words. In the mode Advise: what would happen in the mode Automatic.
+	// What clients get in a rollout, in a few words. In the mode Advise, it shows what they would get with Automatic.
 	Rollout *string `json:"rollout,omitempty"`
 	// The step that would improve this most, in a few words. Absent: Rollcall knows of none.
 	NextStep *string `json:"nextStep,omitempty"`

@@ -13,8 +13,9 @@ import (
 // clients reconnect through their Service. The severer must run on the servers' nodes
 // (agent.sever.enabled=true in the chart).
 type RebalancePolicyApplyConfiguration struct {
-	// Automatic closes surplus connections. Advise only reports what Rollcall would do, in the condition
-	// Balanced. Off does neither. Needs agent.sever.enabled=true in the chart.
+	// With Automatic, Rollcall closes some connections of the pods that have more than their share. With Advise, it
+	// only reports what it would do, in the condition Balanced. With Off, it does neither. Needs
+	// agent.sever.enabled=true in the chart.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
 	// How many connections are closed per second, on all servers together. Each busy server loses
 	// at least one per second.

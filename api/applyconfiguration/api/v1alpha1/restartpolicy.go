@@ -12,9 +12,8 @@ import (
 // RestartPolicy evicts the pod of a server that keeps hanging. If Rollcall can move the server's clients, it
 // does that first.
 type RestartPolicyApplyConfiguration struct {
-	// How long a server must hang before its pod is evicted. Rollcall evicts the
-	// next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
-	// and controller.evictServers=true in the chart.
+	// How long a pod must hang before Rollcall evicts it. Rollcall evicts another pod only after the last one has been
+	// replaced. Disruption budgets apply. Needs failover.mode=Automatic, and controller.evictServers=true in the chart.
 	After *v1.Duration `json:"after,omitempty"`
 	// How many pods Rollcall may evict per hour. Absent: 3. Not for heartbeat servers.
 	MaxPerHour *int32 `json:"maxPerHour,omitempty"`

@@ -12,10 +12,11 @@ import (
 //
 // ServersSpec selects servers, and sets when they are overloaded and what Rollcall does then.
 type ServersSpecApplyConfiguration struct {
-	// Selects pods by label in the Presence's namespace. Set it and servers.port, or servers.service.
+	// Selects the pods to watch, by label, in the Presence's namespace. Set either this field and servers.port, or
+	// servers.service.
 	Selector *v1.LabelSelectorApplyConfiguration `json:"selector,omitempty"`
-	// The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the other
-	// ports that its Services route to.
+	// The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the connections to
+	// the other ports that the pod's Services route to.
 	Port *intstr.IntOrString `json:"port,omitempty"`
 	// How agents probe the servers. Set exactly one kind of probe. You can add probe.progress to any kind
 	// except probe.mqtt.
@@ -24,19 +25,20 @@ type ServersSpecApplyConfiguration struct {
 	Overload *OverloadSpecApplyConfiguration `json:"overload,omitempty"`
 	// What to do about a server that is overloaded or dead.
 	Failover *FailoverPolicyApplyConfiguration `json:"failover,omitempty"`
-	// Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
-	// heartbeat servers, which always rebalance.
+	// Spreads connections evenly across the pods, for example when a new pod starts. Absent: Off. Not for heartbeat
+	// servers, which always rebalance.
 	Rebalance *RebalancePolicyApplyConfiguration `json:"rebalance,omitempty"`
-	// A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
-	// the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored. If the
-	// Service has the label rollcall.dev/mode=Automatic, the Presence also takes each setting of the label that it doesn't set.
+	// The Service whose pods Rollcall watches, in the Presence's namespace. Unless you set a port and a probe, Rollcall
+	// uses the Service's port and the pods' readiness probe, and ignores the default probe.mqtt. If the Service has the
+	// label rollcall.dev/mode=Automatic, the label's settings apply wherever the Presence sets none.
 	Service *string `json:"service,omitempty"`
 	// Moves the clients of a pod that Kubernetes has taken out of a Service, because the pod terminates, isn't ready,
-	// or is no longer selected. Needs failover.mode=Automatic, and failover.handover or followEndpoints.closeAfter.
-	// Absent: these clients stay. Not for heartbeat servers.
+	// or is no longer selected. Needs failover.mode=Automatic, and either failover.handover or
+	// followEndpoints.closeAfter. Absent: these clients stay with the pod. Not for heartbeat servers.
 	FollowEndpoints *FollowEndpointsPolicyApplyConfiguration `json:"followEndpoints,omitempty"`
-	// True if any pod can serve any caller. A caller that picks a pod by its address then moves like the clients of the
-	// pod's Services. Absent: such a caller keeps its pod, which may have its sessions or its data.
+	// Set this to true if any pod can serve any caller. Rollcall then also moves the callers that connect to a pod's
+	// own address instead of a Service. Absent: such a caller stays with its pod, which may hold its sessions or its
+	// data.
 	Interchangeable *bool `json:"interchangeable,omitempty"`
 }
 

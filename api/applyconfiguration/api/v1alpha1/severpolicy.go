@@ -13,16 +13,17 @@ import (
 // SeverPolicy sets whether and how fast Rollcall closes the client connections of a server that
 // hangs. The severer must run on the server's node (agent.sever.enabled=true in the chart).
 type SeverPolicyApplyConfiguration struct {
-	// Paced closes the connections of a server that hangs. Needs agent.sever.enabled=true in
-	// the chart. Off leaves them open. Absent: Paced.
+	// With Paced, Rollcall closes a hung pod's connections, a few at a time. That needs agent.sever.enabled=true in the
+	// chart. With Off, they stay open. Absent: Paced.
 	Mode *apiv1alpha1.SeverMode `json:"mode,omitempty"`
-	// The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-	// reset. A pod also stays that long in a Service with session affinity. At most 5m. Any value other than 30s
-	// also applies to sessions, and when a node dies. Absent: 30s. Heartbeat servers: 0s.
+	// The deadline: how long a pod, or one of its processes, may answer no client before Rollcall resets its
+	// connections. If a Service has session affinity, a hung pod also stays in it for that long. Any value other than
+	// 30s also applies to sessions such as WebSockets, and to the pods of a dead node. At most 5m. Absent: 30s, or 0s
+	// for heartbeat servers.
 	After *v1.Duration `json:"after,omitempty"`
-	// The deadline for requests that the server has read, if it is longer than sever.after. Such a request
-	// can still run after its reset, and overwrite newer data. At most 1h. Absent: a GET or a HEAD gets 60s,
-	// and all others stay open. Not for heartbeat servers.
+	// How long Rollcall waits before it resets a request that the hung pod has already read. It waits at least for
+	// sever.after. The pod can still run such a request after the reset, and overwrite newer data. At most 1h. Absent:
+	// 60s for a GET or a HEAD, and other requests get no reset. Not for heartbeat servers.
 	RunningRequestsAfter *v1.Duration `json:"runningRequestsAfter,omitempty"`
 	// The most connections to close per second, if below the Failover's rate. Absent: that rate.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`

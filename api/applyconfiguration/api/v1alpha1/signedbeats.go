@@ -11,7 +11,7 @@ import (
 //
 // SignedBeats sets which signed heartbeats the servers accept.
 type SignedBeatsApplyConfiguration struct {
-	// How much the client's clock may differ from the server's, including the network delay.
+	// How much the client's clock may differ from the heartbeat server's, including the network delay.
 	MaxSkew *v1.Duration `json:"maxSkew,omitempty"`
 }
 

@@ -17,8 +17,8 @@ type TCPProbeApplyConfiguration struct {
 	Preset *apiv1alpha1.TCPPreset `json:"preset,omitempty"`
 	// What the probe sends. \r, \n, \t, \\ and \xNN stand for those bytes.
 	Send *string `json:"send,omitempty"`
-	// What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
-	// only after a request.
+	// The text that the answer must contain, with the same escapes as in tcp.send. Choose text that the pod sends only
+	// in answer to a request.
 	Expect *string `json:"expect,omitempty"`
 	// Has no effect: every probe uses a new connection.
 	Once *bool `json:"once,omitempty"`

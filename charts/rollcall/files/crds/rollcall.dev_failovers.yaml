@@ -105,22 +105,23 @@ spec:
                 type: string
               keep:
                 description: |-
-                  How many connections the server keeps. The severer closes the others, and the server stays
-                  in service. Not for heartbeat servers.
+                  How many connections the pod keeps. Rollcall closes the others, and the pod stays in its Services. Not for
+                  heartbeat servers.
                 format: int32
                 minimum: 1
                 type: integer
               mode:
                 description: |-
-                  Automatic: Rollcall moves the clients. Advise: it only records what it would do. Rollcall sets this in each
-                  Failover that it creates. Absent: the mode of the Presence decides, but the reason Drain always moves clients.
+                  With Automatic, Rollcall moves the clients. With Advise, it only records what it would do. Rollcall sets this
+                  field in each Failover that it creates. Absent: the Presence's mode decides, but a Failover with the reason Drain
+                  always moves clients.
                 enum:
                 - Automatic
                 - Advise
                 type: string
               presence:
-                description: The Presence that the server belongs to, in the same
-                  namespace.
+                description: The Presence that watches the pod or node. It is in the
+                  Failover's namespace.
                 maxLength: 63
                 type: string
                 x-kubernetes-validations:
@@ -130,8 +131,9 @@ spec:
               reason:
                 default: Drain
                 description: |-
-                  Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Slow, Surplus (a busy pod has
-                  more than its share), Returned (a new or recovered server gets its share), Rebalance or Drain (a user asked for it).
+                  Why the clients move. The pod is Overloaded (which includes a hang), Dead, Slow, or Stuck (one of its processes
+                  hangs). With Surplus, a busy pod gives up part of its load. With Returned, a new or recovered pod gets its share.
+                  With Rebalance, the pod has long had more clients than the others. With Drain, a user has asked for the move.
                 enum:
                 - Overloaded
                 - Dead
@@ -143,15 +145,16 @@ spec:
                 - Surplus
                 type: string
               scope:
-                description: 'Pod moves one pod''s clients. Node moves those of all
-                  pods on a failed node. Absent: Pod.'
+                description: |-
+                  With Pod, the Failover moves one pod's clients. With Node, it moves the clients of all pods on a failed node.
+                  Absent: Pod.
                 enum:
                 - Pod
                 - Node
                 type: string
               server:
-                description: 'The pod to move clients from, in the same namespace.
-                  If spec.scope is Node: the node.'
+                description: The pod whose clients move, in the Failover's namespace.
+                  If spec.scope is Node, this is the node's name.
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
@@ -292,8 +295,9 @@ spec:
                     maxLength: 512
                     type: string
                   reason:
-                    description: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer
-                      or Unknown. Later releases may add reasons.
+                    description: |-
+                      Why the pod hangs: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer or Unknown. Later releases may add
+                      values.
                     maxLength: 64
                     type: string
                 required:
@@ -484,15 +488,15 @@ spec:
                 type: object
               lost:
                 description: |-
-                  How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
-                  aren't heartbeat servers.
+                  How many MQTT clients of a heartbeat server went Offline instead of moving. Always 0 for other pods, and if
+                  spec.count is set.
                 format: int32
                 minimum: 0
                 type: integer
               moved:
                 description: |-
-                  How many clients have left the server. For heartbeat servers: how many have reached other servers. For
-                  a node: how many connections the severers have closed.
+                  How many clients have left the pod. For a heartbeat server, only the clients that have reached another one count.
+                  For a node, this is the number of connections that Rollcall has closed.
                 format: int32
                 minimum: 0
                 type: integer
@@ -680,7 +684,7 @@ spec:
                 minimum: 0
                 type: integer
               receivers:
-                description: How many servers receive clients.
+                description: How many pods receive the moved clients.
                 format: int32
                 minimum: 0
                 type: integer

@@ -104,7 +104,8 @@ spec:
                 properties:
                   grace:
                     default: 5s
-                    description: Extra time before a silent client is Offline.
+                    description: Extra time that Rollcall waits for an overdue heartbeat
+                      before it marks the client Offline.
                     maxLength: 68
                     type: string
                     x-kubernetes-validations:
@@ -118,8 +119,8 @@ spec:
                     properties:
                       max:
                         default: 10m
-                        description: The longest interval. A client that asks for
-                          more, or for none, gets this one.
+                        description: The longest time between two heartbeats. A client
+                          that asks for more, or names no interval, gets this one.
                         type: string
                         x-kubernetes-validations:
                         - message: clients.interval.max must be whole seconds from
@@ -128,8 +129,8 @@ spec:
                             >= duration('1s') && duration(self) <= duration('18h')
                       min:
                         default: 1s
-                        description: The shortest interval. A client that asks for
-                          less gets this one.
+                        description: The shortest time between two heartbeats. A client
+                          that asks for less gets this interval.
                         type: string
                         x-kubernetes-validations:
                         - message: clients.interval.min must be whole seconds from
@@ -208,8 +209,9 @@ spec:
                         ? o.max : self.max))'
                   missesUntilLate:
                     default: 1
-                    description: How many intervals may pass without a heartbeat before
-                      the client is Late.
+                    description: |-
+                      How many intervals may pass without a heartbeat before the client gets the state Late. Rollcall allows a quarter of
+                      an interval more, for jitter.
                     format: int32
                     maximum: 100
                     minimum: 1
@@ -225,8 +227,8 @@ spec:
                     type: integer
                   onDisconnect:
                     description: |-
-                      What an MQTT DISCONNECT means. EndLease: the client is Offline at once. KeepLease: the client sleeps,
-                      and is Offline only if its next heartbeat doesn't come in time. Absent: EndLease.
+                      What happens when a client sends an MQTT DISCONNECT. With EndLease, the client is Offline at once. With
+                      KeepLease, it counts as asleep, and is Offline only if its next heartbeat doesn't come in time. Absent: EndLease.
                     enum:
                     - EndLease
                     - KeepLease
@@ -242,13 +244,14 @@ spec:
                       rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                         && duration(self) >= duration('1m') && duration(self) <= duration('720h')
                   signedBeats:
-                    description: 'Counts only signed heartbeats. Needs MQTT 5. Absent:
-                      every packet is a heartbeat.'
+                    description: |-
+                      Makes Rollcall count only the heartbeats that the client has signed. Needs MQTT 5. Absent: every packet counts as
+                      a heartbeat.
                     properties:
                       maxSkew:
                         default: 30s
                         description: How much the client's clock may differ from the
-                          server's, including the network delay.
+                          heartbeat server's, including the network delay.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -264,14 +267,15 @@ spec:
                   namespace.
                 properties:
                   failover:
-                    description: What to do for the clients of pods on a dead, frozen
-                      or cut-off node.
+                    description: |-
+                      What Rollcall does for the clients of a node's pods if the node dies, freezes, or is cut off from the other
+                      nodes.
                     properties:
                       mode:
                         description: |-
-                          Automatic removes all pods of the node from their Services, and closes their clients' connections.
-                          Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
-                          always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
+                          With Automatic, Rollcall removes a failed node's pods from their Services, and closes their clients' connections.
+                          With Advise, it only records what it would do. With Off, it does neither. In every mode, it moves the clients of
+                          a pod whose own Presence has the mode Automatic. Absent: Advise, or Off if nodes.onDead.mode is Off.
                         enum:
                         - Automatic
                         - Advise
@@ -280,10 +284,10 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       severAfter:
                         description: |-
-                          How long the node must be silent before all connections are closed, also those with a running request. If a
-                          pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s. If a pod has
-                          a Presence in mode Automatic, its idle connections close after 4s, or 8s on a frozen node. If the node is
-                          only cut off or frozen, requests get the deadlines of servers.failover.sever.
+                          How long a node must be silent before Rollcall closes all connections to its pods, even those with a running
+                          request. If a pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s, with two
+                          exceptions. If a pod's Presence has the mode Automatic, idle connections close after 4s, or after 8s on a frozen
+                          node. If the node is only cut off or frozen, requests may run until the deadlines in servers.failover.sever.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -299,8 +303,8 @@ spec:
                       after:
                         default: 5m
                         description: |-
-                          How long a node must be Dead without a break before Rollcall taints it in mode Taint. The default
-                          outlasts a network switch's reboot.
+                          How long a node must stay Dead before Rollcall taints it, if nodes.onDead.mode is Taint. The default is longer
+                          than a network switch needs to reboot.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -312,8 +316,8 @@ spec:
                       mode:
                         default: Advise
                         description: |-
-                          Taint taints dead nodes, so that Kubernetes recreates their pods elsewhere. Advise
-                          reports them in the status. Off only counts them.
+                          With Taint, Rollcall taints dead nodes, so that Kubernetes recreates their pods elsewhere. With Advise, it lists
+                          them in the status. With Off, it only counts them.
                         enum:
                         - Taint
                         - Advise
@@ -323,7 +327,8 @@ spec:
                     type: object
                   selector:
                     default: {}
-                    description: Selects nodes by label. Empty selects all.
+                    description: Selects the nodes to watch, by label. An empty selector
+                      selects all nodes.
                     properties:
                       matchExpressions:
                         description: matchExpressions is a list of label selector
@@ -387,8 +392,8 @@ spec:
                       clientsPerSecond:
                         default: 500
                         description: |-
-                          How many clients move per second at first. Unless you lower this or set sever.clientsPerSecond, it doesn't limit the
-                          handovers and drains of a pod that has stalled or terminates.
+                          How many clients Rollcall moves per second when a Failover begins. If a pod hangs or terminates, its handovers
+                          and drains ignore this rate, unless you lower it or set sever.clientsPerSecond.
                         format: int32
                         maximum: 100000
                         minimum: 1
@@ -408,9 +413,10 @@ spec:
                         type: string
                       handover:
                         description: |-
-                          HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS instead of resetting their connections. It passes the
-                          requests that a hung pod hasn't read to another pod, and drains the connections of a pod that is out of service.
-                          Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
+                          With the value HTTP, Rollcall moves cleartext HTTP/1.x and HTTP/2 clients without a reset. It passes the requests
+                          that a hung pod hasn't read to another pod. It also asks the clients of a pod that is out of service to
+                          reconnect. Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat
+                          servers.
                         enum:
                         - "Off"
                         - HTTP
@@ -418,19 +424,20 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       handoverToLastPod:
                         description: |-
-                          Lets the last pod that works get the requests of a hung pod, so that a Service with two pods has a handover.
-                          Rollcall hands over no repeat of an HTTP/1.x request that the hung pod has read and not answered. If another request
-                          blocks the last pod too, the whole Service is down. Absent: a handover needs two pods that work.
+                          If true, Rollcall may pass a hung pod's requests to the last working pod, as a Service with two pods requires. An
+                          HTTP/1.x request that the hung pod has read and not answered may have caused the hang, so Rollcall passes on no
+                          repeat of it. If another request blocks the last pod too, the whole Service is down. Absent: a handover needs two
+                          working pods.
                         type: boolean
                       maxFailed:
                         anyOf:
                         - type: integer
                         - type: string
                         description: |-
-                          How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
-                          common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
-                          or less if its clients have moved.
-                          Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 15% for all others.
+                          How many pods may fail at once, as a number or a percentage. If more fail, the cause is probably shared, so
+                          Rollcall moves no clients. One failed pod is always allowed. A failure counts for 10 minutes, or less if the
+                          pod's clients have moved. Absent: 15%, but no limit for your application's pods that hang or fail nearly all
+                          requests.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxFailed must be a number from 1 to 1000,
@@ -438,9 +445,10 @@ spec:
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                       maxLoad:
                         description: |-
-                          How busy, in percent, the other pods may become with the clients of a pod that has failed, is slow or is unready.
-                          Above it, these clients stay. Rollcall estimates the load from CPU time, queues and waits. Absent: 85, and a pod
-                          that hangs leaves after a minute anyway. Not for heartbeat servers, which report their capacity.
+                          How busy, in percent, the other pods may become when they take the clients of a failed, slow or unready pod. If
+                          they would be busier, Rollcall doesn't move these clients. It estimates the load from CPU time, queues and waits.
+                          Absent: 85, but Rollcall ignores that limit once a pod has hung for a minute. Once a pod has failed nearly all
+                          requests for a minute, the limit is 100. Not for heartbeat servers, which report their capacity.
                         format: int32
                         type: integer
                         x-kubernetes-validations:
@@ -452,10 +460,9 @@ spec:
                         - type: integer
                         - type: string
                         description: |-
-                          How many servers may be out of service at once, as a number or a percentage. One is
-                          always allowed. A hung server doesn't count once its clients have moved and no other
-                          server has failed for a minute.
-                          Absent: there is no limit for an application's pods that hang or fail nearly all requests, and 10% for all others.
+                          How many pods Rollcall may keep out of their Services at once, as a number or a percentage. One pod is always
+                          allowed. A hung pod no longer counts once its clients have moved and no other pod has failed for a minute.
+                          Absent: 10%, but no limit for your application's pods that hang or fail nearly all requests.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxServers must be a number from 1 to
@@ -466,10 +473,9 @@ spec:
                         - type: integer
                         - type: string
                         description: |-
-                          How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
-                          moves no clients. Servers that refuse the probe count as healthy.
-                          Absent: 50%. If failover.maxFailed is absent too, an application's slow pods also count as healthy,
-                          but only for the failover of a pod that hangs, or fails nearly all requests.
+                          How many pods must be healthy for Rollcall to move any clients, as a number or a percentage. A pod that refuses
+                          the probe, such as with a 401, counts as healthy. Absent: 50%. If failover.maxFailed is absent too, your slow
+                          pods count as healthy when Rollcall decides about a pod that hangs or fails nearly all requests.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.minHealthy must be a number from 1 to
@@ -477,8 +483,9 @@ spec:
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                       mode:
                         description: |-
-                          Automatic moves the clients of a failed server. Advise records what it would do. Off
-                          only reports the server's state. Absent: Advise, unless servers.service has the label rollcall.dev/mode=Automatic.
+                          With Automatic, Rollcall moves the clients of a failed pod. With Advise, it only records what it would do. With
+                          Off, it only reports the pod's state. Absent: Advise, unless the Service in servers.service has the label
+                          rollcall.dev/mode=Automatic.
                         enum:
                         - Automatic
                         - Advise
@@ -487,32 +494,33 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       moveSessions:
                         description: |-
-                          Closes the sessions of a pod that hangs or lags, so that their clients reconnect to another pod. Sessions are
-                          WebSockets, event streams, MQTT, NATS, and subscribers of Redis. Their deadline is 4s, unless you change sever.after.
-                          Needs failover.handover. Absent: they count as other connections. Not for heartbeat servers.
+                          If true, Rollcall closes the sessions of a pod that hangs or lags, so that their clients reconnect to another
+                          pod. Sessions are WebSockets, event streams, MQTT and NATS connections, and Redis subscriptions. They close after
+                          4s, unless you change sever.after. Needs failover.handover. Absent: Rollcall treats sessions like other
+                          connections. Not for heartbeat servers.
                         type: boolean
                       onErrors:
                         description: |-
-                          Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
-                          The severer sees the statuses of plain HTTP/1.x. A 4xx other than 429, and a cleartext gRPC call that ends without
-                          any message, count too if most of the pod's clients get them. Absent: Rollcall only reports a pod with such
-                          statuses. Not for heartbeat servers.
+                          If true, Rollcall takes a pod out of service if it answers clearly more requests with a 5xx status than the other
+                          pods do. Rollcall sees the statuses of cleartext HTTP/1.x. Two more errors count if most of the pod's clients get
+                          them: a 4xx other than 429, and a cleartext gRPC call that ends without any message. Absent: Rollcall only
+                          reports such a pod. Not for heartbeat servers.
                         type: boolean
                       onSlowAnswers:
                         description: |-
-                          Moves clients away from a pod if they wait clearly longer than those of its peers. That causes no eviction. Open
-                          connections move only with failover.handover, and only failover.moveSessions resets any. Absent: Rollcall only reports
-                          such a pod. Not for heartbeat servers.
+                          If true, Rollcall moves clients away from a pod that answers clearly more slowly than the other pods. It doesn't
+                          evict the slow pod. Open connections move only if you also set failover.handover. Rollcall resets none, except
+                          the sessions that failover.moveSessions covers. Absent: Rollcall only reports a slow pod. Not for heartbeat
+                          servers.
                         type: boolean
                       restart:
-                        description: 'Evicts a server that keeps hanging. Absent:
-                          never.'
+                        description: 'Makes Rollcall evict a pod that keeps hanging.
+                          Absent: it evicts none.'
                         properties:
                           after:
                             description: |-
-                              How long a server must hang before its pod is evicted. Rollcall evicts the
-                              next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
-                              and controller.evictServers=true in the chart.
+                              How long a pod must hang before Rollcall evicts it. Rollcall evicts another pod only after the last one has been
+                              replaced. Disruption budgets apply. Needs failover.mode=Automatic, and controller.evictServers=true in the chart.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -532,14 +540,15 @@ spec:
                         - after
                         type: object
                       sever:
-                        description: What to do about the open connections of a server
-                          that hangs.
+                        description: Whether and when Rollcall resets the open connections
+                          of a hung pod.
                         properties:
                           after:
                             description: |-
-                              The deadline: how long a pod, or one of its processes, may answer no client before its connections are
-                              reset. A pod also stays that long in a Service with session affinity. At most 5m. Any value other than 30s
-                              also applies to sessions, and when a node dies. Absent: 30s. Heartbeat servers: 0s.
+                              The deadline: how long a pod, or one of its processes, may answer no client before Rollcall resets its
+                              connections. If a Service has session affinity, a hung pod also stays in it for that long. Any value other than
+                              30s also applies to sessions such as WebSockets, and to the pods of a dead node. At most 5m. Absent: 30s, or 0s
+                              for heartbeat servers.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -556,8 +565,8 @@ spec:
                             type: integer
                           mode:
                             description: |-
-                              Paced closes the connections of a server that hangs. Needs agent.sever.enabled=true in
-                              the chart. Off leaves them open. Absent: Paced.
+                              With Paced, Rollcall closes a hung pod's connections, a few at a time. That needs agent.sever.enabled=true in the
+                              chart. With Off, they stay open. Absent: Paced.
                             enum:
                             - "Off"
                             - Paced
@@ -565,9 +574,9 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           runningRequestsAfter:
                             description: |-
-                              The deadline for requests that the server has read, if it is longer than sever.after. Such a request
-                              can still run after its reset, and overwrite newer data. At most 1h. Absent: a GET or a HEAD gets 60s,
-                              and all others stay open. Not for heartbeat servers.
+                              How long Rollcall waits before it resets a request that the hung pod has already read. It waits at least for
+                              sever.after. The pod can still run such a request after the reset, and overwrite newer data. At most 1h. Absent:
+                              60s for a GET or a HEAD, and other requests get no reset. Not for heartbeat servers.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -580,13 +589,13 @@ spec:
                   followEndpoints:
                     description: |-
                       Moves the clients of a pod that Kubernetes has taken out of a Service, because the pod terminates, isn't ready,
-                      or is no longer selected. Needs failover.mode=Automatic, and failover.handover or followEndpoints.closeAfter.
-                      Absent: these clients stay. Not for heartbeat servers.
+                      or is no longer selected. Needs failover.mode=Automatic, and either failover.handover or
+                      followEndpoints.closeAfter. Absent: these clients stay with the pod. Not for heartbeat servers.
                     properties:
                       closeAfter:
                         description: |-
-                          How long after the pod has left the Service the severer resets the connections that it can't drain, such as those
-                          with TLS, WebSockets or a database's protocol. At most 1h. Absent: they stay open.
+                          How long after a pod has left the Service Rollcall resets the connections whose clients it can't ask to
+                          reconnect. Examples are TLS, WebSockets and database protocols. At most 1h. Absent: these connections stay open.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -595,19 +604,21 @@ spec:
                           rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                             && duration(self) <= duration('1h')
                       disabled:
-                        description: Turns followEndpoints off, although the Service's
-                          label turns it on.
+                        description: If true, turns servers.followEndpoints off, even
+                          if the Service's label rollcall.dev/mode would turn it on.
                         type: boolean
                       ignoreOtherServices:
                         description: |-
-                          Also resets the connections to the pod's own address, although another Service still has the pod, or gives it a
-                          DNS name. A database's former primary usually has such a Service. Absent: these connections stay.
+                          If true, Rollcall resets the connections to a pod's own address even if another Service still routes to the pod,
+                          or gives it a DNS name. A database's former primary usually has such a Service. Absent: these connections stay
+                          open.
                         type: boolean
                     type: object
                   interchangeable:
                     description: |-
-                      True if any pod can serve any caller. A caller that picks a pod by its address then moves like the clients of the
-                      pod's Services. Absent: such a caller keeps its pod, which may have its sessions or its data.
+                      Set this to true if any pod can serve any caller. Rollcall then also moves the callers that connect to a pod's
+                      own address instead of a Service. Absent: such a caller stays with its pod, which may hold its sessions or its
+                      data.
                     type: boolean
                   overload:
                     default: {}
@@ -636,8 +647,8 @@ spec:
                         type: integer
                       recovery:
                         default: 5s
-                        description: How long answers must be in time before a failed
-                          server is back in service.
+                        description: How long a failed pod must answer in time before
+                          Rollcall puts it back in service.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -648,8 +659,8 @@ spec:
                             <= duration('1h')
                       window:
                         default: 1s
-                        description: How long answers must be late before the server
-                          counts as slow.
+                        description: How long a pod must answer the probe late before
+                          an agent reports it as slow.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -664,8 +675,8 @@ spec:
                     - type: integer
                     - type: string
                     description: |-
-                      The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the other
-                      ports that its Services route to.
+                      The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the connections to
+                      the other ports that the pod's Services route to.
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: 'servers.port must be a container port: its name (at
@@ -723,8 +734,9 @@ spec:
                           codes:
                             default:
                             - 200-399
-                            description: Status codes of a good answer, or ranges
-                              of them. Other codes of 500 or above count as failures.
+                            description: |-
+                              The status codes of a good answer, or ranges of them. A code of 500 or above that isn't listed counts as a
+                              failure.
                             items:
                               maxLength: 7
                               x-kubernetes-int-or-string: true
@@ -863,8 +875,8 @@ spec:
                             && size(self.tls.serverName) > 0'
                       interval:
                         description: |-
-                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
-                          six a second. Absent: healthy pods get six a second, too.
+                          The time between two health checks of a healthy pod, counting those of all agents. A pod that may have failed
+                          gets up to six checks a second. Absent: every pod gets six a second.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -874,8 +886,9 @@ spec:
                             && duration(self) >= duration('1s') && duration(self)
                             <= duration('1m')
                       kernel:
-                        description: Sends no requests, and relies on what the kernel
-                          of the pod's node shows. Needs the severer.
+                        description: Sends the pod no requests. Rollcall relies on
+                          the socket statistics that the severer reads on the pod's
+                          node.
                         type: object
                       mqtt:
                         description: |-
@@ -898,12 +911,13 @@ spec:
                             && self.matches(''[a-z]'')'
                       progress:
                         description: |-
-                          Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
-                          alone, or with probe.http, probe.grpc or probe.tcp.
+                          Reads the pod's own Prometheus metrics, to tell a hung pod from a busy one. Use this probe alone, or with
+                          probe.http, probe.grpc or probe.tcp.
                         properties:
                           done:
-                            description: Counters that increase while work gets done.
-                              Exclude the probes' own requests.
+                            description: Prometheus counters that increase as the
+                              pod finishes work. They must not count the probes' own
+                              requests.
                             items:
                               maxLength: 512
                               type: string
@@ -984,8 +998,8 @@ spec:
                             type: string
                           stalledAfter:
                             description: |-
-                              How long the server may complete no work while requests wait. Choose more than the server ever needs
-                              for one piece of work. Absent: the preset's value, or 30s.
+                              How long the pod may finish no work while requests wait, before it counts as hung. Choose more than its longest
+                              piece of work takes. Absent: the preset's value, or 30s.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -1057,8 +1071,8 @@ spec:
                         properties:
                           expect:
                             description: |-
-                              What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
-                              only after a request.
+                              The text that the answer must contain, with the same escapes as in tcp.send. Choose text that the pod sends only
+                              in answer to a request.
                             maxLength: 1024
                             minLength: 1
                             type: string
@@ -1147,8 +1161,8 @@ spec:
                         || has(self.tcp)'
                   rebalance:
                     description: |-
-                      Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
-                      heartbeat servers, which always rebalance.
+                      Spreads connections evenly across the pods, for example when a new pod starts. Absent: Off. Not for heartbeat
+                      servers, which always rebalance.
                     properties:
                       clientsPerSecond:
                         default: 50
@@ -1162,8 +1176,9 @@ spec:
                       mode:
                         default: Advise
                         description: |-
-                          Automatic closes surplus connections. Advise only reports what Rollcall would do, in the condition
-                          Balanced. Off does neither. Needs agent.sever.enabled=true in the chart.
+                          With Automatic, Rollcall closes some connections of the pods that have more than their share. With Advise, it
+                          only reports what it would do, in the condition Balanced. With Off, it does neither. Needs
+                          agent.sever.enabled=true in the chart.
                         enum:
                         - Automatic
                         - Advise
@@ -1172,8 +1187,9 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                     type: object
                   selector:
-                    description: Selects pods by label in the Presence's namespace.
-                      Set it and servers.port, or servers.service.
+                    description: |-
+                      Selects the pods to watch, by label, in the Presence's namespace. Set either this field and servers.port, or
+                      servers.service.
                     properties:
                       matchExpressions:
                         description: matchExpressions is a list of label selector
@@ -1233,9 +1249,9 @@ spec:
                         == 0))'
                   service:
                     description: |-
-                      A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
-                      the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored. If the
-                      Service has the label rollcall.dev/mode=Automatic, the Presence also takes each setting of the label that it doesn't set.
+                      The Service whose pods Rollcall watches, in the Presence's namespace. Unless you set a port and a probe, Rollcall
+                      uses the Service's port and the pods' readiness probe, and ignores the default probe.mqtt. If the Service has the
+                      label rollcall.dev/mode=Automatic, the label's settings apply wherever the Presence sets none.
                     maxLength: 63
                     type: string
                     x-kubernetes-validations:
@@ -1373,39 +1389,40 @@ spec:
                 description: The numbers that kubectl get presence prints.
                 properties:
                   alive:
-                    description: Nodes or servers that are Alive, or clients that
-                      are Online.
+                    description: How many nodes or pods are Alive, or how many MQTT
+                      clients are Online.
                     format: int32
                     minimum: 0
                     type: integer
                   connections:
                     description: |-
-                      Client connections of servers that aren't heartbeat servers. Absent if no severer counts
-                      them.
+                      How many client connections the pods have. Absent for heartbeat servers, and if no severer counts the
+                      connections.
                     format: int32
                     minimum: 0
                     type: integer
                   dead:
-                    description: Dead nodes and servers.
+                    description: How many nodes or pods are Dead.
                     format: int32
                     minimum: 0
                     type: integer
                   members:
                     description: |-
-                      How many members there are: the sum of counts.alive, counts.suspect, counts.overloaded and
-                      counts.dead.
+                      How many nodes, pods or MQTT clients the Presence watches. It is the sum of counts.alive, counts.suspect,
+                      counts.overloaded and counts.dead.
                     format: int32
                     minimum: 0
                     type: integer
                   overloaded:
-                    description: Overloaded servers. Absent for nodes and clients.
+                    description: How many pods hang or are overloaded. Absent for
+                      nodes and MQTT clients.
                     format: int32
                     minimum: 0
                     type: integer
                   suspect:
                     description: |-
-                      Nodes or servers that are Suspect or Unknown. Also nodes that are AgentDown, Isolated or Silent, and
-                      clients that are Late or Orphaned.
+                      How many nodes, pods or MQTT clients may have failed. Their state is Suspect or Unknown (nodes and pods),
+                      AgentDown, Isolated or Silent (nodes), or Late or Orphaned (clients).
                     format: int32
                     minimum: 0
                     type: integer
@@ -1543,8 +1560,9 @@ spec:
                           codes:
                             default:
                             - 200-399
-                            description: Status codes of a good answer, or ranges
-                              of them. Other codes of 500 or above count as failures.
+                            description: |-
+                              The status codes of a good answer, or ranges of them. A code of 500 or above that isn't listed counts as a
+                              failure.
                             items:
                               maxLength: 7
                               x-kubernetes-int-or-string: true
@@ -1683,8 +1701,8 @@ spec:
                             && size(self.tls.serverName) > 0'
                       interval:
                         description: |-
-                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
-                          six a second. Absent: healthy pods get six a second, too.
+                          The time between two health checks of a healthy pod, counting those of all agents. A pod that may have failed
+                          gets up to six checks a second. Absent: every pod gets six a second.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -1694,8 +1712,9 @@ spec:
                             && duration(self) >= duration('1s') && duration(self)
                             <= duration('1m')
                       kernel:
-                        description: Sends no requests, and relies on what the kernel
-                          of the pod's node shows. Needs the severer.
+                        description: Sends the pod no requests. Rollcall relies on
+                          the socket statistics that the severer reads on the pod's
+                          node.
                         type: object
                       mqtt:
                         description: |-
@@ -1718,12 +1737,13 @@ spec:
                             && self.matches(''[a-z]'')'
                       progress:
                         description: |-
-                          Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
-                          alone, or with probe.http, probe.grpc or probe.tcp.
+                          Reads the pod's own Prometheus metrics, to tell a hung pod from a busy one. Use this probe alone, or with
+                          probe.http, probe.grpc or probe.tcp.
                         properties:
                           done:
-                            description: Counters that increase while work gets done.
-                              Exclude the probes' own requests.
+                            description: Prometheus counters that increase as the
+                              pod finishes work. They must not count the probes' own
+                              requests.
                             items:
                               maxLength: 512
                               type: string
@@ -1804,8 +1824,8 @@ spec:
                             type: string
                           stalledAfter:
                             description: |-
-                              How long the server may complete no work while requests wait. Choose more than the server ever needs
-                              for one piece of work. Absent: the preset's value, or 30s.
+                              How long the pod may finish no work while requests wait, before it counts as hung. Choose more than its longest
+                              piece of work takes. Absent: the preset's value, or 30s.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -1877,8 +1897,8 @@ spec:
                         properties:
                           expect:
                             description: |-
-                              What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
-                              only after a request.
+                              The text that the answer must contain, with the same escapes as in tcp.send. Choose text that the pod sends only
+                              in answer to a request.
                             maxLength: 1024
                             minLength: 1
                             type: string
@@ -2029,8 +2049,9 @@ spec:
                           maxLength: 512
                           type: string
                         reason:
-                          description: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer
-                            or Unknown. Later releases may add reasons.
+                          description: |-
+                            Why the pod hangs: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer or Unknown. Later releases may add
+                            values.
                           maxLength: 64
                           type: string
                       required:
@@ -2071,8 +2092,9 @@ spec:
                 x-kubernetes-list-type: atomic
               mode:
                 description: |-
-                  For servers: servers.failover.mode. For nodes: nodes.onDead.mode, but Automatic if
-                  nodes.failover.mode is Automatic and nodes.onDead.mode isn't Taint. Absent for clients.
+                  What Rollcall may do about a failure. For pods, this is servers.failover.mode. For nodes, it is Taint if
+                  nodes.onDead.mode is Taint, else Automatic if nodes.failover.mode is Automatic, else nodes.onDead.mode. Absent
+                  for MQTT clients.
                 enum:
                 - Automatic
                 - Taint
@@ -2167,8 +2189,8 @@ spec:
                     description: True if this counts on a handover.
                     type: boolean
                   hang:
-                    description: 'What happens if a pod hangs, in a few words. In
-                      the mode Advise: what would happen in the mode Automatic.'
+                    description: What clients get if a pod hangs, in a few words.
+                      In the mode Advise, it shows what they would get with Automatic.
                     maxLength: 64
                     type: string
                   instructions:
@@ -2191,8 +2213,8 @@ spec:
                     maxLength: 256
                     type: string
                   rollout:
-                    description: 'What happens in a rollout, in a few words. In the
-                      mode Advise: what would happen in the mode Automatic.'
+                    description: What clients get in a rollout, in a few words. In
+                      the mode Advise, it shows what they would get with Automatic.
                     maxLength: 64
                     type: string
                 required:
@@ -2201,8 +2223,9 @@ spec:
                 - rollout
                 type: object
               reason:
-                description: The most urgent problem, or else why Rollcall wouldn't
-                  act on a failure. Absent if there is neither.
+                description: |-
+                  The Presence's most urgent problem. If it has none: why Rollcall wouldn't act on a failure. Absent if there is
+                  neither.
                 maxLength: 64
                 type: string
               restarts:
@@ -2283,7 +2306,8 @@ spec:
                 - after
                 type: object
               subject:
-                description: 'The kind of members: Nodes, Servers or Clients.'
+                description: 'What the Presence watches: Nodes, Servers (pods) or
+                  Clients (of MQTT).'
                 enum:
                 - Nodes
                 - Servers
