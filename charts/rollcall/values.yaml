@@ -351,7 +351,7 @@ rbac:
   aggregate: true
 
 endpointSlices:
-  # -- How Rollcall marks a failed pod as not ready in its EndpointSlices, which takes the pod out of service. `Policy`: with a MutatingAdmissionPolicy (Kubernetes 1.36). `Webhook`: with a webhook that the controllers serve. `Off`: Rollcall doesn't change EndpointSlices, so your pods need the label `rollcall.dev/accepting` or Rollcall's readiness gate. `auto`: `Policy` if the cluster supports it, and otherwise `Webhook`. If `admissionPolicy.enabled` is false, `auto` means `Off`.
+  # -- How Rollcall marks a failed pod as not ready in its EndpointSlices, which takes the pod out of service. `Policy`: with a MutatingAdmissionPolicy (Kubernetes 1.36). `Webhook`: with a webhook that the controllers serve. `Off`: Rollcall doesn't change EndpointSlices, so it needs another way to take a pod out of service: a readiness gate, or a label that the Service selects (see `kubectl presence adopt`). `auto`: `Policy` if the cluster supports it, and otherwise `Webhook`. If `admissionPolicy.enabled` is false, `auto` means `Off`.
   admission: auto
   # -- Port on which the controllers serve their webhooks, the one for EndpointSlices and the one that adds the `preStop` hook. The API server must be able to reach this port. The default is the kubelet's port number, because firewalls such as that of a private GKE cluster leave it open.
   webhookPort: 10250

@@ -74,8 +74,8 @@ var table = map[string]entry{
 			" If the kernel can't list sockets, use nodes whose kernel has CONFIG_INET_TCP_DIAG.",
 	},
 	v1alpha1.ReasonUnmovableConnections: {fix: "Wait until the clients have reconnected, or restart them or the pods at a quiet time."},
-	v1alpha1.ReasonOriginsUnknown: {isOfInstallation: true, fix: "Check that each node runs a severer, and that the severers reach each other on TCP port 8081, " +
-		"and the controllers on 8090 (8080 in the full profile). Or, if the pods hold no sessions or shards, set servers.interchangeable=true in the Presence."},
+	v1alpha1.ReasonOriginsUnknown: {isOfInstallation: true, fix: "Check that each node runs a severer, and that the severers reach each other on TCP port 8081. " +
+		"They must also reach the controllers on port 8090 (8080 in the full profile). Or, if the pods hold no sessions or shards, set servers.interchangeable=true in the Presence."},
 	v1alpha1.ReasonCannotClose: {isOfInstallation: true, fix: useKernelThatCloses + " If SELinux denies it, set agent.sever.seLinuxType=spc_t."},
 
 	// The condition ClientsFollow.
