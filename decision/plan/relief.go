@@ -89,12 +89,18 @@ func (p *podPlanner) beginRound(moves []ClientMove) {
 	p.beginRelief(moves)
 }
 
-// mayFailNewClients reports whether a pod in service is known for failing requests. A drained client can reach any pod.
-// One that has returned after its time out of service is idle, so nothing shows that it has recovered.
-func (f *fleetState) mayFailNewClients(s *PodState) bool {
+// mayFailNewClients reports whether a pod in service is known for failing its clients. A moved client can reach any pod.
+// A pod that has returned is idle, so nothing shows that it has recovered from a fault that only clients notice.
+func (p *podPlanner) mayFailNewClients(s *PodState) bool {
 	v := &s.Verdict
-	isUntested := v.Outlier.Delay > 0 && s.Clients.Requests.Ended == s.Clients.Requests.Failed
-	return f.isInService(s) && !s.IsUnready && (v.State.IsFailed() || v.LooksBrokenSinceMillis != 0 || isUntested)
+	isUntested := p.hasLeftForItsClients(s) && s.Clients.Requests.Ended == s.Clients.Requests.Failed
+	return p.isInService(s) && !s.IsUnready && (v.State.IsFailed() || v.LooksBrokenSinceMillis != 0 || isUntested)
+}
+
+// hasLeftForItsClients reports whether a pod has been out of service for a fault that its probes don't show.
+func (p *podPlanner) hasLeftForItsClients(s *PodState) bool {
+	trial, wasOnTrial := p.History.Trials[s.Incarnation]
+	return s.Verdict.Outlier.Delay > 0 || s.Verdict.MayStillIgnoreClients || wasOnTrial && !trial.IsForgotten(p.now)
 }
 
 // beginRelief adds the first moves of a decision.

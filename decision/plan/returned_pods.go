@@ -45,8 +45,7 @@ func (p *podPlanner) hasJustReturned(s *PodState) bool {
 	if p.now.Sub(v.ReturnedAt) >= returnMemory || !p.History.LastRound.BeganAt.Before(v.ReturnedAt) {
 		return false
 	}
-	_, wasOnTrial := p.History.Trials[s.Incarnation]
-	isProven := v.Outlier.Delay == 0 && !wasOnTrial || s.Clients.IsComparable() && !s.Clients.Requests.HasManyFailures()
+	isProven := !p.hasLeftForItsClients(s) || s.Clients.IsComparable() && !s.Clients.Requests.HasManyFailures()
 	looksWell := p.isAvailable(s) && !s.IsUnready && !v.Load.IsSaturated && v.Slowness.StandsOutSince.IsZero() && !v.Slowness.IsCold
 	// Until the proxies route to the pod, a drained client would reach a busy one again.
 	return isProven && looksWell && p.isDueElseRecheck(p.now, v.ReturnedAt.Add(FailbackDelay))

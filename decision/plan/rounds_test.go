@@ -17,6 +17,8 @@ func newFleetAfterStall() *slowFleet {
 	return f
 }
 
+func endedTrial(at time.Time) Trial { return Trial{Backoff: policy.Backoff{Until: at}} }
+
 func TestBusyPeersGiveARecoveredPodItsClientsBackOnce(t *testing.T) {
 	f := newFleetAfterStall()
 	moves := f.decideAfter(time.Second).Moves
@@ -48,8 +50,9 @@ func TestARecoveredPodGetsNoClientsBack(t *testing.T) {
 		"it has enough clients":         func(f *slowFleet) { f.pods[0].Sessions = 8 },
 		"it has recovered long ago":     func(f *slowFleet) { f.now = f.now.Add(returnMemory) },
 		"it has failed requests":        func(f *slowFleet) { f.pods[0].Verdict.Outlier.Delay = time.Minute },
+		"it has ignored its clients":    func(f *slowFleet) { f.pods[0].Verdict.MayStillIgnoreClients = true },
 		"it still looks slow":           func(f *slowFleet) { f.pods[0].Verdict.Slowness.StandsOutSince = f.now },
-		"it has been on trial":          func(f *slowFleet) { f.policy.History.Trials = map[string]Trial{"web-0": {}} },
+		"it has been on trial":          func(f *slowFleet) { f.policy.History.Trials = map[string]Trial{"web-0": endedTrial(f.now)} },
 		"it warms up":                   func(f *slowFleet) { f.pods[0].Verdict.Slowness.IsCold = true },
 		"it has a queue":                func(f *slowFleet) { f.pods[0].Verdict.Load.IsSaturated = true },
 		"it is one of many pods":        func(f *slowFleet) { f.pods = append(f.pods, newSlowFleet(20).pods[3:]...) },
@@ -147,6 +150,24 @@ func TestAPeerWithPinnedCallersJoinsNoRound(t *testing.T) {
 	}
 	if want := []string{"web-0", "web-2"}; !slices.Equal(got, want) {
 		t.Errorf("the pods %v give up a surplus, want %v", got, want)
+	}
+}
+
+func TestNoRoundBeginsWhileAReturnedPodHasServedNobody(t *testing.T) {
+	for name, fault := range map[string]func(*slowFleet){
+		"it has ignored its clients": func(f *slowFleet) { f.pods[3].Verdict.MayStillIgnoreClients = true },
+		"it has been on trial":       func(f *slowFleet) { f.policy.History.Trials = map[string]Trial{"web-3": endedTrial(f.now)} },
+	} {
+		for _, hasServed := range []bool{false, true} {
+			f := newSlowFleet(4)
+			f.pods[0].Sessions, f.pods[0].Verdict.Slowness.Load, f.pods[0].Verdict.Slowness.AnswersMost = 14, 1.4, true
+			if fault(f); !hasServed {
+				f.pods[3].Clients = policy.Experience{}
+			}
+			if moves := f.decideAfter(time.Minute).Moves; (len(moves) > 0) != hasServed {
+				t.Errorf("%s, and has served clients since (%t): got %+v", name, hasServed, moves)
+			}
+		}
 	}
 }
 

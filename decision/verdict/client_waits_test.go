@@ -214,3 +214,15 @@ func TestAnUnreadyPodWithSessionsIsSuspect(t *testing.T) {
 		}
 	}
 }
+
+func TestAPodThatHasIgnoredItsClientsIsDoubtedUntilItAnswersOne(t *testing.T) {
+	s := measuredService{now: epoch}
+	s.judgeFor(0, podChange{}, podChange{})
+	s.judgeFor(time.Second, podChange{waits: wire.ClientWaits{Silence: 8 * time.Second, Unanswered: policy.MinUnanswered}}, podChange{})
+	if v := s.judgeFor(2*time.Minute, podChange{isIdle: true}, podChange{}); v.State != verdict.Alive || !v.MayStillIgnoreClients {
+		t.Errorf("without clients, got %+v, want that it is alive and doubted", v)
+	}
+	if v := s.judgeFor(time.Second, podChange{requests: wire.RequestCounts{Ended: 1}}, podChange{}); v.MayStillIgnoreClients {
+		t.Error("it is still doubted after an answer")
+	}
+}

@@ -93,11 +93,18 @@ func (j *podJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	j.blameRevision(&v, e, last) // only now is it known whether the pod hangs
 	v.IsUnresponsive = j.isUnresponsive(&v, e, last)
 	v.HasStalled = v.IsUnresponsive || v.State.IsFailed() && last.HasStalled
+	v.MayStillIgnoreClients = j.mayStillIgnoreClients(&v, last)
 	j.trackRestartEvidence(&v, e, last)
 	j.updateFlapPenalty(&v, e, last)
 	j.setTimes(&v, e, last, isKnown)
 	j.trackAbsence(&v, e, last)
 	return v
+}
+
+// mayStillIgnoreClients finds a deadlocked pod that passes its probes. It seems to recover as soon as its clients have left.
+func (j *podJudge) mayStillIgnoreClients(v *Verdict, last Verdict) bool {
+	hasAnswered := !v.State.IsFailed() && j.pod.Requests.Ended > j.pod.Requests.Failed()
+	return v.Reason == ReasonClientsUnanswered || last.MayStillIgnoreClients && v.Incarnation == last.Incarnation && !hasAnswered
 }
 
 // trackAbsence notes when a pod returns to its Services, whether Rollcall or Kubernetes has taken it out. For a controller

@@ -91,6 +91,8 @@ type Verdict struct {
 	IsUnresponsive bool
 	// HasStalled is true if that has been so at any time during the present failure.
 	HasStalled bool
+	// MayStillIgnoreClients is true from a failure that only unanswered clients have shown, until the pod answers one.
+	MayStillIgnoreClients bool
 	// ShortStallEndedAt is when the pod last began to answer again after a failure that was only a short stall, or zero.
 	ShortStallEndedAt time.Time
 	// IsAway is true while the Services of a pod don't route to it any more. ReturnedAt is when that last ended, or zero.
