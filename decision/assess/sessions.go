@@ -24,7 +24,7 @@ func (s *StepInputs) sessionInput(group *MemberGroup, fo *v1alpha1.Failover, v *
 	in := failover.SessionInput{
 		HaveLeftUnreadyPod: slices.ContainsFunc(group.Members, hasResetClients),
 		MayMove:            true, Deadline: settings.Sever.SessionDeadline(),
-		IsFarSlower: v.Slowness.IsFarSlower() || v.Load.IsOverloaded(), OnlyFailsRequests: v.Reason == verdict.ReasonRequestsFail,
+		IsFarSlower: v.Slowness.IsFarSlower(v.Load) || v.Load.IsOverloaded(), OnlyFailsRequests: v.Reason == verdict.ReasonRequestsFail,
 		Fit:      group.PlanDecision.Fits[fo.Namespace+"/"+fo.Spec.Server],
 		Siblings: s.judge.cfg.Failovers.Owned(s.result.Controller.Now).ByPresence[presence],
 	}

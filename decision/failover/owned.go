@@ -102,7 +102,7 @@ func oldestFinished(all []*v1alpha1.Failover) (oldest []*v1alpha1.Failover) {
 // recently closed sessions, because policy.MayMoveSessions counts them.
 func (o *Owned) Prune(now time.Time, keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
 	for _, fo := range o.aboveLimit {
-		if !keepsPodsOut(fo) && now.Sub(sessionsClosedAt(fo)) >= policy.SessionMoveMemory {
+		if !keepsPodsOut(fo) && now.Sub(sessionMoveOf(fo).LastClosedAt) >= policy.SessionMoveMemory {
 			effects = append(effects, effect.DeleteFailover{Failover: cluster.KeyOf(fo), UID: fo.UID})
 		}
 	}

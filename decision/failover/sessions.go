@@ -46,7 +46,7 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 		return order
 	case !hasBegun && sessions.Fit == policy.DoesNotFit:
 		return v1alpha1.SessionOrder{}
-	case !hasBegun && !policy.MayMoveSessions(in.Now, fo.CreationTimestamp.Time, sessions.recentMoves(in.Now)):
+	case !hasBegun && !policy.MayMoveSessions(in.Now, sessionMoveOf(fo), sessions.recentMoves(in.Now)):
 		return v1alpha1.SessionOrder{}
 	case (IsRelief(fo) || sessions.OnlyFailsRequests) && !sessions.IsFarSlower && !hasBegun:
 		return v1alpha1.SessionOrder{}
@@ -81,12 +81,13 @@ func closedSessions(report *v1alpha1.Severed) int32 {
 	return report.Sessions
 }
 
-// sessionsClosedAt returns when a Failover last closed a connection, or zero if it has closed no session.
-func sessionsClosedAt(fo *v1alpha1.Failover) time.Time {
-	if closedSessions(fo.Status.Severed) == 0 || fo.Status.Severed.LastAt == nil {
-		return time.Time{}
+// sessionMoveOf leaves LastClosedAt zero if the Failover has closed no session.
+func sessionMoveOf(fo *v1alpha1.Failover) policy.SessionMove {
+	m := policy.SessionMove{Reason: string(fo.Spec.Reason), BeganAt: fo.CreationTimestamp.Time}
+	if closedSessions(fo.Status.Severed) > 0 && fo.Status.Severed.LastAt != nil {
+		m.LastClosedAt = fo.Status.Severed.LastAt.Time
 	}
-	return fo.Status.Severed.LastAt.Time
+	return m
 }
 
 // recentMoves leaves out drains, because a user has asked for these.
@@ -95,8 +96,8 @@ func (in SessionInput) recentMoves(now time.Time) (moves []policy.SessionMove) {
 		moves = append(moves, policy.SessionMove{LastClosedAt: now})
 	}
 	for _, fo := range in.Siblings {
-		if at := sessionsClosedAt(fo); !at.IsZero() && fo.Spec.Reason != v1alpha1.FailoverDrain {
-			moves = append(moves, policy.SessionMove{BeganAt: fo.CreationTimestamp.Time, LastClosedAt: at})
+		if m := sessionMoveOf(fo); !m.LastClosedAt.IsZero() && fo.Spec.Reason != v1alpha1.FailoverDrain {
+			moves = append(moves, m)
 		}
 	}
 	return moves

@@ -18,6 +18,8 @@ const (
 	LateSessionWait = 250 * time.Millisecond
 	// farSlowerFactor is how many times as long as on its peers the clients of a slow pod must wait.
 	farSlowerFactor = 4
+	// From busyLoadPercent on, a queue can make up much of a wait.
+	busyLoadPercent = 50
 	// A lag is over after maxLagGap without a late message. Answers count toward a lag for as long.
 	maxLagGap = 2 * time.Second
 	// A lag needs a late message for one session in lateShareDivisor. Fewer aren't worth the reconnects of all others.
@@ -25,12 +27,17 @@ const (
 	// The sessions of a Presence move at most maxSessionMoves times within SessionMoveMemory. More would show that
 	// the trouble follows the clients, or that all pods have it.
 	maxSessionMoves, SessionMoveMemory = 2, 10 * time.Minute
-	// Failovers that begin within sameMoveTime are one move, as those for the surpluses of several pods are.
+	// Failovers that begin within sameMoveTime for the same reason are one move, as those for the surpluses of several pods are.
 	sameMoveTime = 5 * time.Second
 )
 
 // IsFarSlower reports whether a pod's clients wait for so much longer than its peers' that its sessions should leave.
-func (c WaitComparison) IsFarSlower() bool {
+// Idle peers don't show how long the application's own work takes. So they count as late themselves, unless the pod's load
+// explains its waits.
+func (c WaitComparison) IsFarSlower(own Load) bool {
+	if c.ArePeersIdle && !own.IsSaturated && 100*own.AtLeast < busyLoadPercent {
+		c.Peers = LateSessionWait
+	}
 	return c.Own >= max(LateSessionWait, farSlowerFactor*c.Peers)
 }
 
@@ -40,15 +47,21 @@ func LagTimeOfSlowPod(deadline time.Duration) time.Duration {
 }
 
 // SessionMove is a Failover that has closed sessions. BeganAt is zero for the move from an unready pod, which has none.
-type SessionMove struct{ BeganAt, LastClosedAt time.Time }
+type SessionMove struct {
+	Reason                string
+	BeganAt, LastClosedAt time.Time
+}
 
-// MayMoveSessions reports whether a Failover that began at beganAt may close sessions, after the other moves of its Presence.
-func MayMoveSessions(now, beganAt time.Time, others []SessionMove) bool {
-	moves := []time.Time{beganAt}
+func (m SessionMove) isSameAs(other SessionMove) bool {
+	return m.Reason == other.Reason && m.BeganAt.Sub(other.BeganAt).Abs() <= sameMoveTime
+}
+
+// MayMoveSessions reports whether a Failover may close sessions, after the other moves of its Presence.
+func MayMoveSessions(now time.Time, own SessionMove, others []SessionMove) bool {
+	moves := []SessionMove{own}
 	for _, other := range others {
-		isSame := func(at time.Time) bool { return at.Sub(other.BeganAt).Abs() <= sameMoveTime }
-		if now.Sub(other.LastClosedAt) < SessionMoveMemory && !slices.ContainsFunc(moves, isSame) {
-			moves = append(moves, other.BeganAt)
+		if now.Sub(other.LastClosedAt) < SessionMoveMemory && !slices.ContainsFunc(moves, other.isSameAs) {
+			moves = append(moves, other)
 		}
 	}
 	return len(moves) <= maxSessionMoves

@@ -82,8 +82,35 @@ func TestSessionsMoveAtMostTwiceInTenMinutes(t *testing.T) {
 		for _, ago := range c.ago {
 			others = append(others, SessionMove{BeganAt: now.Add(-ago), LastClosedAt: now.Add(-ago)})
 		}
-		if got := MayMoveSessions(now, now, others); got != c.want {
+		if got := MayMoveSessions(now, SessionMove{BeganAt: now}, others); got != c.want {
 			t.Errorf("%s is allowed: %t, want %t", name, got, c.want)
+		}
+	}
+}
+
+func TestAFailureRightAfterARoundIsAnotherMove(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	before := now.Add(-time.Minute)
+	others := []SessionMove{{"Surplus", before, before}, {"Overloaded", before.Add(time.Second), before.Add(time.Second)}}
+	if MayMoveSessions(now, SessionMove{Reason: "Surplus", BeganAt: now}, others) {
+		t.Error("a client may be closed for the third time")
+	}
+}
+
+func TestIdlePeersDontMakeAUsualWaitFarSlower(t *testing.T) {
+	const usual = 300 * time.Millisecond
+	for name, c := range map[string]struct {
+		waits WaitComparison
+		load  Load
+		want  bool
+	}{
+		"the peers are quick":          {WaitComparison{Own: usual, Peers: 20 * time.Millisecond}, Load{}, true},
+		"the peers are idle":           {WaitComparison{Own: usual, ArePeersIdle: true}, Load{AtLeast: 0.2}, false},
+		"they are idle, and it's busy": {WaitComparison{Own: usual, ArePeersIdle: true}, Load{AtLeast: 0.7}, true},
+		"they are idle, and it's slow": {WaitComparison{Own: time.Second, ArePeersIdle: true}, Load{}, true},
+	} {
+		if got := c.waits.IsFarSlower(c.load); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
 }

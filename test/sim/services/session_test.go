@@ -148,6 +148,22 @@ func TestPodsThatAreUnreadyFromOverloadShedSessionsAfterAScaleUp(t *testing.T) {
 	}
 }
 
+func TestAScaleUpClosesNoSessionOfPodsThatAlwaysAnswerLate(t *testing.T) {
+	t.Parallel()
+	patient := askers
+	patient.Count, patient.Wait = 60, 400*time.Millisecond
+	w := chat(1, Fault{Kind: NoFault}, 90*time.Second, patient)
+	w.Pods = 2
+	s := withRollcall(t, w)
+	s.runUntil(30 * time.Second)
+	s.startPod(1)
+	s.startPod(1)
+	s.runUntil(w.Duration)
+	if closed, _ := s.countClosedSessions(); closed > 0 {
+		t.Errorf("%d sessions were closed, although no pod would answer sooner", closed)
+	}
+}
+
 func TestAReconnectIsJudgedByWaitsAndMessages(t *testing.T) {
 	long, short := Score{Waited: time.Hour}, Score{Waited: time.Minute}
 	for name, c := range map[string]struct {
