@@ -19,7 +19,7 @@ func TestSectionsAreGeneratedFromSource(t *testing.T) {
 		{"fields failovers spec", "| `server` | required | ", "observedGeneration"},
 		{"fields failovers status -sever -severed", "| `movedBy.directive` | ", "podUID"},
 		{"conditions Frozen", "| `Frozen` | True while", "polarity"},
-		{"reasons TooManyLost", "| `TooManyLost` | Too many", "NotFrozen"},
+		{"reasons TooManyLost", "| `TooManyLost` | So many", "NotFrozen"},
 		{"metrics store_away_seconds", "| `rollcall_store_away_seconds` | How long", "revision"},
 		{"status-reasons", "| `ObserveOnly` | Rollcall is", "TooManyLost"},
 		{"reasons-by-condition", "| `NotRunning` | Unknown | ", "ModeAdvise"},
