@@ -32,6 +32,7 @@ type measuredService struct {
 	pods     []verdict.PodEvidence
 	verdicts map[string]verdict.Verdict
 	waits    policy.WaitHistory
+	brake    verdict.Brake
 	policy   verdict.PodPolicy
 }
 
@@ -56,7 +57,7 @@ func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verd
 	for end := s.now.Add(d); !s.now.After(end); s.now = s.now.Add(time.Second) {
 		last := verdict.Judgement{Verdicts: s.verdicts, WaitHistory: s.waits}
 		next := verdict.JudgeServicePods(verdict.ControllerState{Now: s.now, WarmedUp: true}, s.policy, s.pods, last)
-		s.verdicts, s.waits = next.Verdicts, next.WaitHistory
+		s.verdicts, s.waits, s.brake = next.Verdicts, next.WaitHistory, next.Brake
 	}
 	return s.verdicts["shop/web-0"]
 }
@@ -212,6 +213,15 @@ func TestAnUnreadyPodWithSessionsIsSuspect(t *testing.T) {
 				t.Errorf("%s, %s: got %s (%s), want %s", name, probes, v.State, v.Message, c.want)
 			}
 		}
+	}
+}
+
+func TestPodsThatAreUnreadyFromOverloadStopNoFailover(t *testing.T) {
+	s := measuredService{now: epoch}
+	s.judgeFor(0, podChange{}, podChange{})
+	s.judgeFor(5*time.Second, podChange{}, podChange{probes: wire.ProbeSlow, kernel: wire.ProbeWorkersBusy, isUnready: true, sessions: 10})
+	if v := s.verdicts["shop/web-1"]; v.Reason != verdict.ReasonUnreadyWithSessions || s.brake.FailoverStopped {
+		t.Errorf("got %s (%s), and the brake %+v", v.State, v.Message, s.brake)
 	}
 }
 

@@ -81,8 +81,8 @@ func (h *groupHealth) add(e *PodEvidence, v *Verdict, votes *voteTally) {
 		h.healthy++
 	case v.Reason == ReasonCannotProbe: // the probe has a problem, and not the pod
 		h.healthy++
-	case v.Reason == ReasonUsualStall, v.Reason == ReasonWaitsForCallee: // as an unhealthy pod, it could stop the failover of a real hang
-		h.healthy++
+	case v.Reason == ReasonUsualStall, v.Reason == ReasonWaitsForCallee, v.Reason == ReasonUnreadyWithSessions:
+		h.healthy++ // as an unhealthy pod, it could stop the failover of a real hang
 	}
 }
 

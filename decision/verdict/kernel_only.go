@@ -40,10 +40,6 @@ func (j *podJudge) judgeByKernel(v *Verdict, e *PodEvidence, prevState State, la
 			return
 		}
 		v.State, v.Reason, v.Message = Alive, ReasonReading, "Its kernel shows no hang"
-		if e.isUnreadyWithSessions(now) {
-			v.State, v.Reason, v.EvidenceSources = Suspect, ReasonInsufficientEvidence, []string{sourceReadiness}
-			v.Message += ", but " + j.describeSource(sourceReadiness, e)
-		}
 	case last.State == Alive && k.ObserverOnline && k.Result == string(wire.ProbeOK):
 		// The report isn't usable, because the severer has just started or was held up. That often happens for a moment
 		// on a busy node, and says nothing against the pod.

@@ -32,6 +32,8 @@ const (
 	// ReasonUsualStall means that the pod stalls or answers late, but doesn't count as failed yet. A pod of its
 	// Presence has recently recovered from a short failure by itself (see policy.Service.DivertAt).
 	ReasonUsualStall = "UsualStall"
+	// ReasonUnreadyWithSessions means that the pod would be Alive, but is unready and still has sessions.
+	ReasonUnreadyWithSessions = "UnreadyWithSessions"
 	// ReasonNotReady means that the pod answers its readiness probe with errors.
 	ReasonNotReady = "NotReady"
 	// ReasonStalled means that the pod's metrics show waiting requests and no completed work, even if its

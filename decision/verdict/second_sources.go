@@ -2,7 +2,6 @@ package verdict
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -15,7 +14,6 @@ const (
 	sourceMetrics           = "metrics"
 	sourceQueueDelay        = "vitals"
 	sourceSessions          = "sessions"
-	sourceReadiness         = "kubelet"
 	sourceClientTimeouts    = "clients"
 	sourceBrokenConnections = "clients' connections"
 	sourceLease             = "lease"
@@ -82,9 +80,6 @@ func (j *voteJudge) suspiciousSources(e *PodEvidence) (sources []string) {
 	if e.Kernel.isUsable(now) && e.Kernel.Waits.HaveSessionsChanged() {
 		sources = append(sources, sourceSessions)
 	}
-	if e.isUnreadyWithSessions(now) {
-		sources = append(sources, sourceReadiness)
-	}
 	if j.failureCount() > 0 && e.Kernel.showsResourcePressure(now) {
 		sources = append(sources, sourcePressure)
 	}
@@ -95,13 +90,6 @@ func (j *voteJudge) suspiciousSources(e *PodEvidence) (sources []string) {
 		sources = append(sources, sourceClientTimeouts)
 	}
 	return sources
-}
-
-// isUnreadyWithSessions reports whether a pod has failed its readiness probe, and still has sessions. Their clients may only
-// listen, so that no wait shows a fault. A pod that starts, terminates or is out of service is unready for that reason.
-func (e *PodEvidence) isUnreadyWithSessions(now time.Time) bool {
-	k := &e.Kernel
-	return e.IsUnready && !e.Starting && !e.Terminating && !e.IsOutOfService && k.isUsable(now) && k.HasMostlySessions && k.Connections > 0
 }
 
 // describeSource describes the evidence from a source, for a message.
@@ -116,8 +104,6 @@ func (j *voteJudge) describeSource(source string, e *PodEvidence) string {
 			return "it has begun to answer its sessions late"
 		}
 		return "it has stopped sending to its sessions"
-	case sourceReadiness:
-		return "it is unready, and still has sessions"
 	case sourceMetrics:
 		return "its own metrics say so"
 	case sourceQueueDelay:

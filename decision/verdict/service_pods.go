@@ -80,6 +80,7 @@ func (j *podJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	j.judgeByRequests(&v, e, last)
 	j.judgeByWaits(&v, e, last)
 	j.blameCallee(&v, e, last)
+	j.suspectUnreadyPod(&v, e)
 	v.ShortStallEndedAt = shortStallEndedAt(&v, last)
 
 	// Add to the message why some evidence hasn't counted.
@@ -99,6 +100,17 @@ func (j *podJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	j.setTimes(&v, e, last, isKnown)
 	j.trackAbsence(&v, e, last)
 	return v
+}
+
+// suspectUnreadyPod applies to a pod with sessions. Their clients may only listen, so that no wait shows a fault. A pod that
+// starts, terminates or is out of service is unready for that reason. A slow or broken pod keeps its more precise reason.
+func (j *podJudge) suspectUnreadyPod(v *Verdict, e *PodEvidence) {
+	k := &e.Kernel
+	hasFailedReadiness := e.IsUnready && !e.Starting && !e.Terminating && !e.IsOutOfService
+	hasSessions := k.isUsable(j.controller.Now) && k.HasMostlySessions && k.Connections > 0
+	if hasFailedReadiness && hasSessions && v.State == Alive && v.Reason != ReasonSlowAnswers && !v.LooksBroken() {
+		v.State, v.Reason, v.Message = Suspect, ReasonUnreadyWithSessions, "It is unready, and still has sessions. "+v.Message
+	}
 }
 
 // mayStillIgnoreClients finds a deadlocked pod that passes its probes. It seems to recover as soon as its clients have left.
