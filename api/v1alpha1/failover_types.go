@@ -113,7 +113,8 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.presence must be the name of a servers Presence in this namespace"
 	// +required
 	Presence string `json:"presence"`
-	// The pod whose clients move, in the Failover's namespace. If spec.scope is Node, this is the node's name.
+	// Rollcall moves the clients of this pod. The pod is in the Failover's namespace. If spec.scope is Node, this
+	// field names the node.
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.server must be the name of a pod in this namespace, such as server-2"
 	// +required

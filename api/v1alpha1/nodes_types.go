@@ -26,8 +26,8 @@ type NodesSpec struct {
 // NodeFailoverPolicy sets what Rollcall does for the clients of a failed node's pods.
 type NodeFailoverPolicy struct {
 	// With Automatic, Rollcall removes a failed node's pods from their Services, and closes their clients' connections.
-	// With Advise, it only records what it would do. With Off, it does neither. In every mode, it moves the clients of
-	// a pod whose own Presence has the mode Automatic. Absent: Advise, or Off if nodes.onDead.mode is Off.
+	// With Advise, it only records what it would do. With Off, it does neither. If a pod's own Presence has the
+	// mode Automatic, Rollcall always moves its clients. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`
 	// How long a node must be silent before Rollcall closes all connections to its pods, even those with a running

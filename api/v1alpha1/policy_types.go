@@ -98,8 +98,8 @@ type FailoverPolicy struct {
 // FollowEndpointsPolicy sets how clients leave a pod that Kubernetes has taken out of a Service. With
 // failover.handover, HTTP and gRPC clients move, and their running requests finish.
 type FollowEndpointsPolicy struct {
-	// How long after a pod has left the Service Rollcall resets the connections whose clients it can't ask to
-	// reconnect. Examples are TLS, WebSockets and database protocols. At most 1h. Absent: these connections stay open.
+	// Rollcall can't ask some clients to reconnect, such as those with TLS, WebSockets or a database's protocol. It
+	// resets their connections this long after their pod has left the Service. At most 1h. Absent: they stay open.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('1h')",message="followEndpoints.closeAfter must be a duration from 0s to 1h, such as 10s"
@@ -193,7 +193,7 @@ const DefaultDeadline = 30 * time.Second
 // SeverPolicy sets whether and how fast Rollcall closes the client connections of a server that
 // hangs. The severer must run on the server's node (agent.sever.enabled=true in the chart).
 type SeverPolicy struct {
-	// With Paced, Rollcall closes a hung pod's connections, a few at a time. That needs agent.sever.enabled=true in the
+	// With Paced, Rollcall closes a hung pod's connections at a limited rate. That needs agent.sever.enabled=true in the
 	// chart. With Off, they stay open. Absent: Paced.
 	// +optional
 	Mode SeverMode `json:"mode,omitempty"`

@@ -116,7 +116,7 @@ type ServersSpec struct {
 	// servers, which always rebalance.
 	// +optional
 	Rebalance *RebalancePolicy `json:"rebalance,omitempty"`
-	// The Service whose pods Rollcall watches, in the Presence's namespace. Unless you set a port and a probe, Rollcall
+	// Rollcall watches the pods of this Service, in the Presence's namespace. Unless you set a port and a probe, Rollcall
 	// uses the Service's port and the pods' readiness probe, and ignores the default probe.mqtt. If the Service has the
 	// label rollcall.dev/mode=Automatic, the label's settings apply wherever the Presence sets none.
 	// +kubebuilder:validation:MaxLength=63

@@ -98,7 +98,7 @@ controller:
     time: 1h
     # -- Maximum memory for a controller's recording. If the recording would need more, it covers a shorter time than `controller.recording.time`. 0: the controllers record nothing.
     memory: 64Mi
-  # -- Namespaces, IP addresses and CIDRs whose callers may read a controller's recording and its evidence about pods directly, such as [monitoring, 10.0.8.0/24]. `kubectl presence` needs no entry, because it goes through the API server.
+  # -- A list of namespaces, IP addresses and CIDRs, such as [monitoring, 10.0.8.0/24]. Callers from there may read a controller's recording and evidence directly. `kubectl presence` needs no entry, because it goes through the API server.
   readers: []
   # -- More command-line flags for `rollcall controller`, as a map from a flag's name to its value, such as {log-level: debug}.
   extraFlags: {}
@@ -253,7 +253,7 @@ agent:
     nodeNamespaces: /proc/1/ns
     # -- Directory with the node's processes. It lets the severer close only the connections of a hung process, if the pod's other processes still work. The severer also finds Cilium's eBPF maps through this directory. The severer gets CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH for this, and runs without an AppArmor profile. Empty: the severer does neither.
     processes: /proc
-    # -- Give the severer the privileges for handovers, in which it passes a hung pod's unread requests to another pod: hostPID, CAP_NET_RAW and CAP_NET_BIND_SERVICE. The severer uses them on the pods whose Presence sets `failover.handover`. It reads the HTTP traffic of these pods, and stops their processes for a moment with ptrace. This value has no effect without `agent.sever.enabled`, `.askKernel` and `.processes`. `auto`: on in a new installation, and an upgrade keeps the current setting.
+    # -- Give the severer hostPID, CAP_NET_RAW and CAP_NET_BIND_SERVICE, so that it can pass a hung pod's unread requests to another pod. The severer uses these privileges on the pods whose Presence sets `failover.handover`. It reads the HTTP traffic of these pods, and stops their processes for a moment with ptrace. This value has no effect without `agent.sever.enabled`, `.askKernel` and `.processes`. `auto`: on in a new installation, and an upgrade keeps the current setting.
     handover: auto
     # -- SELinux type of the severer's container. With the type of ordinary containers, SELinux wouldn't let the severer close connections. Nodes without SELinux ignore this value. Empty: the container runtime's default.
     seLinuxType: spc_t
@@ -274,7 +274,7 @@ access:
   # -- Let the heartbeat servers accept MQTT clients without a credential. Use this only to try Rollcall out.
   anonymous: false
   clientCertificates:
-    # -- A Secret whose ca.crt is the CA of your MQTT clients' certificates. Empty: the heartbeat servers accept only the agents' certificates.
+    # -- Name of a Secret. Its key ca.crt holds the CA of your MQTT clients' certificates. Empty: the heartbeat servers accept only the agents' certificates.
     secretName: ""
   jwt:
     # -- Let the heartbeat servers accept JSON Web Tokens (JWTs) from this issuer (iss), for MQTT clients outside the cluster. Empty: they accept no such tokens.

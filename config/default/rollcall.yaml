@@ -440,8 +440,9 @@ spec:
                 - Node
                 type: string
               server:
-                description: The pod whose clients move, in the Failover's namespace.
-                  If spec.scope is Node, this is the node's name.
+                description: |-
+                  Rollcall moves the clients of this pod. The pod is in the Failover's namespace. If spec.scope is Node, this
+                  field names the node.
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
@@ -1490,8 +1491,8 @@ spec:
                       mode:
                         description: |-
                           With Automatic, Rollcall removes a failed node's pods from their Services, and closes their clients' connections.
-                          With Advise, it only records what it would do. With Off, it does neither. In every mode, it moves the clients of
-                          a pod whose own Presence has the mode Automatic. Absent: Advise, or Off if nodes.onDead.mode is Off.
+                          With Advise, it only records what it would do. With Off, it does neither. If a pod's own Presence has the
+                          mode Automatic, Rollcall always moves its clients. Absent: Advise, or Off if nodes.onDead.mode is Off.
                         enum:
                         - Automatic
                         - Advise
@@ -1781,7 +1782,7 @@ spec:
                             type: integer
                           mode:
                             description: |-
-                              With Paced, Rollcall closes a hung pod's connections, a few at a time. That needs agent.sever.enabled=true in the
+                              With Paced, Rollcall closes a hung pod's connections at a limited rate. That needs agent.sever.enabled=true in the
                               chart. With Off, they stay open. Absent: Paced.
                             enum:
                             - "Off"
@@ -1810,8 +1811,8 @@ spec:
                     properties:
                       closeAfter:
                         description: |-
-                          How long after a pod has left the Service Rollcall resets the connections whose clients it can't ask to
-                          reconnect. Examples are TLS, WebSockets and database protocols. At most 1h. Absent: these connections stay open.
+                          Rollcall can't ask some clients to reconnect, such as those with TLS, WebSockets or a database's protocol. It
+                          resets their connections this long after their pod has left the Service. At most 1h. Absent: they stay open.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -2456,7 +2457,7 @@ spec:
                         0))'
                   service:
                     description: |-
-                      The Service whose pods Rollcall watches, in the Presence's namespace. Unless you set a port and a probe, Rollcall
+                      Rollcall watches the pods of this Service, in the Presence's namespace. Unless you set a port and a probe, Rollcall
                       uses the Service's port and the pods' readiness probe, and ignores the default probe.mqtt. If the Service has the
                       label rollcall.dev/mode=Automatic, the label's settings apply wherever the Presence sets none.
                     maxLength: 63

@@ -153,8 +153,9 @@ spec:
                 - Node
                 type: string
               server:
-                description: The pod whose clients move, in the Failover's namespace.
-                  If spec.scope is Node, this is the node's name.
+                description: |-
+                  Rollcall moves the clients of this pod. The pod is in the Failover's namespace. If spec.scope is Node, this
+                  field names the node.
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:

@@ -14,7 +14,8 @@ import (
 type FailoverSpecApplyConfiguration struct {
 	// The Presence that watches the pod or node. It is in the Failover's namespace.
 	Presence *string `json:"presence,omitempty"`
-	// The pod whose clients move, in the Failover's namespace. If spec.scope is Node, this is the node's name.
+	// Rollcall moves the clients of this pod. The pod is in the Failover's namespace. If spec.scope is Node, this
+	// field names the node.
 	Server *string `json:"server,omitempty"`
 	// With Pod, the Failover moves one pod's clients. With Node, it moves the clients of all pods on a failed node.
 	// Absent: Pod.

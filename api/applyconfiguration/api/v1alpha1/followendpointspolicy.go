@@ -12,8 +12,8 @@ import (
 // FollowEndpointsPolicy sets how clients leave a pod that Kubernetes has taken out of a Service. With
 // failover.handover, HTTP and gRPC clients move, and their running requests finish.
 type FollowEndpointsPolicyApplyConfiguration struct {
-	// How long after a pod has left the Service Rollcall resets the connections whose clients it can't ask to
-	// reconnect. Examples are TLS, WebSockets and database protocols. At most 1h. Absent: these connections stay open.
+	// Rollcall can't ask some clients to reconnect, such as those with TLS, WebSockets or a database's protocol. It
+	// resets their connections this long after their pod has left the Service. At most 1h. Absent: they stay open.
 	CloseAfter *v1.Duration `json:"closeAfter,omitempty"`
 	// If true, Rollcall resets the connections to a pod's own address even if another Service still routes to the pod,
 	// or gives it a DNS name. A database's former primary usually has such a Service. Absent: these connections stay

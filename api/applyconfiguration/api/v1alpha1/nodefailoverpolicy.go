@@ -13,8 +13,8 @@ import (
 // NodeFailoverPolicy sets what Rollcall does for the clients of a failed node's pods.
 type NodeFailoverPolicyApplyConfiguration struct {
 	// With Automatic, Rollcall removes a failed node's pods from their Services, and closes their clients' connections.
-	// With Advise, it only records what it would do. With Off, it does neither. In every mode, it moves the clients of
-	// a pod whose own Presence has the mode Automatic. Absent: Advise, or Off if nodes.onDead.mode is Off.
+	// With Advise, it only records what it would do. With Off, it does neither. If a pod's own Presence has the
+	// mode Automatic, Rollcall always moves its clients. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
 	// How long a node must be silent before Rollcall closes all connections to its pods, even those with a running
 	// request. If a pod's Presence sets a longer servers.failover.sever.after, that time applies. Absent: 12s, with two

@@ -28,7 +28,7 @@ type ServersSpecApplyConfiguration struct {
 	// Spreads connections evenly across the pods, for example when a new pod starts. Absent: Off. Not for heartbeat
 	// servers, which always rebalance.
 	Rebalance *RebalancePolicyApplyConfiguration `json:"rebalance,omitempty"`
-	// The Service whose pods Rollcall watches, in the Presence's namespace. Unless you set a port and a probe, Rollcall
+	// Rollcall watches the pods of this Service, in the Presence's namespace. Unless you set a port and a probe, Rollcall
 	// uses the Service's port and the pods' readiness probe, and ignores the default probe.mqtt. If the Service has the
 	// label rollcall.dev/mode=Automatic, the label's settings apply wherever the Presence sets none.
 	Service *string `json:"service,omitempty"`

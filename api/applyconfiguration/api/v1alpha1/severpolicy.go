@@ -13,7 +13,7 @@ import (
 // SeverPolicy sets whether and how fast Rollcall closes the client connections of a server that
 // hangs. The severer must run on the server's node (agent.sever.enabled=true in the chart).
 type SeverPolicyApplyConfiguration struct {
-	// With Paced, Rollcall closes a hung pod's connections, a few at a time. That needs agent.sever.enabled=true in the
+	// With Paced, Rollcall closes a hung pod's connections at a limited rate. That needs agent.sever.enabled=true in the
 	// chart. With Off, they stay open. Absent: Paced.
 	Mode *apiv1alpha1.SeverMode `json:"mode,omitempty"`
 	// The deadline: how long a pod, or one of its processes, may answer no client before Rollcall resets its
