@@ -18,8 +18,6 @@ const (
 	LateSessionWait = 250 * time.Millisecond
 	// farSlowerFactor is how many times as long as on its peers the clients of a slow pod must wait.
 	farSlowerFactor = 4
-	// From busyLoadPercent on, a queue can make up much of a wait.
-	busyLoadPercent = 50
 	// A lag is over after maxLagGap without a late message. Answers count toward a lag for as long.
 	maxLagGap = 2 * time.Second
 	// A lag needs a late message for one session in lateShareDivisor. Fewer aren't worth the reconnects of all others.
@@ -32,11 +30,10 @@ const (
 )
 
 // IsFarSlower reports whether a pod's clients wait for so much longer than its peers' that its sessions should leave.
-// Idle peers don't show how long the application's own work takes. So they count as late themselves, unless the pod's load
-// explains its waits.
+// Idle peers don't show how long the application's own work takes. Beside them, the pod must have a queue.
 func (c WaitComparison) IsFarSlower(own Load) bool {
-	if c.ArePeersIdle && !own.IsSaturated && 100*own.AtLeast < busyLoadPercent {
-		c.Peers = LateSessionWait
+	if c.ArePeersIdle && !own.IsSaturated {
+		return false
 	}
 	return c.Own >= max(LateSessionWait, farSlowerFactor*c.Peers)
 }

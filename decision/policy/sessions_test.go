@@ -106,8 +106,8 @@ func TestIdlePeersDontMakeAUsualWaitFarSlower(t *testing.T) {
 	}{
 		"the peers are quick":          {WaitComparison{Own: usual, Peers: 20 * time.Millisecond}, Load{}, true},
 		"the peers are idle":           {WaitComparison{Own: usual, ArePeersIdle: true}, Load{AtLeast: 0.2}, false},
-		"they are idle, and it's busy": {WaitComparison{Own: usual, ArePeersIdle: true}, Load{AtLeast: 0.7}, true},
-		"they are idle, and it's slow": {WaitComparison{Own: time.Second, ArePeersIdle: true}, Load{}, true},
+		"they are idle, and it's busy": {WaitComparison{Own: usual, ArePeersIdle: true}, Load{AtLeast: 0.7}, false},
+		"they are idle, and it's full": {WaitComparison{Own: usual, ArePeersIdle: true}, Load{IsSaturated: true}, true},
 	} {
 		if got := c.waits.IsFarSlower(c.load); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)

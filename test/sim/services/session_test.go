@@ -151,7 +151,7 @@ func TestPodsThatAreUnreadyFromOverloadShedSessionsAfterAScaleUp(t *testing.T) {
 func TestAScaleUpClosesNoSessionOfPodsThatAlwaysAnswerLate(t *testing.T) {
 	t.Parallel()
 	patient := askers
-	patient.Count, patient.Wait = 60, 400*time.Millisecond
+	patient.Count, patient.Wait, patient.Compute = 60, 400*time.Millisecond, 20*time.Millisecond // 60 % load, as before an autoscaler acts
 	w := chat(1, Fault{Kind: NoFault}, 90*time.Second, patient)
 	w.Pods = 2
 	s := withRollcall(t, w)
