@@ -395,8 +395,15 @@ func (env *testEnv) waitUntilReady(c *Controllers) {
 // createServersPresence creates the Presence for the heartbeat servers.
 func (env *testEnv) createServersPresence(mode v1alpha1.FailoverMode) *v1alpha1.Presence {
 	env.t.Helper()
-	p := &v1alpha1.Presence{
-		Namespace: env.namespace, Name: "servers",
+	p := env.serversPresence(DefaultServersPresence, mode)
+	env.create(p)
+	return p
+}
+
+// serversPresence returns a Presence that selects the heartbeat servers.
+func (env *testEnv) serversPresence(name string, mode v1alpha1.FailoverMode) *v1alpha1.Presence {
+	return &v1alpha1.Presence{
+		Namespace: env.namespace, Name: name,
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/component": "server"}},
 			Port:     namedPort("mqtt"), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
@@ -404,8 +411,6 @@ func (env *testEnv) createServersPresence(mode v1alpha1.FailoverMode) *v1alpha1.
 			Failover: v1alpha1.FailoverPolicy{Mode: mode},
 		}},
 	}
-	env.create(p)
-	return p
 }
 
 // createClientsPresence creates the Presence for the clients.

@@ -184,7 +184,12 @@ func TestOldFailoversAreDeleted(t *testing.T) {
 
 func TestAServerIsBackInServiceWhenItsPresenceIsDeleted(t *testing.T) {
 	env := newTestEnv(t, 3)
-	p := env.createServersPresence(v1alpha1.ModeAutomatic)
+	// Each new leader creates the default Presence again. So another Presence selects the servers here.
+	standard := newServersPresence(env.namespace)
+	standard.Spec.Servers.Selector.MatchLabels = map[string]string{"app.kubernetes.io/component": "none"}
+	env.create(standard)
+	p := env.serversPresence("custom", v1alpha1.ModeAutomatic)
+	env.create(p)
 	c, _ := env.startController("one")
 	env.waitUntilReady(c)
 	env.reportFromZones(env.serversByPod["server-2"], wire.ProbeHung, "a", "b", "c")
