@@ -71,6 +71,9 @@ func (t *tap) dropUnanswered(now time.Duration, c *tappedConn) {
 
 // onSessionMessage notes a client's message. demandsAnswer is true if its first bytes are in the table of package session.
 func (t *tap) onSessionMessage(now time.Duration, client netip.AddrPort, size int, demandsAnswer bool) {
+	if !t.ignores(client) && t.conns[client] == nil { // the frame shows a WebSocket that is older than the tap
+		t.conns[client] = &tappedConn{isSession: true}
+	}
 	c := t.connOf(client)
 	if c == nil {
 		return
