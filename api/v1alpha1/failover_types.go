@@ -340,6 +340,10 @@ type SessionOrder struct {
 	// True if the pod has answered nothing for that long. The sessions then close unless its sockets show progress.
 	// +optional
 	HasStalled bool `json:"hasStalled,omitempty"`
+	// If set, the severer closes only this many sessions. They show whether the other pods answer sooner.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	SampleSize int32 `json:"sampleSize,omitempty"`
 }
 
 // MovedBy counts the moved clients by what made them leave.

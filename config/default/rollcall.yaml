@@ -1114,6 +1114,12 @@ spec:
                         format: int32
                         minimum: 0
                         type: integer
+                      sampleSize:
+                        description: If set, the severer closes only this many sessions.
+                          They show whether the other pods answer sooner.
+                        format: int32
+                        minimum: 0
+                        type: integer
                     required:
                     - perSecond
                     type: object

@@ -9,6 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/decision/failover"
 	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/decision/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // sessionInput says whether a Failover may close the sessions of its pod. v is the verdict on that pod.
@@ -28,7 +29,15 @@ func (s *StepInputs) sessionInput(group *MemberGroup, fo *v1alpha1.Failover, v *
 		Fit:      group.PlanDecision.Fits[fo.Namespace+"/"+fo.Spec.Server],
 		Siblings: s.judge.cfg.Failovers.Owned(s.result.Controller.Now).ByPresence[presence],
 	}
-	if k := group.Evidence[fo.Namespace+"/"+fo.Spec.Server].Kernel; readsNothing(k) && k.WaitingConnections > 0 && k.FirstSeenAt.Before(v.StalledSince) {
+	k := group.Evidence[fo.Namespace+"/"+fo.Spec.Server].Kernel
+	if fo.Trims() {
+		var targets []wire.AnswerTimes
+		for _, t := range fo.Spec.Targets {
+			targets = append(targets, group.Evidence[fo.Namespace+"/"+t.Server].Kernel.Requests.Times)
+		}
+		in.NeedsSample, in.IsSampleFarQuicker = v.Slowness.NeedsSample(v.Load), policy.IsSampleFarQuicker(k.Requests.Times, targets)
+	}
+	if readsNothing(k) && k.WaitingConnections > 0 && k.FirstSeenAt.Before(v.StalledSince) {
 		in.UnreadSince = policy.Kernel{Since: k.FirstSeenAt, IsEarly: k.Waits.IgnoresMany}.StalledSince()
 	}
 	return in

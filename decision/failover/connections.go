@@ -256,7 +256,10 @@ func (s Step) describeLosslessMoves(in StepInput) (text string) {
 	if d.Drained > 0 {
 		text += fmt.Sprintf(" The severer drained %d, so their clients send the next requests elsewhere.", d.Drained)
 	}
-	if d.Sessions > 0 {
+	switch {
+	case d.Sessions == 1:
+		text += " The severer closed 1 session, so that its client reconnects."
+	case d.Sessions > 1:
 		text += fmt.Sprintf(" The severer closed %d sessions, so that their clients reconnect.", d.Sessions)
 	}
 	switch reset := d.Connections - d.HandedOver - d.Drained - d.Sessions; {

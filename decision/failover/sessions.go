@@ -19,6 +19,9 @@ type SessionInput struct {
 	UnreadSince time.Time
 	// IsFarSlower is true if the pod is overloaded, or if policy.WaitComparison says so.
 	IsFarSlower bool
+	// NeedsSample is true if a few sessions must move first, to show whether idle peers are quicker. IsSampleFarQuicker
+	// is true if the Failover's targets are.
+	NeedsSample, IsSampleFarQuicker bool
 	// OnlyFailsRequests is true if the pod has failed for its requests, which says nothing about its waits.
 	OnlyFailsRequests bool
 	// Fit says whether the peers can take the pod's clients.
@@ -33,7 +36,15 @@ type SessionInput struct {
 func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha1.SessionOrder {
 	sessions, order := in.Sever.Sessions, v1alpha1.SessionOrder{PerSecond: perSecond}
 	// A slow pod gets quicker as its sessions leave, which must not end the move halfway. A round is one move.
-	hasBegun := closedSessions(in.SevererReport) > 0 || fo.Trims() && in.SurplusConnections.HasClosedSessions
+	hasClosed := closedSessions(in.SevererReport) > 0
+	hasBegun := hasClosed
+	if fo.Trims() {
+		hasBegun = in.SurplusConnections.MovesSessions
+	}
+	isWorthwhile := hasBegun || sessions.IsFarSlower || hasClosed && sessions.IsSampleFarQuicker
+	if in.takesSample(fo) {
+		order.SampleSize, isWorthwhile = policy.SessionSampleSize(fo.Spec.Clients), true
+	}
 	pod := in.podForSessions()
 	if sessions.Fit != policy.Fits && fo.Spec.Reason != v1alpha1.FailoverDrain {
 		order.PerSecond = min(perSecond, int32(policy.CautiousRate(int(fo.Spec.Clients))))
@@ -48,7 +59,7 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 		return v1alpha1.SessionOrder{}
 	case !hasBegun && !policy.MayMoveSessions(in.Now, sessionMoveOf(fo), sessions.recentMoves(in.Now)):
 		return v1alpha1.SessionOrder{}
-	case (IsRelief(fo) || sessions.OnlyFailsRequests) && !sessions.IsFarSlower && !hasBegun:
+	case (IsRelief(fo) || sessions.OnlyFailsRequests) && !isWorthwhile:
 		return v1alpha1.SessionOrder{}
 	case IsRelief(fo):
 		order.After = &metav1.Duration{Duration: policy.LagTimeOfSlowPod(sessions.Deadline)}
@@ -56,6 +67,19 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 	}
 	order.After, order.HasStalled = &metav1.Duration{Duration: sessions.Deadline}, pod.MayLoseConns(in.Now)
 	return order
+}
+
+// takesSample reports whether a Failover closes only a sample of its sessions, or waits for what that sample shows.
+func (in StepInput) takesSample(fo *v1alpha1.Failover) bool {
+	isOrdered := fo.Status.Sever != nil && fo.Status.Sever.Sessions.SampleSize > 0
+	switch d := in.SevererReport; {
+	case in.SurplusConnections.MovesSessions:
+		return false
+	case closedSessions(d) == 0 || d.LastAt == nil:
+		return isOrdered || in.Sever.Sessions.NeedsSample
+	default:
+		return isOrdered && in.Now.Sub(d.LastAt.Time) < policy.SessionSampleTime
+	}
 }
 
 // recheckForSessions has the Failover looked at again when its pod has stalled until the deadline of its sessions.

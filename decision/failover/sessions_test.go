@@ -63,6 +63,40 @@ func TestWhichFailoversCloseSessions(t *testing.T) {
 	}
 }
 
+func TestASampleDecidesWhetherTheOtherSessionsFollow(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	const none, sample, all = "no session", "a sample", "all extra sessions"
+	for name, c := range map[string]struct {
+		in        SessionInput
+		closedAgo time.Duration // of the sample, if it has been closed
+		want      string
+	}{
+		"the peers are idle":                 {in: SessionInput{NeedsSample: true}, want: sample},
+		"only newcomers' handshakes":         {in: SessionInput{IsSampleFarQuicker: true}, want: none},
+		"the sample's handshakes were quick": {in: SessionInput{IsFarSlower: true, IsSampleFarQuicker: true}, closedAgo: 5 * time.Second, want: sample},
+		"the sample gets quick answers":      {in: SessionInput{NeedsSample: true, IsSampleFarQuicker: true}, closedAgo: policy.SessionSampleTime, want: all},
+		"the sample waits as long as before": {in: SessionInput{NeedsSample: true}, closedAgo: policy.SessionSampleTime, want: none},
+	} {
+		fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverSurplus, Clients: 30, Keep: new(int32(15)), Count: new(int32(30))}}
+		in := StepInput{Now: now, Sever: SeverInput{Sessions: c.in}}
+		in.Sever.Sessions.MayMove = true
+		if c.closedAgo > 0 {
+			fo.Status.Sever = &v1alpha1.SeverOrder{Sessions: v1alpha1.SessionOrder{SampleSize: 3}}
+			in.SevererReport = &v1alpha1.Severed{Sessions: 3, LastAt: new(metav1.NewMicroTime(now.Add(-c.closedAgo)))}
+		}
+		got := none
+		switch order := in.sessionOrder(fo, 10); {
+		case order.SampleSize > 0:
+			got = sample
+		case order.PerSecond > 0:
+			got = all
+		}
+		if got != c.want {
+			t.Errorf("%s: the severer may close %s, want %s", name, got, c.want)
+		}
+	}
+}
+
 func TestAFailoverThatHasClosedSessionsIsKeptWhileItCounts(t *testing.T) {
 	closedAt := time.Unix(1e9, 0)
 	fo := &v1alpha1.Failover{}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/decision/cluster"
+	"github.com/rollcall-dev/rollcall/decision/policy"
 	"github.com/rollcall-dev/rollcall/internal/problem"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -44,8 +45,8 @@ type RebalanceProgress struct {
 	HasSurplusConnections bool
 	// ClosedConnections is how many connections all severers together have closed.
 	ClosedConnections int
-	// HasClosedSessions is true if sessions are among them.
-	HasClosedSessions bool
+	// MovesSessions is true if a severer has closed more sessions than a sample has.
+	MovesSessions bool
 	// ClientsReturnToSamePod is true if disconnected clients reconnect to the pod that they came from,
 	// so rebalancing has no effect.
 	ClientsReturnToSamePod bool
@@ -71,7 +72,7 @@ func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool,
 			continue
 		}
 		s.ClosedConnections += int(d.Connections)
-		s.HasClosedSessions = s.HasClosedSessions || d.Sessions > 0
+		s.MovesSessions = s.MovesSessions || d.Sessions > policy.SessionSampleSize(fo.Spec.Clients)
 		if d.FirstAt != nil && d.FirstAt.Time.Before(firstClosedAt) {
 			firstClosedAt = d.FirstAt.Time
 		}
@@ -97,7 +98,8 @@ func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int
 // pod has more than its share, or when no more connections can be closed.
 func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	closed, left := s.countSurplusMoves(fo, in)
-	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() {
+	awaitsSample := closedSessions(in.SevererReport) > 0 && in.takesSample(fo)
+	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() || awaitsSample {
 		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = in.SurplusConnections.ClosedConnections, in.Now
 	}
 	// In a rebalance, LastClientMovedAt is the last time at which some pod may still have had a surplus.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // A session is a long-lived connection whose client expects to reconnect: see severer/session. Closing it costs that
@@ -27,6 +28,13 @@ const (
 	maxSessionMoves, SessionMoveMemory = 2, 10 * time.Minute
 	// Failovers that begin within sameMoveTime for the same reason are one move, as those for the surpluses of several pods are.
 	sameMoveTime = 5 * time.Second
+	// A sample is one session in sampleDivisor, and at least minSampleSize, because some reconnect to a busy pod.
+	sampleDivisor, minSampleSize = 20, 3
+	// SessionSampleTime is how long after its last reset a sample is judged. By then its clients have reconnected, and
+	// their handshakes, which every pod answers at once, have left the severers' counts.
+	SessionSampleTime = wire.RequestWindow + 2*time.Second
+	// minSampleAnswers is how many answers the clients of a sample must have got.
+	minSampleAnswers = 5
 )
 
 // IsFarSlower reports whether a pod's clients wait for so much longer than its peers' that its sessions should leave.
@@ -36,6 +44,25 @@ func (c WaitComparison) IsFarSlower(own Load) bool {
 		return false
 	}
 	return c.Own >= max(LateSessionWait, farSlowerFactor*c.Peers)
+}
+
+// NeedsSample reports whether only the move of a few sessions can show that idle peers are far quicker. An application
+// that queues messages in its own memory looks just like one whose work takes that long. The sample costs its clients a
+// reconnect, so the pod must be far slower even than a peer that answers late.
+func (c WaitComparison) NeedsSample(own Load) bool {
+	return c.ArePeersIdle && !c.IsFarSlower(own) && c.Own >= farSlowerFactor*LateSessionWait
+}
+
+// SessionSampleSize returns how many sessions of a pod move as a sample.
+func SessionSampleSize(clients int32) int32 { return max(minSampleSize, clients/sampleDivisor) }
+
+// IsSampleFarQuicker reports whether the peers that have got a sample answer far sooner than the pod that it came from.
+func IsSampleFarQuicker(own wire.AnswerTimes, peers []wire.AnswerTimes) bool {
+	var sample Traffic
+	for _, a := range peers {
+		sample.answers, sample.waited = sample.answers+a.Count, sample.waited+a.Total()
+	}
+	return sample.answers >= minSampleAnswers && WaitComparison{Own: own.Typical, Peers: sample.wait()}.IsFarSlower(Load{})
 }
 
 // LagTimeOfSlowPod returns what remains of the sessions' deadline once their pod counts as slow.

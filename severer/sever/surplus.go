@@ -50,6 +50,8 @@ type surplusConnState struct {
 	// they have lagged.
 	sessions       []sockets.Socket
 	areSessionsDue bool
+	// closedSessions counts the sessions among closedConns.
+	closedSessions int
 }
 
 // closeSurplusConns closes connections while the pod has more than spec.keep, as fast as the rate limit allows.
@@ -103,6 +105,8 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Draining client connections to " + describePorts(j.target.Pod) + "."})
 	case s.onlyDrains && j.awaitsAnswers(order, now):
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning, "The drained connections wait for their last answers."})
+	case order.Sessions.SampleSize > 0 && s.closedSessions > 0:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "A few sessions have moved as a sample. The others follow if these get far quicker answers."})
 	case s.onlyDrains && rate > 0 && s.openConns > keep:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The server's remaining connections are idle or new, or can't be drained."})
 	case s.openConns <= keep:
@@ -166,7 +170,11 @@ func (j *severJob) closeSurplusSessions(ctx context.Context, order *v1alpha1.Sev
 	if order.Sessions.PerSecond == 0 || !s.areSessionsDue {
 		return 0, nil
 	}
+	if size := int(order.Sessions.SampleSize); size > 0 {
+		limit = min(limit, size-s.closedSessions)
+	}
 	closed, err := j.closeSessions(ctx, order, s.sessions, limit, now)
+	s.closedSessions += len(closed)
 	s.sessions = slices.DeleteFunc(s.sessions, func(c sockets.Socket) bool { return closed[c.Cookie] })
 	s.openConns, s.closedConns = s.openConns-len(closed), s.closedConns+len(closed)
 	return len(closed), err

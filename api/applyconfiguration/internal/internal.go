@@ -1108,6 +1108,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: perSecond
       type:
         scalar: numeric
+    - name: sampleSize
+      type:
+        scalar: numeric
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverMode
   scalar: untyped
   list:

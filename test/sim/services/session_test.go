@@ -152,15 +152,49 @@ func TestAScaleUpClosesNoSessionOfPodsThatAlwaysAnswerLate(t *testing.T) {
 	t.Parallel()
 	patient := askers
 	patient.Count, patient.Wait, patient.Compute = 60, 400*time.Millisecond, 20*time.Millisecond // 60 % load, as before an autoscaler acts
-	w := chat(1, Fault{Kind: NoFault}, 90*time.Second, patient)
+	s := runWithTwoMorePods(t, chat(1, Fault{Kind: NoFault}, 90*time.Second, patient))
+	if closed, _ := s.countClosedSessions(); closed > 0 {
+		t.Errorf("%d sessions were closed, although no pod would answer sooner", closed)
+	}
+}
+
+// runWithTwoMorePods starts a world with two pods, and adds the others after 30 s.
+func runWithTwoMorePods(t *testing.T, w World) *simulation {
+	t.Helper()
 	w.Pods = 2
 	s := withRollcall(t, w)
 	s.runUntil(30 * time.Second)
 	s.startPod(1)
 	s.startPod(1)
 	s.runUntil(w.Duration)
-	if closed, _ := s.countClosedSessions(); closed > 0 {
-		t.Errorf("%d sessions were closed, although no pod would answer sooner", closed)
+	return s
+}
+
+func TestAScaleUpClosesOnlyASampleIfTheNewPodsAreAsSlow(t *testing.T) {
+	t.Parallel()
+	patient := askers
+	patient.Count, patient.Wait, patient.Compute, patient.Concurrency = 60, 1500*time.Millisecond, 20*time.Millisecond, 1
+	for seed := range uint64(4) {
+		s := runWithTwoMorePods(t, chat(seed+1, Fault{Kind: NoFault}, 5*time.Minute, patient))
+		if closed, _ := s.countClosedSessions(); closed == 0 || closed > 2*int(policy.SessionSampleSize(30)) {
+			t.Errorf("seed %d: %d sessions were closed, want a sample from each old pod", seed+1, closed)
+		}
+	}
+}
+
+func TestSessionsLeaveAQueueThatOnlyTheApplicationSees(t *testing.T) {
+	t.Parallel()
+	busy := askers
+	busy.Count, busy.Compute, busy.Concurrency = 32, 100*time.Millisecond, 1
+	before := 16 * busy.Compute
+	for seed := range uint64(4) {
+		w := chat(seed+1, Fault{Kind: NoFault}, 2*time.Minute, busy)
+		w.Application = Application{Kind: Goroutines, Workers: 1, Backlog: 511, Capacity: ConnectionPool}
+		s := runWithTwoMorePods(t, w)
+		after := s.longestWaitSince(110 * time.Second)
+		if _, most := s.countClosedSessions(); after > before*2/3 || most > 2 {
+			t.Errorf("seed %d: clients wait for up to %v instead of %v, and one has lost %d sessions", w.Seed, after, before, most)
+		}
 	}
 }
 

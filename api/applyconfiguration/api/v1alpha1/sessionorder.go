@@ -17,6 +17,8 @@ type SessionOrderApplyConfiguration struct {
 	After *v1.Duration `json:"after,omitempty"`
 	// True if the pod has answered nothing for that long. The sessions then close unless its sockets show progress.
 	HasStalled *bool `json:"hasStalled,omitempty"`
+	// If set, the severer closes only this many sessions. They show whether the other pods answer sooner.
+	SampleSize *int32 `json:"sampleSize,omitempty"`
 }
 
 // SessionOrderApplyConfiguration constructs a declarative configuration of the SessionOrder type for use with
@@ -46,5 +48,13 @@ func (b *SessionOrderApplyConfiguration) WithAfter(value v1.Duration) *SessionOr
 // If called multiple times, the HasStalled field is set to the value of the last call.
 func (b *SessionOrderApplyConfiguration) WithHasStalled(value bool) *SessionOrderApplyConfiguration {
 	b.HasStalled = &value
+	return b
+}
+
+// WithSampleSize sets the SampleSize field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the SampleSize field is set to the value of the last call.
+func (b *SessionOrderApplyConfiguration) WithSampleSize(value int32) *SessionOrderApplyConfiguration {
+	b.SampleSize = &value
 	return b
 }
