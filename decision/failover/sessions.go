@@ -71,12 +71,12 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 
 // takesSample reports whether a Failover closes only a sample of its sessions, or waits for what that sample shows.
 func (in StepInput) takesSample(fo *v1alpha1.Failover) bool {
-	isOrdered := fo.Status.Sever != nil && fo.Status.Sever.Sessions.SampleSize > 0
+	isOrdered := orderedSessions(fo).SampleSize > 0
 	switch d := in.SevererReport; {
-	case in.SurplusConnections.MovesSessions:
+	case !fo.Trims() || in.SurplusConnections.MovesSessions:
 		return false
 	case closedSessions(d) == 0 || d.LastAt == nil:
-		return isOrdered || in.Sever.Sessions.NeedsSample
+		return isOrdered || in.Sever.Sessions.NeedsSample || in.SurplusConnections.AwaitsSample
 	default:
 		return isOrdered && in.Now.Sub(d.LastAt.Time) < policy.SessionSampleTime
 	}
@@ -96,6 +96,14 @@ func (in StepInput) podForSessions() policy.FailedPod {
 		pod.StalledSince = since
 	}
 	return pod
+}
+
+// orderedSessions returns the order in a Failover's status, which may be empty.
+func orderedSessions(fo *v1alpha1.Failover) v1alpha1.SessionOrder {
+	if fo.Status.Sever == nil {
+		return v1alpha1.SessionOrder{}
+	}
+	return fo.Status.Sever.Sessions
 }
 
 func closedSessions(report *v1alpha1.Severed) int32 {

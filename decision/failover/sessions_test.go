@@ -97,6 +97,27 @@ func TestASampleDecidesWhetherTheOtherSessionsFollow(t *testing.T) {
 	}
 }
 
+func TestARoundMovesSessionsOnlyBeyondASample(t *testing.T) {
+	for name, c := range map[string]struct {
+		order                       v1alpha1.SessionOrder
+		closed                      int32
+		awaitsSample, movesSessions bool
+	}{
+		"none is closed yet":         {order: v1alpha1.SessionOrder{PerSecond: 3}},
+		"the first of a full move":   {order: v1alpha1.SessionOrder{PerSecond: 3}, closed: 1, movesSessions: true},
+		"a full move is on hold":     {closed: 4, movesSessions: true},
+		"a sample is closed":         {order: v1alpha1.SessionOrder{PerSecond: 3, SampleSize: 3}, closed: 3, awaitsSample: true},
+		"a sample has shown no gain": {closed: 3},
+	} {
+		fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverSurplus, Clients: 30, Keep: new(int32(15)), Count: new(int32(30))}}
+		fo.Status.Sever, fo.Status.Severed = &v1alpha1.SeverOrder{Sessions: c.order}, &v1alpha1.Severed{Port: 8080, Sessions: c.closed}
+		got := RebalanceProgressOf(time.Unix(1e9, 0), []*v1alpha1.Failover{fo}, false, nil)
+		if got.AwaitsSample != c.awaitsSample || got.MovesSessions != c.movesSessions {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
+
 func TestAFailoverThatHasClosedSessionsIsKeptWhileItCounts(t *testing.T) {
 	closedAt := time.Unix(1e9, 0)
 	fo := &v1alpha1.Failover{}

@@ -45,8 +45,9 @@ type RebalanceProgress struct {
 	HasSurplusConnections bool
 	// ClosedConnections is how many connections all severers together have closed.
 	ClosedConnections int
-	// MovesSessions is true if a severer has closed more sessions than a sample has.
-	MovesSessions bool
+	// AwaitsSample is true while a severer has closed a sample of sessions that hasn't been judged. MovesSessions is true
+	// once the sessions move in full.
+	AwaitsSample, MovesSessions bool
 	// ClientsReturnToSamePod is true if disconnected clients reconnect to the pod that they came from,
 	// so rebalancing has no effect.
 	ClientsReturnToSamePod bool
@@ -72,7 +73,11 @@ func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool,
 			continue
 		}
 		s.ClosedConnections += int(d.Connections)
-		s.MovesSessions = s.MovesSessions || d.Sessions > policy.SessionSampleSize(fo.Spec.Clients)
+		if order := orderedSessions(fo); d.Sessions > 0 {
+			isFullOrder := order.PerSecond > 0 && order.SampleSize == 0
+			s.AwaitsSample = s.AwaitsSample || order.SampleSize > 0
+			s.MovesSessions = s.MovesSessions || isFullOrder || d.Sessions > policy.SessionSampleSize(fo.Spec.Clients)
+		}
 		if d.FirstAt != nil && d.FirstAt.Time.Before(firstClosedAt) {
 			firstClosedAt = d.FirstAt.Time
 		}
@@ -98,8 +103,7 @@ func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int
 // pod has more than its share, or when no more connections can be closed.
 func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	closed, left := s.countSurplusMoves(fo, in)
-	awaitsSample := closedSessions(in.SevererReport) > 0 && in.takesSample(fo)
-	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() || awaitsSample {
+	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() || in.SurplusConnections.AwaitsSample {
 		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = in.SurplusConnections.ClosedConnections, in.Now
 	}
 	// In a rebalance, LastClientMovedAt is the last time at which some pod may still have had a surplus.
