@@ -46,11 +46,12 @@ func (c WaitComparison) IsFarSlower(own Load) bool {
 	return c.Own >= max(LateSessionWait, farSlowerFactor*c.Peers)
 }
 
-// NeedsSample reports whether only the move of a few sessions can show that idle peers are far quicker. An application
+// NeedsSample reports whether the move of a few sessions should show that idle peers are far quicker. An application
 // that queues messages in its own memory looks just like one whose work takes that long. The sample costs its clients a
 // reconnect, so the pod must be far slower even than a peer that answers late.
-func (c WaitComparison) NeedsSample(own Load) bool {
-	return c.ArePeersIdle && !c.IsFarSlower(own) && c.Own >= farSlowerFactor*LateSessionWait
+func NeedsSample(own wire.AnswerTimes, peers []wire.AnswerTimes) bool {
+	isIdle := func(a wire.AnswerTimes) bool { return a.Count < minSampleAnswers }
+	return own.Typical >= farSlowerFactor*LateSessionWait && slices.ContainsFunc(peers, isIdle)
 }
 
 // SessionSampleSize returns how many sessions of a pod move as a sample.

@@ -3,6 +3,8 @@ package policy
 import (
 	"testing"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 func TestOnlyALagOfMostSessionsLasts(t *testing.T) {
@@ -94,6 +96,29 @@ func TestAFailureRightAfterARoundIsAnotherMove(t *testing.T) {
 	others := []SessionMove{{"Surplus", before, before}, {"Overloaded", before.Add(time.Second), before.Add(time.Second)}}
 	if MayMoveSessions(now, SessionMove{Reason: "Surplus", BeganAt: now}, others) {
 		t.Error("a client may be closed for the third time")
+	}
+}
+
+func TestASampleIsForIdlePeersOfAVerySlowPod(t *testing.T) {
+	answers := func(count int, wait time.Duration) wire.AnswerTimes {
+		return wire.AnswerTimes{Count: count, Typical: wait}
+	}
+	verySlow, slow, quick := answers(100, 2*time.Second), answers(100, 600*time.Millisecond), answers(10, 100*time.Millisecond)
+	for name, c := range map[string]struct {
+		own                       wire.AnswerTimes
+		peers                     []wire.AnswerTimes
+		needsSample, isFarQuicker bool
+	}{
+		"idle peers":                    {verySlow, []wire.AnswerTimes{{}, {}}, true, false},
+		"a busy peer and an idle one":   {verySlow, []wire.AnswerTimes{slow, {}}, true, false},
+		"only busy peers":               {verySlow, []wire.AnswerTimes{slow, slow}, false, false},
+		"waits of less than a second":   {slow, []wire.AnswerTimes{{}, {}}, false, false},
+		"a sample with quick answers":   {verySlow, []wire.AnswerTimes{quick, quick}, false, true},
+		"a sample with too few of them": {verySlow, []wire.AnswerTimes{answers(2, time.Millisecond)}, true, false},
+	} {
+		if needs, is := NeedsSample(c.own, c.peers), IsSampleFarQuicker(c.own, c.peers); needs != c.needsSample || is != c.isFarQuicker {
+			t.Errorf("%s: needs a sample: %t, is far quicker: %t", name, needs, is)
+		}
 	}
 }
 
