@@ -46,9 +46,9 @@ func (c WaitComparison) IsFarSlower(own Load) bool {
 	return c.Own >= max(LateSessionWait, farSlowerFactor*c.Peers)
 }
 
-// NeedsSample reports whether the move of a few sessions should show that idle peers are far quicker. An application
-// that queues messages in its own memory looks just like one whose work takes that long. The sample costs its clients a
-// reconnect, so the pod must be far slower even than a peer that answers late.
+// NeedsSample reports whether the move of a few sessions should show that idle peers are far quicker. From outside, a
+// queue in the application's memory looks the same as slow work. A sample costs some clients a reconnect, so only a pod
+// with waits of a second or more gives one.
 func NeedsSample(own wire.AnswerTimes, peers []wire.AnswerTimes) bool {
 	isIdle := func(a wire.AnswerTimes) bool { return a.Count < minSampleAnswers }
 	return own.Typical >= farSlowerFactor*LateSessionWait && slices.ContainsFunc(peers, isIdle)
