@@ -36,7 +36,7 @@ func (s *StepInputs) sessionInput(group *MemberGroup, fo *v1alpha1.Failover, v *
 			targets = append(targets, group.Evidence[fo.Namespace+"/"+t.Server].Kernel.Requests.Times)
 		}
 		in.NeedsSample = !in.IsFarSlower && policy.NeedsSample(k.Requests.Times, targets)
-		in.IsSampleFarQuicker = policy.IsSampleFarQuicker(k.Requests.Times, targets)
+		in.Sample = policy.JudgeSample(k.Requests.Times, targets)
 	}
 	if readsNothing(k) && k.WaitingConnections > 0 && k.FirstSeenAt.Before(v.StalledSince) {
 		in.UnreadSince = policy.Kernel{Since: k.FirstSeenAt, IsEarly: k.Waits.IgnoresMany}.StalledSince()

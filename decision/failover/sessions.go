@@ -19,9 +19,10 @@ type SessionInput struct {
 	UnreadSince time.Time
 	// IsFarSlower is true if the pod is overloaded, or if policy.WaitComparison says so.
 	IsFarSlower bool
-	// NeedsSample is true if a few sessions must move first, to show whether idle peers are quicker. IsSampleFarQuicker
-	// is true if the Failover's targets are.
-	NeedsSample, IsSampleFarQuicker bool
+	// NeedsSample is true if a few sessions must move first, to show whether idle peers are quicker.
+	NeedsSample bool
+	// Sample compares the Failover's targets with its pod.
+	Sample policy.SampleResult
 	// OnlyFailsRequests is true if the pod has failed for its requests, which says nothing about its waits.
 	OnlyFailsRequests bool
 	// Fit says whether the peers can take the pod's clients.
@@ -41,17 +42,19 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 	if fo.Trims() {
 		hasBegun = in.SurplusConnections.MovesSessions
 	}
-	isWorthwhile := hasBegun || sessions.IsFarSlower || hasClosed && sessions.IsSampleFarQuicker
-	if in.takesSample(fo) {
-		order.SampleSize, isWorthwhile = policy.SessionSampleSize(fo.Spec.Clients), true
+	isWorthwhile := hasBegun || sessions.IsFarSlower || hasClosed && sessions.Sample == policy.SampleIsFarQuicker
+	if size := in.sampleSize(fo); size > 0 {
+		order.SampleSize, isWorthwhile = size, true
 	}
 	pod := in.podForSessions()
 	if sessions.Fit != policy.Fits && fo.Spec.Reason != v1alpha1.FailoverDrain {
 		order.PerSecond = min(perSecond, int32(policy.CautiousRate(int(fo.Spec.Clients))))
 	}
 	switch {
-	case !sessions.MayMove || perSecond == 0:
+	case !sessions.MayMove, perSecond == 0 && !hasClosed:
 		return v1alpha1.SessionOrder{}
+	case perSecond == 0: // a pause must not end the wait for a sample
+		return v1alpha1.SessionOrder{SampleSize: order.SampleSize}
 	case fo.Spec.Reason == v1alpha1.FailoverDrain:
 		order.HasStalled = pod.MayLoseConns(in.Now)
 		return order
@@ -69,17 +72,27 @@ func (in StepInput) sessionOrder(fo *v1alpha1.Failover, perSecond int32) v1alpha
 	return order
 }
 
-// takesSample reports whether a Failover closes only a sample of its sessions, or waits for what that sample shows.
-func (in StepInput) takesSample(fo *v1alpha1.Failover) bool {
-	isOrdered := orderedSessions(fo).SampleSize > 0
-	switch d := in.SevererReport; {
-	case !fo.Trims() || in.SurplusConnections.MovesSessions:
-		return false
-	case closedSessions(d) == 0 || d.LastAt == nil:
-		return isOrdered || in.Sever.Sessions.NeedsSample || in.SurplusConnections.AwaitsSample
-	default:
-		return isOrdered && in.Now.Sub(d.LastAt.Time) < policy.SessionSampleTime
+// sampleSize returns how many sessions a Failover closes in all as a sample. It returns zero if the Failover takes no
+// sample, and once the sample has been judged.
+func (in StepInput) sampleSize(fo *v1alpha1.Failover) int32 {
+	sessions, round, report := in.Sever.Sessions, in.SurplusConnections, in.SevererReport
+	size, ordered := policy.SessionSampleSize(fo.Spec.Clients), orderedSessions(fo).SampleSize
+	if !fo.Trims() || round.MovesSessions {
+		return 0
 	}
+	if closedSessions(report) == 0 || report.LastAt == nil {
+		if ordered > 0 || sessions.NeedsSample || round.AwaitsSample {
+			return size
+		}
+		return 0
+	}
+	switch age := in.Now.Sub(report.LastAt.Time); {
+	case age < policy.SessionSampleTime:
+		return ordered
+	case ordered > 0 && sessions.Sample == policy.SampleIsMissing && report.Sessions <= size && age < policy.MaxSamples*policy.SessionSampleTime:
+		return policy.MaxSamples * size
+	}
+	return 0
 }
 
 // recheckForSessions has the Failover looked at again when its pod has stalled until the deadline of its sessions.

@@ -65,36 +65,53 @@ func TestWhichFailoversCloseSessions(t *testing.T) {
 
 func TestASampleDecidesWhetherTheOtherSessionsFollow(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	const none, sample, all = "no session", "a sample", "all extra sessions"
+	const (
+		asSlow, quicker, judged = policy.SampleIsAsSlow, policy.SampleIsFarQuicker, policy.SessionSampleTime
+		all                     = 30
+	)
 	for name, c := range map[string]struct {
 		in        SessionInput
-		closedAgo time.Duration // of the sample, if it has been closed
-		want      string
+		closed    int32 // as a sample
+		closedAgo time.Duration
+		want      int32 // how many sessions the severer may close in all
 	}{
-		"the peers are idle":                 {in: SessionInput{NeedsSample: true}, want: sample},
-		"only newcomers' handshakes":         {in: SessionInput{IsSampleFarQuicker: true}, want: none},
-		"the sample's handshakes were quick": {in: SessionInput{IsFarSlower: true, IsSampleFarQuicker: true}, closedAgo: 5 * time.Second, want: sample},
-		"the sample gets quick answers":      {in: SessionInput{NeedsSample: true, IsSampleFarQuicker: true}, closedAgo: policy.SessionSampleTime, want: all},
-		"the sample waits as long as before": {in: SessionInput{NeedsSample: true}, closedAgo: policy.SessionSampleTime, want: none},
+		"the peers are idle":                 {in: SessionInput{NeedsSample: true}, want: 3},
+		"only newcomers' handshakes":         {in: SessionInput{Sample: quicker}},
+		"the sample's handshakes were quick": {in: SessionInput{IsFarSlower: true, Sample: quicker}, closed: 3, closedAgo: 5 * time.Second, want: 3},
+		"the sample gets quick answers":      {in: SessionInput{NeedsSample: true, Sample: quicker}, closed: 3, closedAgo: judged, want: all},
+		"the sample waits as long as before": {in: SessionInput{NeedsSample: true, Sample: asSlow}, closed: 3, closedAgo: judged},
+		"the sample has come back":           {in: SessionInput{NeedsSample: true}, closed: 3, closedAgo: judged, want: 6},
+		"the second sample has come back":    {in: SessionInput{NeedsSample: true}, closed: 6, closedAgo: judged},
+		"no session is left for a second":    {in: SessionInput{NeedsSample: true}, closed: 3, closedAgo: 2 * judged},
 	} {
-		fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverSurplus, Clients: 30, Keep: new(int32(15)), Count: new(int32(30))}}
-		in := StepInput{Now: now, Sever: SeverInput{Sessions: c.in}}
+		fo, in := sampledFailover(now, c.closed, c.closedAgo)
+		in.Sever.Sessions = c.in
 		in.Sever.Sessions.MayMove = true
-		if c.closedAgo > 0 {
-			fo.Status.Sever = &v1alpha1.SeverOrder{Sessions: v1alpha1.SessionOrder{SampleSize: 3}}
-			in.SevererReport = &v1alpha1.Severed{Sessions: 3, LastAt: new(metav1.NewMicroTime(now.Add(-c.closedAgo)))}
-		}
-		got := none
-		switch order := in.sessionOrder(fo, 10); {
-		case order.SampleSize > 0:
-			got = sample
-		case order.PerSecond > 0:
+		order := in.sessionOrder(fo, 10)
+		got := order.SampleSize
+		if got == 0 && order.PerSecond > 0 {
 			got = all
 		}
 		if got != c.want {
-			t.Errorf("%s: the severer may close %s, want %s", name, got, c.want)
+			t.Errorf("%s: the severer may close %d sessions, want %d", name, got, c.want)
 		}
 	}
+}
+
+func TestAPauseDoesNotEndTheWaitForASample(t *testing.T) {
+	fo, in := sampledFailover(time.Unix(1e9, 0), 3, time.Second)
+	in.Sever.Sessions = SessionInput{MayMove: true, Sample: policy.SampleIsFarQuicker}
+	fo.Status.Sever.Sessions = in.sessionOrder(fo, 0)
+	if paused, resumed := fo.Status.Sever.Sessions, in.sessionOrder(fo, 10); paused.PerSecond != 0 || resumed.SampleSize != 3 {
+		t.Errorf("the order is %+v during the pause, and %+v after it", paused, resumed)
+	}
+}
+
+// sampledFailover returns the Failover for the surplus of a pod with 30 sessions, which has closed some as a sample.
+func sampledFailover(now time.Time, closed int32, ago time.Duration) (*v1alpha1.Failover, StepInput) {
+	fo := &v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverSurplus, Clients: 30, Keep: new(int32(15)), Count: new(int32(30))}}
+	fo.Status.Sever = &v1alpha1.SeverOrder{Sessions: v1alpha1.SessionOrder{SampleSize: closed}}
+	return fo, StepInput{Now: now, SevererReport: &v1alpha1.Severed{Sessions: closed, LastAt: new(metav1.NewMicroTime(now.Add(-ago)))}}
 }
 
 func TestARoundMovesSessionsOnlyBeyondASample(t *testing.T) {
@@ -105,7 +122,7 @@ func TestARoundMovesSessionsOnlyBeyondASample(t *testing.T) {
 	}{
 		"none is closed yet":         {order: v1alpha1.SessionOrder{PerSecond: 3}},
 		"the first of a full move":   {order: v1alpha1.SessionOrder{PerSecond: 3}, closed: 1, movesSessions: true},
-		"a full move is on hold":     {closed: 4, movesSessions: true},
+		"a full move is on hold":     {closed: 7, movesSessions: true},
 		"a sample is closed":         {order: v1alpha1.SessionOrder{PerSecond: 3, SampleSize: 3}, closed: 3, awaitsSample: true},
 		"a sample has shown no gain": {closed: 3},
 	} {

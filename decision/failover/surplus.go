@@ -76,7 +76,7 @@ func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool,
 		if order := orderedSessions(fo); d.Sessions > 0 {
 			isFullOrder := order.PerSecond > 0 && order.SampleSize == 0
 			s.AwaitsSample = s.AwaitsSample || order.SampleSize > 0
-			s.MovesSessions = s.MovesSessions || isFullOrder || d.Sessions > policy.SessionSampleSize(fo.Spec.Clients)
+			s.MovesSessions = s.MovesSessions || isFullOrder || d.Sessions > policy.MaxSamples*policy.SessionSampleSize(fo.Spec.Clients)
 		}
 		if d.FirstAt != nil && d.FirstAt.Time.Before(firstClosedAt) {
 			firstClosedAt = d.FirstAt.Time

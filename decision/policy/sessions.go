@@ -30,6 +30,8 @@ const (
 	sameMoveTime = 5 * time.Second
 	// A sample is one session in sampleDivisor, and at least minSampleSize, because some reconnect to a busy pod.
 	sampleDivisor, minSampleSize = 20, 3
+	// MaxSamples allows a second sample, because all clients of the first can reconnect to the busy pods.
+	MaxSamples = 2
 	// SessionSampleTime is how long after its last reset a sample is judged. By then its clients have reconnected, and
 	// their handshakes, which every pod answers at once, have left the severers' counts.
 	SessionSampleTime = wire.RequestWindow + 2*time.Second
@@ -57,13 +59,29 @@ func NeedsSample(own wire.AnswerTimes, peers []wire.AnswerTimes) bool {
 // SessionSampleSize returns how many sessions of a pod move as a sample.
 func SessionSampleSize(clients int32) int32 { return max(minSampleSize, clients/sampleDivisor) }
 
-// IsSampleFarQuicker reports whether the peers that have got a sample answer far sooner than the pod that it came from.
-func IsSampleFarQuicker(own wire.AnswerTimes, peers []wire.AnswerTimes) bool {
+// SampleResult says what the peers that should have got a sample show.
+type SampleResult uint8
+
+// With SampleIsMissing, the peers may be far quicker, but have given too few answers to show it.
+const (
+	SampleIsMissing SampleResult = iota
+	SampleIsAsSlow
+	SampleIsFarQuicker
+)
+
+// JudgeSample compares the peers that should have got a sample with the pod that it came from.
+func JudgeSample(own wire.AnswerTimes, peers []wire.AnswerTimes) SampleResult {
 	var sample Traffic
 	for _, a := range peers {
 		sample.answers, sample.waited = sample.answers+a.Count, sample.waited+a.Total()
 	}
-	return sample.answers >= minSampleAnswers && WaitComparison{Own: own.Typical, Peers: sample.wait()}.IsFarSlower(Load{})
+	switch {
+	case !WaitComparison{Own: own.Typical, Peers: sample.wait()}.IsFarSlower(Load{}):
+		return SampleIsAsSlow
+	case sample.answers < minSampleAnswers:
+		return SampleIsMissing
+	}
+	return SampleIsFarQuicker
 }
 
 // LagTimeOfSlowPod returns what remains of the sessions' deadline once their pod counts as slow.

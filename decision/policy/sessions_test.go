@@ -105,19 +105,20 @@ func TestASampleIsForIdlePeersOfAVerySlowPod(t *testing.T) {
 	}
 	verySlow, slow, quick := answers(100, 2*time.Second), answers(100, 600*time.Millisecond), answers(10, 100*time.Millisecond)
 	for name, c := range map[string]struct {
-		own                       wire.AnswerTimes
-		peers                     []wire.AnswerTimes
-		needsSample, isFarQuicker bool
+		own         wire.AnswerTimes
+		peers       []wire.AnswerTimes
+		needsSample bool
+		result      SampleResult
 	}{
-		"idle peers":                    {verySlow, []wire.AnswerTimes{{}, {}}, true, false},
-		"a busy peer and an idle one":   {verySlow, []wire.AnswerTimes{slow, {}}, true, false},
-		"only busy peers":               {verySlow, []wire.AnswerTimes{slow, slow}, false, false},
-		"waits of less than a second":   {slow, []wire.AnswerTimes{{}, {}}, false, false},
-		"a sample with quick answers":   {verySlow, []wire.AnswerTimes{quick, quick}, false, true},
-		"a sample with too few of them": {verySlow, []wire.AnswerTimes{answers(2, time.Millisecond)}, true, false},
+		"idle peers":                    {verySlow, []wire.AnswerTimes{{}, {}}, true, SampleIsMissing},
+		"a busy peer and an idle one":   {verySlow, []wire.AnswerTimes{slow, {}}, true, SampleIsAsSlow},
+		"only busy peers":               {verySlow, []wire.AnswerTimes{slow, slow}, false, SampleIsAsSlow},
+		"waits of less than a second":   {slow, []wire.AnswerTimes{{}, {}}, false, SampleIsMissing},
+		"a sample with quick answers":   {verySlow, []wire.AnswerTimes{quick, quick}, false, SampleIsFarQuicker},
+		"a sample with too few of them": {verySlow, []wire.AnswerTimes{answers(2, time.Millisecond)}, true, SampleIsMissing},
 	} {
-		if needs, is := NeedsSample(c.own, c.peers), IsSampleFarQuicker(c.own, c.peers); needs != c.needsSample || is != c.isFarQuicker {
-			t.Errorf("%s: needs a sample: %t, is far quicker: %t", name, needs, is)
+		if needs, result := NeedsSample(c.own, c.peers), JudgeSample(c.own, c.peers); needs != c.needsSample || result != c.result {
+			t.Errorf("%s: needs a sample: %t, with the result %d", name, needs, result)
 		}
 	}
 }

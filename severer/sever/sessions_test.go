@@ -181,6 +181,19 @@ func TestAHotPodShedsOnlyItsSurplusOfSessions(t *testing.T) {
 	}
 }
 
+func TestASampleLimitsHowManySessionsAHotPodSheds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, order := newSessionFixture(t), afterFourSeconds
+		s.failover.Spec.Reason = v1alpha1.FailoverSurplus
+		s.setSurplusLimits(14, 20)
+		for _, step := range []struct{ sampleSize, want int }{{2, 2}, {4, 4}, {0, 6}} {
+			order.SampleSize = int32(step.sampleSize)
+			s.renewSessionOrder(order, 10)
+			s.expectClosedSessions(step.want)
+		}
+	})
+}
+
 func TestOnlySessionsThatGetNothingLeaveAnUnreadyPod(t *testing.T) {
 	const heartbeat, event = 8, 100
 	for bytesPerSecond, want := range map[uint64]int{0: 6, heartbeat: 6, event: 0} {
