@@ -126,15 +126,15 @@ func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
 			fewest = min(fewest, s.Sessions)
 		}
 	}
-	r.peers = slices.DeleteFunc(slices.Clone(p.pods), func(s *PodState) bool {
-		return !p.isAvailable(s) || s.Verdict.Slowness.IsSlow || slices.Contains(busy, s)
-	})
+	r.peers = slices.DeleteFunc(slices.Clone(p.pods), func(s *PodState) bool { return !p.isAvailable(s) || slices.Contains(busy, s) })
 	// If the number of its connections has made a pod busy, a peer must not get nearly as many.
 	if len(r.surpluses) > 0 && fewest > keep {
 		r.addPeersAbove(float64(keep+fewest-1)/2, keep, func(s *PodState) string {
 			return fmt.Sprintf("It has %d connections, and may get too many of %s. The mean is %.0f", s.Sessions, r.surpluses[0].pod.Name, mean)
 		})
 	}
+	// A pod that has only just become slow could give up connections for that reason, but must not get any.
+	r.peers = slices.DeleteFunc(r.peers, func(s *PodState) bool { return s.Verdict.Slowness.IsSlow })
 	return r
 }
 

@@ -140,6 +140,23 @@ func TestAPeerJoinsARoundIfItCouldBecomeAsFullAsTheBusyPod(t *testing.T) {
 	}
 }
 
+func TestAPeerThatHasJustBecomeSlowJoinsARoundOrIsLeftOut(t *testing.T) {
+	for connections, wantMoves := range map[int]int{16: 2, 2: 1} {
+		f := newSlowFleet(4)
+		for i, n := range []int{16, connections, 0, 0} {
+			f.pods[i].Sessions = n
+		}
+		f.pods[0].Verdict.Slowness.Load = 2
+		f.pods[1].Verdict.Slowness = f.pods[0].Verdict.Slowness
+		f.pods[1].Verdict.Slowness.StandsOutSince = f.now.Add(time.Minute)
+		f.pods[2].Verdict.Load.AtMost = 3 // so that the second pod must wait
+		moves := f.decideAfter(time.Minute).Moves
+		if len(moves) != wantMoves || len(moves[0].Targets) != 2 {
+			t.Errorf("the peer has %d connections: got %+v, want %d moves to the two empty pods", connections, moves, wantMoves)
+		}
+	}
+}
+
 func TestAPeerWithPinnedCallersJoinsNoRound(t *testing.T) {
 	f := newSlowFleet(4)
 	f.pods[0].Sessions, f.pods[1].Sessions, f.pods[2].Sessions, f.pods[3].Sessions = 11, 10, 10, 1
