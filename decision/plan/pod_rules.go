@@ -268,6 +268,9 @@ func (p *podPlanner) stayWithoutReceiver(s *PodState) (Ruling, bool) {
 // A pod that serves no client is unlikely to recover after the time that a request may run. If it hangs, it then leaves
 // anyway. If it fails its requests, its clients can try a peer themselves, so the peers only have to stay within their
 // capacity. A Policy.MaxLoadPercent that a user has set has no such end.
+//
+// A pod that may only be working off a queue was full, so it brings more work than roomFor assumes. It will probably answer
+// again soon, so a doubt is enough to hold it.
 func (p *podPlanner) stayIfPeersAreTooBusy(s *PodState) (Ruling, bool) {
 	v, limits := &s.Verdict, p.policy
 	isDefault, until := limits.MaxLoadPercent == 0, v.FailedAt.Add(policy.DefaultRunningLimit)
@@ -282,7 +285,11 @@ func (p *podPlanner) stayIfPeersAreTooBusy(s *PodState) (Ruling, bool) {
 	default:
 		limits.MaxLoadPercent, until = 100, time.Time{}
 	}
-	why := limits.whyNoRoom(p.roomFor(s), stillAnswers(v) && !v.FailsNearlyAll())
+	room := p.roomFor(s)
+	why := limits.whyNoRoom(room, stillAnswers(v) && !v.FailsNearlyAll())
+	if why == "" && isDefault && v.MayWorkOffQueue() && !room.CanTakeFullLoad(limits.maxLoad()) {
+		why = "it may only be working off a queue, and its load could overrun the other pods too"
+	}
 	r := p.stayForCapacity(s, s.Name+" stays in service: "+why)
 	r.Cause, r.LacksRoom, r.RecheckAt = why, true, until
 	return r, why != ""

@@ -70,6 +70,12 @@ func hasLoad(atLeast float64) podChange {
 
 var oftenQueues = hasLoad(0.63)
 
+// fellSilentOverrun makes a pod pass its probes and answer no client, after its clients have given up on its queue.
+func fellSilentOverrun(f *slowFleet, pod *PodState) {
+	isHung(f, pod)
+	pod.Verdict.Reason, pod.Verdict.WasOverrun = verdict.ReasonClientsUnanswered, true
+}
+
 func answersAgain(_ *slowFleet, pod *PodState) {
 	pod.Verdict = verdict.Verdict{State: verdict.Overloaded, Reason: verdict.ReasonRecovering}
 }
@@ -180,6 +186,9 @@ func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 		{"it is unreachable, and they would overflow", changes{isDead(verdict.ReasonUnreachable), forPeers(oftenQueues)}, RuleFailed, leaves},
 		{"it hangs while they give up their surplus", changes{isHung, forPeers(oftenQueues), forPeers(func(_ *slowFleet, s *PodState) { s.Move = Move{Reason: ReasonSurplus, Keep: 5} })}, RulePeersAreTooBusy, getsClients},
 		{"they rarely have a queue", changes{isHung, forPeers(hasLoad(0.45))}, RuleFailed, leaves},
+		{"it was overrun, and they may lack room", changes{fellSilentOverrun, forPeers(hasLoad(0.45))}, RulePeersAreTooBusy, getsClients},
+		{"it was overrun a minute ago", changes{fellSilentOverrun, forPeers(hasLoad(0.45)), func(f *slowFleet, s *PodState) { s.Verdict.FailedAt = f.now.Add(-time.Minute) }}, RuleFailed, leaves},
+		{"it was overrun, and they have room", changes{fellSilentOverrun, forPeers(func(_ *slowFleet, s *PodState) { s.Verdict.Load = policy.Load{} })}, RuleFailed, leaves},
 		{"the last move was undone", changes{answersLate, wereWorse}, RuleLastMoveWasUndone, getsClients},
 		{"a hang doesn't wait for that", changes{isHung, wereWorse, forPeers(hasQueue)}, RuleFailed, leaves},
 		{"it hangs", changes{isHung}, RuleFailed, leaves},

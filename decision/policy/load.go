@@ -127,6 +127,11 @@ func (r Room) scaled(factor float64) Load {
 	return Load{r.sum.AtLeast * factor, r.sum.AtMost * factor, r.saturated > 0}
 }
 
+// CanTakeFullLoad reports whether the pods would certainly stay within a limit with all the work that one pod can do.
+func (r Room) CanTakeFullLoad(limit float64) bool {
+	return r.Fit(limit) == Fits && r.Now().AtMost+1/float64(max(1, r.pods)) <= limit
+}
+
 // Fit compares the Load after a move with a limit.
 func (r Room) Fit(limit float64) Fit {
 	const rounding = 1e-9

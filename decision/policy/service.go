@@ -154,6 +154,13 @@ func (s *Service) isSilent(p Pod, wasSilent bool) bool {
 	return wasSilent || !p.IsRemembered && 2*others.answering > others.all && !s.doPeersWait(&p, min(p.Silence, p.Longest)/silenceFactor, MaxWait)
 }
 
+// WasOverrun reports whether a pod's clients gave up on its queue while it still answered, but later than its peers.
+// The result stays true while clients give up, and during a silence. last is the previous result.
+func (s *Service) WasOverrun(p *Pod, last bool) bool {
+	isFull := IsFull(p.Requests)
+	return last && (isFull || p.Silence > 0) || isFull && isClearlyLonger(p.Requests.Times.Typical, s.trafficOfPeers(p).wait())
+}
+
 // doPeersRead reports whether most peers of a pod show no stall. A burst of long requests, or a hung dependency, would
 // occupy their workers too.
 func (s *Service) doPeersRead(p Pod) bool {

@@ -100,3 +100,7 @@ func shortStallEndedAt(v *Verdict, last Verdict) time.Time {
 	}
 	return last.ShortStallEndedAt
 }
+
+// MayWorkOffQueue reports whether a pod that answers no client may only be busy with the requests of clients that have
+// given up. It would then answer again by itself.
+func (v *Verdict) MayWorkOffQueue() bool { return v.WasOverrun && v.Reason == ReasonClientsUnanswered }

@@ -95,6 +95,7 @@ func (j *podJudge) judge(e *PodEvidence, last Verdict, isKnown bool) Verdict {
 	v.IsUnresponsive = j.isUnresponsive(&v, e, last)
 	v.HasStalled = v.IsUnresponsive || v.State.IsFailed() && last.HasStalled
 	v.MayStillIgnoreClients = j.mayStillIgnoreClients(&v, last)
+	v.WasOverrun = j.service.WasOverrun(&j.pod.Pod, last.WasOverrun && v.Incarnation == last.Incarnation)
 	j.trackRestartEvidence(&v, e, last)
 	j.updateFlapPenalty(&v, e, last)
 	j.setTimes(&v, e, last, isKnown)

@@ -93,6 +93,8 @@ type Verdict struct {
 	HasStalled bool
 	// MayStillIgnoreClients is true from a failure that only unanswered clients have shown, until the pod answers one.
 	MayStillIgnoreClients bool
+	// WasOverrun is the last result of policy.Service.WasOverrun.
+	WasOverrun bool
 	// ShortStallEndedAt is when the pod last began to answer again after a failure that was only a short stall, or zero.
 	ShortStallEndedAt time.Time
 	// IsAway is true while the Services of a pod don't route to it any more. ReturnedAt is when that last ended, or zero.

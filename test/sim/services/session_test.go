@@ -198,6 +198,20 @@ func TestSessionsLeaveAQueueThatOnlyTheApplicationSees(t *testing.T) {
 	}
 }
 
+func TestAnOverrunPodThatFallsSilentDoesNotOverrunItsOnlyPeer(t *testing.T) {
+	t.Parallel()
+	crowd := Clients{Kind: Asker, Count: 37, Every: 600 * time.Millisecond, Concurrency: 16, Compute: 40 * time.Millisecond, Varies: true, Timeout: 10 * time.Second}
+	few := crowd
+	crowd.StartsOnVictim, few.Count = true, 3
+	for seed := range uint64(4) {
+		w := chat(seed+1, Fault{Kind: NoFault}, 2*time.Minute, crowd, few)
+		w.Pods, w.Application = 2, Application{Kind: Goroutines, Workers: 2, Backlog: 511, Capacity: CPULimit}
+		if r := compare(t, w); r.Twin.Failed == 0 || r.With.Failed > r.Twin.Failed*11/10 {
+			t.Errorf("seed %d: %s\n%s", w.Seed, w, r)
+		}
+	}
+}
+
 func TestAReconnectIsJudgedByWaitsAndMessages(t *testing.T) {
 	long, short := Score{Waited: time.Hour}, Score{Waited: time.Minute}
 	for name, c := range map[string]struct {
