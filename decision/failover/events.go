@@ -3,6 +3,7 @@ package failover
 import (
 	"fmt"
 
+	"github.com/dustin/go-humanize/english"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 
@@ -35,17 +36,21 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, mode v1alp
 	} else if fo.Spec.Reason == v1alpha1.FailoverSurplus {
 		object = "the surplus clients"
 	} else if fo.Trims() {
-		verb, object = "closes", fmt.Sprintf("up to %d connections", *fo.Spec.Count)
+		verb, object = "closes", "up to "+countConnections(int(*fo.Spec.Count))
 	} else if fo.ClosesStuckConnections() {
-		object = fmt.Sprintf("the %d clients of one hung process", *fo.Spec.Count)
+		object = "the "+countClients(*fo.Spec.Count)+" of one hung process"
 	} else if fo.Spec.Count != nil {
-		object = fmt.Sprintf("%d clients", *fo.Spec.Count)
+		object = countClients(*fo.Spec.Count)
 	} else if fo.Spec.Clients > 0 { // Clients is zero until the severer has counted the connections
-		object = fmt.Sprintf("%d clients", fo.Spec.Clients)
+		object = countClients(fo.Spec.Clients)
 	}
 	e.Note = fmt.Sprintf("%s: Failover %s %s %s of %s", fo.Spec.Reason, fo.Name, verb, object, fo.Spec.Server)
 	return e
 }
+
+func countClients(n int32) string { return english.Plural(int(n), "client", "") }
+
+func countConnections(n int) string { return english.Plural(n, "connection", "") }
 
 // StoppedProblem explains why failover is stopped. A Failover that must wait for the brake shows this text in its
 // status.

@@ -27,7 +27,7 @@ func (s Step) endTrialOfHungPod(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.Status.Pending > 0 {
 		reason = v1alpha1.ReasonTimedOut
 	}
-	return s.finish(fo, in, reason, "The server has stopped answering. Another Failover moves its remaining clients.")
+	return s.finish(fo, in, reason, "The server has stopped answering. If its remaining clients can move, another Failover moves them.")
 }
 
 // isSurplusDrained reports whether the move of a slow pod's surplus can end. The severer would then close the
@@ -44,11 +44,11 @@ func (s Step) isSurplusDrained(in StepInput) bool {
 func (s Step) endSurplusMove(fo *v1alpha1.Failover, in StepInput, drained, left int) Step {
 	switch holdReason := s.Progress.Pace.HoldReason; {
 	case closedSessions(in.SevererReport) > 0:
-		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has %d connections left.%s", left, s.describeLosslessMoves(in)))
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has %s left.%s", countConnections(left), s.describeLosslessMoves(in)))
 	case drained > 0:
-		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %d connections, and the server has %d left.", drained, left))
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer drained %s, and the server has %d left.", countConnections(drained), left))
 	case in.SurplusConnections.ClosedConnections > 0 && left <= int(*fo.Spec.Keep):
-		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has %d connections, which is no more than its share.", left))
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has %s, which is no more than its share.", countConnections(left)))
 	case holdReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Paused: "+holdReason+".")
 	}

@@ -335,7 +335,7 @@ func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
 	case isCreatedByController(fo) && in.FailoverMode != v1alpha1.ModeAutomatic:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, notAutomaticMessage)
 	case !DrainsPod(fo) && in.PodState.IsFailed():
-		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server has become "+string(in.PodState)+". Another Failover moves all its clients.")
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server has become "+string(in.PodState)+". If its clients can move, another Failover moves them all.")
 	case in.Directive != nil && !hasDirective && in.Now.Sub(s.Progress.DirectiveWrittenAt) > maxWatchDelay:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "Failover "+in.Directive.Failover+" has taken over.")
 	case !hasDirective && in.Now.Sub(s.Progress.DirectiveWrittenAt) > maxWatchDelay:

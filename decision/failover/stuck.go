@@ -52,8 +52,8 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	isOverdue := in.Now.Sub(c.LastProgressAt) >= in.Sever.SeverAfter+MinMoveTimeout
 	switch {
 	case isSettled && closed > 0:
-		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections of a hung process, and no other waits for it.%s The pod stays in service.",
-			closed, s.describeLosslessMoves(in)))
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %s of a hung process, and no other waits for it.%s The pod stays in service.",
+			countConnections(closed), s.describeLosslessMoves(in)))
 	case isSettled:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "No connection waits for the process any more, so the severer closed none.")
 	case isOverdue && !isCounted:
@@ -89,7 +89,7 @@ func (s Step) whyStuckFailoverMustEnd(fo *v1alpha1.Failover, in StepInput) (reas
 	case in.Sever.PodUID == "" || !s.isSameInstance(in):
 		return v1alpha1.ReasonCancelled, "The pod is gone, or is being deleted."
 	case in.PodState.IsFailed():
-		return v1alpha1.ReasonCancelled, "The server has become " + string(in.PodState) + ". Another Failover moves all its clients."
+		return v1alpha1.ReasonCancelled, "The server has become " + string(in.PodState) + ". If its clients can move, another Failover moves them all."
 	}
 	return "", ""
 }

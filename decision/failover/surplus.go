@@ -120,19 +120,19 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 		return s.endSurplusMove(fo, in, closed, left)
 	case IsRelief(fo):
 	case in.SurplusConnections.AllSeverersReady && !in.SurplusConnections.HasSurplusConnections && in.Now.Sub(s.Progress.LastClientMovedAt) >= quietTime:
-		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.%s", closed, left, s.describeLosslessMoves(in)))
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %s, and the server has %d left.%s", countConnections(closed), left, s.describeLosslessMoves(in)))
 	case in.SurplusConnections.ClientsReturnToSamePod:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf(
-			"The severer closed %d connections, but the clients reconnected to the same servers. %s", closed, problem.UsualFix(v1alpha1.ReasonClientsReturn)))
+			"The severer closed %s, but the clients reconnected to the same servers. %s", countConnections(closed), problem.UsualFix(v1alpha1.ReasonClientsReturn)))
 	case in.Now.Before(deadline):
 	case !in.SurplusConnections.AllSeverersReady:
 		return s.finish(fo, in, v1alpha1.ReasonNotCounted, fmt.Sprintf(
 			"No connections were closed, because a severer hasn't reported within %v. The condition Severing of the Failovers says why. If it is missing, check the severers.", MinMoveTimeout))
 	case holdReason != "":
-		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf("Paused for %v: %s. The severer had closed %d connections.", MinMoveTimeout, holdReason, closed))
+		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf("Paused for %v: %s. The severer had closed %s.", MinMoveTimeout, holdReason, countConnections(closed)))
 	default:
 		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf(
-			"The severer closed %d connections, and the server has %d left. No severer has closed any in the last %v. %s", closed, left, MinMoveTimeout, in.whyNoneMove()))
+			"The severer closed %s, and the server has %d left. No severer has closed any in the last %v. %s", countConnections(closed), left, MinMoveTimeout, in.whyNoneMove()))
 	}
 	s.RequeueAfter = min(failoverRecheckInterval, deadline.Sub(in.Now))
 	return s.adjustMoveRate(fo, in).orderClosingSurplusConns(fo, in)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -110,7 +111,7 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	case s.onlyDrains && rate > 0 && s.openConns > keep:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The server's remaining connections are idle or new, or can't be drained."})
 	case s.openConns <= keep:
-		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("The server has at most %d connections.", keep)})
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, "The server has at most " + english.Plural(keep, "connection", "") + "."})
 	case len(s.closableConns) == 0 && s.unprovenConns > 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("%d HTTP/2 connections stay, because the severer hasn't seen them from their start. A reset would fail their calls.", s.unprovenConns)})
 	case len(s.closableConns) == 0 && s.pinnedConns > 0 && s.closedConns < count:
