@@ -31,7 +31,8 @@ func sessionCases() []testCase {
 			want: []expectation{rescued(sessionLagLimit), onlyVictimsFail, disconnectsOnce},
 		},
 		{
-			name: "sessions-listeners", server: shop, clients: []clients{listeningWebSockets(21), events(21)}, prelude: wait(10 * time.Second),
+			// Listeners need about 8 s of the limit, and other cases can hold up the API server for longer than the rest.
+			name: "sessions-listeners", weight: heavy, server: shop, clients: []clients{listeningWebSockets(21), events(21)}, prelude: wait(10 * time.Second),
 			fault: blockedForGood, watch: hangWatch, want: leavesHang,
 		},
 		{
