@@ -42,7 +42,7 @@ func (p *podPlanner) planRelief() {
 	for _, s := range p.pods {
 		switch at := s.Verdict.Slowness.StandsOutSince.Add(minSlowTimeBesideBusyPeers); {
 		case !s.Verdict.Slowness.IsSlow, s.Verdict.HasBadRevision(), s.IsIndispensable, p.isFailedOrRemoved(s):
-		case p.now.Before(at) && p.fitFor(s) != policy.Fits:
+		case p.now.Before(at) && p.fitFor(s) != policy.Fits && !p.hasUnusedPeers(s):
 			p.recheckAt(at)
 		default:
 			slow = append(slow, s)
@@ -56,6 +56,14 @@ func (p *podPlanner) planRelief() {
 	if i := slices.IndexFunc(slow, func(s *PodState) bool { return !s.Verdict.Slowness.AnswersMost }); i >= 0 && len(p.Moves) == 0 {
 		p.slowest = slow[i]
 	}
+}
+
+// hasUnusedPeers reports whether a slow pod's clients can go to pods that have none, as after a scale-up. All of these
+// must be available, because a round doesn't add targets later.
+func (p *podPlanner) hasUnusedPeers(s *PodState) bool {
+	isEmpty := func(peer *PodState) bool { return peer.Sessions == 0 && takesLoad(peer) }
+	isNotJudgedYet := func(peer *PodState) bool { return isEmpty(peer) && !p.isAvailable(peer) }
+	return s.Verdict.Slowness.ArePeersIdle && slices.ContainsFunc(p.pods, isEmpty) && !slices.ContainsFunc(p.pods, isNotJudgedYet)
 }
 
 // planRound moves the surplus of slow or overloaded pods, or returns why it doesn't.
@@ -121,6 +129,11 @@ func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
 		one := surplus{s, keep, describeOverload(s, mean), p.now}
 		if slowness := &s.Verdict.Slowness; slowness.IsSlow {
 			one = surplus{s, connectionsToKeep(float64(s.Sessions) / max(1, slowness.Load)), s.Verdict.DescribeSlowness(), slowness.StandsOutSince}
+		}
+		// Full pods give equally many answers, so their Load hides which has more sessions. An uneven result would need a
+		// second round of reconnects.
+		if s.HasMostlySessions && s.Verdict.Slowness.ArePeersIdle && s.Sessions > keep {
+			one.keep = keep
 		}
 		if one.keep < s.Sessions && r.add(one) {
 			fewest = min(fewest, s.Sessions)

@@ -140,6 +140,39 @@ func TestAPeerJoinsARoundIfItCouldBecomeAsFullAsTheBusyPod(t *testing.T) {
 	}
 }
 
+// newFleetAfterScaleUp returns two full pods that have just become slow beside two empty ones.
+func newFleetAfterScaleUp() *slowFleet {
+	f := newSlowFleet(4)
+	slowness := f.pods[0].Verdict.Slowness
+	slowness.Load, slowness.ArePeersIdle, slowness.StandsOutSince = 2, true, f.now
+	for i, n := range []int{20, 12} {
+		f.pods[i].Sessions, f.pods[i].Verdict.Slowness, f.pods[i].Verdict.Load.AtMost = n, slowness, 10
+	}
+	f.pods[2].Sessions, f.pods[3].Sessions = 0, 0
+	return f
+}
+
+func TestARoundBeginsAsSoonAsAllNewPodsAreAvailable(t *testing.T) {
+	f := newFleetAfterScaleUp()
+	f.pods[3].Verdict.State = verdict.Unknown
+	if moves := f.decideAfter(time.Second).Moves; len(moves) > 0 {
+		t.Errorf("got %+v, although a new pod hasn't been judged", moves)
+	}
+	f.pods[3].Verdict.State = verdict.Alive
+	if moves := f.decideAfter(time.Second).Moves; len(moves) != 2 {
+		t.Errorf("got %+v, want a move for each old pod", moves)
+	}
+}
+
+func TestFullPodsKeepEquallyManySessionsAfterAScaleUp(t *testing.T) {
+	f := newFleetAfterScaleUp()
+	f.pods[0].HasMostlySessions, f.pods[1].HasMostlySessions = true, true
+	moves := f.decideAfter(time.Minute).Moves
+	if len(moves) != 2 || moves[0].ConnectionsToKeep != 9 || moves[1].ConnectionsToKeep != 9 {
+		t.Errorf("got %+v, want that both old pods keep 9 sessions", moves)
+	}
+}
+
 func TestAPeerThatHasJustBecomeSlowJoinsARoundOrIsLeftOut(t *testing.T) {
 	for connections, wantMoves := range map[int]int{16: 2, 2: 1} {
 		f := newSlowFleet(4)
