@@ -42,7 +42,7 @@ func (p *podPlanner) planRelief() {
 	for _, s := range p.pods {
 		switch at := s.Verdict.Slowness.StandsOutSince.Add(minSlowTimeBesideBusyPeers); {
 		case !s.Verdict.Slowness.IsSlow, s.Verdict.HasBadRevision(), s.IsIndispensable, p.isFailedOrRemoved(s):
-		case p.now.Before(at) && p.fitFor(s) != policy.Fits && !p.hasUnusedPeers(s):
+		case p.now.Before(at) && p.fitFor(s) != policy.Fits && !p.hasNewPeers(s):
 			p.recheckAt(at)
 		default:
 			slow = append(slow, s)
@@ -58,12 +58,14 @@ func (p *podPlanner) planRelief() {
 	}
 }
 
-// hasUnusedPeers reports whether a slow pod's clients can go to pods that have none, as after a scale-up. All of these
-// must be available, because a round doesn't add targets later.
-func (p *podPlanner) hasUnusedPeers(s *PodState) bool {
+// hasNewPeers reports whether a slow pod's clients can go to empty pods from a scale-up. All empty pods must be available,
+// because a round doesn't add targets later. One that has returned shows that a fault may have caused the queue.
+func (p *podPlanner) hasNewPeers(s *PodState) bool {
 	isEmpty := func(peer *PodState) bool { return peer.Sessions == 0 && takesLoad(peer) }
-	isNotJudgedYet := func(peer *PodState) bool { return isEmpty(peer) && !p.isAvailable(peer) }
-	return s.Verdict.Slowness.ArePeersIdle && slices.ContainsFunc(p.pods, isEmpty) && !slices.ContainsFunc(p.pods, isNotJudgedYet)
+	isDoubtful := func(peer *PodState) bool {
+		return isEmpty(peer) && (!p.isAvailable(peer) || !peer.Verdict.ReturnedAt.IsZero())
+	}
+	return s.Verdict.Slowness.ArePeersIdle && slices.ContainsFunc(p.pods, isEmpty) && !slices.ContainsFunc(p.pods, isDoubtful)
 }
 
 // planRound moves the surplus of slow or overloaded pods, or returns why it doesn't.

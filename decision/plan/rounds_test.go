@@ -158,7 +158,11 @@ func TestARoundBeginsAsSoonAsAllNewPodsAreAvailable(t *testing.T) {
 	if moves := f.decideAfter(time.Second).Moves; len(moves) > 0 {
 		t.Errorf("got %+v, although a new pod hasn't been judged", moves)
 	}
-	f.pods[3].Verdict.State = verdict.Alive
+	f.pods[3].Verdict.State, f.pods[3].Verdict.ReturnedAt = verdict.Alive, f.now
+	if moves := f.decideAfter(time.Second).Moves; len(moves) > 0 {
+		t.Errorf("got %+v, although an empty pod has just returned from a fault", moves)
+	}
+	f.pods[3].Verdict.ReturnedAt = time.Time{}
 	if moves := f.decideAfter(time.Second).Moves; len(moves) != 2 {
 		t.Errorf("got %+v, want a move for each old pod", moves)
 	}
