@@ -38,7 +38,7 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, mode v1alp
 	} else if fo.Trims() {
 		verb, object = "closes", "up to "+countConnections(int(*fo.Spec.Count))
 	} else if fo.ClosesStuckConnections() {
-		object = "the "+countClients(*fo.Spec.Count)+" of one hung process"
+		object = "the " + countClients(*fo.Spec.Count) + " of one hung process"
 	} else if fo.Spec.Count != nil {
 		object = countClients(*fo.Spec.Count)
 	} else if fo.Spec.Clients > 0 { // Clients is zero until the severer has counted the connections
