@@ -59,7 +59,8 @@ func (p *podPlanner) planRelief() {
 }
 
 // hasNewPeers reports whether a slow pod's clients can go to empty pods from a scale-up. All empty pods must be available,
-// because a round doesn't add targets later. One that has returned shows that a fault may have caused the queue.
+// because a round doesn't add targets later. An empty pod that has just returned to service isn't new: its absence may have
+// caused the slow pod's queue, which then goes away by itself.
 func (p *podPlanner) hasNewPeers(s *PodState) bool {
 	isEmpty := func(peer *PodState) bool { return peer.Sessions == 0 && takesLoad(peer) }
 	isDoubtful := func(peer *PodState) bool {
@@ -148,7 +149,7 @@ func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
 			return fmt.Sprintf("It has %d connections, and may get too many of %s. The mean is %.0f", s.Sessions, r.surpluses[0].pod.Name, mean)
 		})
 	}
-	// A pod that has only just become slow could give up connections for that reason, but must not get any.
+	// A peer that has only just become slow may have joined the round above. If it hasn't, it still isn't a target.
 	r.peers = slices.DeleteFunc(r.peers, func(s *PodState) bool { return s.Verdict.Slowness.IsSlow })
 	return r
 }
