@@ -16,7 +16,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-// runWithStdin runs a command with an input, and returns its stdout and stderr.
+// progressLines matches what a command prints only if it takes long.
+var progressLines = regexp.MustCompile(`(?m)^.* …\n`)
+
+// runWithStdin runs a command with an input. It returns the stdout, and the stderr without lines of progress.
 func runWithStdin(ctx context.Context, stdin string, args ...string) (gotStdout, gotStderr string, err error) {
 	var stdout, stderr bytes.Buffer
 	root := rootCommand(nil)
@@ -25,7 +28,7 @@ func runWithStdin(ctx context.Context, stdin string, args ...string) (gotStdout,
 	root.SetOut(&stdout)
 	root.SetErr(&stderr)
 	err = root.ExecuteContext(ctx)
-	return stdout.String(), stderr.String(), err
+	return stdout.String(), progressLines.ReplaceAllString(stderr.String(), ""), err
 }
 
 // offlineSession returns the record of offline client number i.
