@@ -106,6 +106,10 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() || in.SurplusConnections.AwaitsSample {
 		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = in.SurplusConnections.ClosedConnections, in.Now
 	}
+	// The severers close nothing until all are ready, so a slow API server must not use up the time of a relief.
+	if IsRelief(fo) && !in.SurplusConnections.AllSeverersReady && in.Now.Sub(s.Progress.StartedAt) < maxDrainGap {
+		s.Progress.LastDisconnectAt = in.Now
+	}
 	// In a rebalance, LastClientMovedAt is the last time at which some pod may still have had a surplus.
 	if in.SurplusConnections.HasSurplusConnections || !in.SurplusConnections.AllSeverersReady {
 		s.Progress.LastClientMovedAt = in.Now

@@ -157,6 +157,21 @@ func TestASurplusThatStaysSaysWhy(t *testing.T) {
 	}
 }
 
+func TestAReliefWaitsForLateSeverersButNotForever(t *testing.T) {
+	fo, progress, input := ignoredFailover()
+	fo.Spec = surplusFailover("", 0, 0).Spec
+	fo.Spec.Reason, input.PodState, input.pod().Connections = v1alpha1.FailoverSurplus, verdict.Alive, ConnectionCounts{}
+	var elapsed time.Duration
+	for ; !IsFinished(fo) && elapsed < MinMoveTimeout; elapsed += time.Second {
+		input.Now = start.Add(elapsed)
+		step := NextStep(fo, progress, input)
+		fo.Status, progress = step.Status, step.Progress
+	}
+	if elapsed != 2*maxDrainGap {
+		t.Errorf("without a report of the severer, the Failover ends after %v, want %v", elapsed, 2*maxDrainGap)
+	}
+}
+
 func TestACancelledFailoverCountsAllClientsThatTheSevererHasMoved(t *testing.T) {
 	drain, progress, input := ignoredFailover()
 	surplus := surplusFailover("", 0, 0)

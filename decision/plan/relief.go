@@ -40,8 +40,8 @@ func (p *podPlanner) planRelief() {
 	}
 	var slow []*PodState
 	for _, s := range p.pods {
-		switch at := s.Verdict.Slowness.StandsOutSince.Add(minSlowTimeBesideBusyPeers); {
-		case !s.Verdict.Slowness.IsSlow, s.Verdict.HasBadRevision(), s.IsIndispensable, p.isFailedOrRemoved(s):
+		switch at := busyPeersGetClientsAt(s); {
+		case !s.Verdict.Slowness.IsSlow, !p.mayRelieve(s):
 		case p.now.Before(at) && p.fitFor(s) != policy.Fits && !p.hasNewPeers(s):
 			p.recheckAt(at)
 		default:
@@ -50,21 +50,42 @@ func (p *podPlanner) planRelief() {
 	}
 	slices.SortStableFunc(slow, func(a, b *PodState) int { return cmp.Compare(b.Verdict.Slowness.Own, a.Verdict.Slowness.Own) })
 	if p.policy.Relief.CanMoveSurplus {
-		overloaded := slices.DeleteFunc(p.overloadedPods(), func(s *PodState) bool { return slices.Contains(slow, s) })
-		p.ReliefObstacle = p.planRound(slices.Concat(slow, overloaded))
+		p.ReliefObstacle = p.planRound(p.withOtherBusyPods(slow))
 	}
 	if i := slices.IndexFunc(slow, func(s *PodState) bool { return !s.Verdict.Slowness.AnswersMost }); i >= 0 && len(p.Moves) == 0 {
 		p.slowest = slow[i]
 	}
 }
 
-// hasNewPeers reports whether a slow pod's clients can go to empty pods from a scale-up. All empty pods must be available,
-// because a round doesn't add targets later. An empty pod that has just returned to service isn't new: its absence may have
-// caused the slow pod's queue, which then goes away by itself.
+func busyPeersGetClientsAt(s *PodState) time.Time {
+	return s.Verdict.Slowness.StandsOutSince.Add(minSlowTimeBesideBusyPeers)
+}
+
+func (p *podPlanner) mayRelieve(s *PodState) bool {
+	return !s.Verdict.HasBadRevision() && !s.IsIndispensable && !p.isFailedOrRemoved(s)
+}
+
+// withOtherBusyPods returns the pods that a round should relieve. Beside idle peers, a slow pod takes along the others that
+// stand out. They may be about to count as slow too, and can't join a round that has begun.
+func (p *podPlanner) withOtherBusyPods(slow []*PodState) []*PodState {
+	isBesideIdlePeers := func(s *PodState) bool { return s.Verdict.Slowness.ArePeersIdle && s.Verdict.Slowness.AnswersMost }
+	busy, overloaded, takesAlong := slices.Clone(slow), p.overloadedPods(), slices.ContainsFunc(slow, isBesideIdlePeers)
+	for _, s := range p.pods {
+		isBusy := slices.Contains(overloaded, s) || takesAlong && isBesideIdlePeers(s)
+		if isBusy && p.mayRelieve(s) && !slices.Contains(slow, s) {
+			busy = append(busy, s)
+		}
+	}
+	return busy
+}
+
+// hasNewPeers reports whether a slow pod's clients can go to empty pods from a scale-up. No pod may still be starting, and
+// all empty pods must be available, because a round doesn't add targets later. An empty pod that has just returned to
+// service isn't new: its absence may have caused the slow pod's queue, which then goes away by itself.
 func (p *podPlanner) hasNewPeers(s *PodState) bool {
 	isEmpty := func(peer *PodState) bool { return peer.Sessions == 0 && takesLoad(peer) }
 	isDoubtful := func(peer *PodState) bool {
-		return isEmpty(peer) && (!p.isAvailable(peer) || !peer.Verdict.ReturnedAt.IsZero())
+		return peer.BeingReplaced && !peer.Terminating || isEmpty(peer) && (!p.isAvailable(peer) || !peer.Verdict.ReturnedAt.IsZero())
 	}
 	return s.Verdict.Slowness.ArePeersIdle && slices.ContainsFunc(p.pods, isEmpty) && !slices.ContainsFunc(p.pods, isDoubtful)
 }
@@ -84,7 +105,7 @@ func (p *podPlanner) planRound(slow []*PodState) (obstacle string) {
 		p.LacksRoom = true
 		return why
 	}
-	if p.now.Sub(h.LastRound.BeganAt) < roundMemory && !p.sumClients(p.isInService).IsQuickerThan(h.LastRound.Before) && !h.Backoffs.Surplus.Lasts(p.now) {
+	if p.hasLastRoundFailed(slow) && !h.Backoffs.Surplus.Lasts(p.now) {
 		h.Backoffs.Surplus, h.LastRound = h.Backoffs.Surplus.Next(p.now), Move{}
 	}
 	if h.Backoffs.Surplus.Lasts(p.now) {
@@ -93,6 +114,19 @@ func (p *podPlanner) planRound(slow []*PodState) (obstacle string) {
 	}
 	p.beginRound(moves)
 	return ""
+}
+
+// hasLastRoundFailed reports whether a recent round has left the clients' waits as they were. A round that began early and
+// has reached no new pod doesn't count. These pods may still have been busy with their start.
+func (p *podPlanner) hasLastRoundFailed(slow []*PodState) bool {
+	last := &p.History.LastRound
+	wasTooEarly := func(s *PodState) bool {
+		at := busyPeersGetClientsAt(s)
+		wasEarly := last.BeganAt.After(s.Verdict.Slowness.StandsOutSince) && last.BeganAt.Before(at)
+		return wasEarly && !p.now.Before(at) && p.hasNewPeers(s)
+	}
+	return p.now.Sub(last.BeganAt) < roundMemory && !p.sumClients(p.isInService).IsQuickerThan(last.Before) &&
+		!slices.ContainsFunc(slow, wasTooEarly)
 }
 
 func (p *podPlanner) beginRound(moves []ClientMove) {
@@ -130,7 +164,7 @@ func (p *podPlanner) roundForBusyPods(busy []*PodState) *round {
 	keep := connectionsToKeep(math.Ceil(mean))
 	for _, s := range busy {
 		one := surplus{s, keep, describeOverload(s, mean), p.now}
-		if slowness := &s.Verdict.Slowness; slowness.IsSlow {
+		if slowness := &s.Verdict.Slowness; slowness.IsSlow || slowness.ArePeersIdle {
 			one = surplus{s, connectionsToKeep(float64(s.Sessions) / max(1, slowness.Load)), s.Verdict.DescribeSlowness(), slowness.StandsOutSince}
 		}
 		// Full pods give equally many answers, so their Load hides which has more sessions. An uneven result would need a
@@ -167,7 +201,7 @@ func (p *podPlanner) overloadedPods() (overloaded []*PodState) {
 		if s.IsUnready { // it gets no new clients, so a queue can't explain its connections
 			hasSurplus = surplus > max(mean/4, math.Sqrt(mean))
 		}
-		if hasSurplus && takesLoad(s) && s.Verdict.Load.IsOverloaded() && !s.Verdict.HasBadRevision() && !s.IsIndispensable && !p.isFailedOrRemoved(s) {
+		if hasSurplus && takesLoad(s) && s.Verdict.Load.IsOverloaded() {
 			overloaded = append(overloaded, s)
 		}
 	}

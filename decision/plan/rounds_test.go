@@ -144,7 +144,7 @@ func TestAPeerJoinsARoundIfItCouldBecomeAsFullAsTheBusyPod(t *testing.T) {
 func newFleetAfterScaleUp() *slowFleet {
 	f := newSlowFleet(4)
 	slowness := f.pods[0].Verdict.Slowness
-	slowness.Load, slowness.ArePeersIdle, slowness.StandsOutSince = 2, true, f.now
+	slowness.Load, slowness.AnswersMost, slowness.ArePeersIdle, slowness.StandsOutSince = 2, true, true, f.now
 	for i, n := range []int{20, 12} {
 		f.pods[i].Sessions, f.pods[i].Verdict.Slowness, f.pods[i].Verdict.Load.AtMost = n, slowness, 10
 	}
@@ -162,9 +162,35 @@ func TestARoundBeginsAsSoonAsAllNewPodsAreAvailable(t *testing.T) {
 	if moves := f.decideAfter(time.Second).Moves; len(moves) > 0 {
 		t.Errorf("got %+v, although an empty pod has just returned from a fault", moves)
 	}
-	f.pods[3].Verdict.ReturnedAt = time.Time{}
+	f.pods[3].Verdict.ReturnedAt, f.pods[3].BeingReplaced = time.Time{}, true
+	if moves := f.decideAfter(time.Second).Moves; len(moves) > 0 {
+		t.Errorf("got %+v, although a new pod still starts", moves)
+	}
+	f.pods[3].BeingReplaced = false
 	if moves := f.decideAfter(time.Second).Moves; len(moves) != 2 {
 		t.Errorf("got %+v, want a move for each old pod", moves)
+	}
+}
+
+func TestARoundAfterAScaleUpIncludesAPodThatIsAboutToCountAsSlow(t *testing.T) {
+	f := newFleetAfterScaleUp()
+	f.pods[0].Verdict.State, f.pods[0].Verdict.Slowness.IsSlow = verdict.Unknown, false
+	if moves := f.decideAfter(time.Second).Moves; len(moves) != 2 {
+		t.Errorf("got %+v, want a move for each old pod", moves)
+	}
+}
+
+func TestAnEarlyRoundThatReachesNoNewPodIsRepeatedOnce(t *testing.T) {
+	for reached, want := range map[int][]int{0: {2, 2, 0}, 1: {2, 0, 0}} {
+		f := newFleetAfterScaleUp()
+		got := []int{len(f.decideAfter(time.Second).Moves)}
+		f.pods[2].Sessions, f.pods[3].Sessions = reached, reached
+		for range 2 {
+			got = append(got, len(f.decideAfter(minSlowTimeBesideBusyPeers).Moves))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("with %d clients on each new pod, the rounds have %v moves, want %v", reached, got, want)
+		}
 	}
 }
 

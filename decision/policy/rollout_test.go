@@ -50,3 +50,30 @@ func TestAnIdlePodAfterARolloutMakesNoOtherSlow(t *testing.T) {
 		}
 	}
 }
+
+func TestABusyPeerDoesNotDelayTheVerdictAfterAScaleUp(t *testing.T) {
+	idle := Pod{IsPeer: true, IsInService: true, AreRequestsCounted: true}
+	busyFor := func(wait time.Duration, connections int) Pod {
+		p, times := idle, wire.AnswerTimes{Count: 100, Typical: wait, OthersTypical: wait}
+		for i := range times.Late {
+			if wait > wire.LateLimit(i) {
+				times.Late[i] = 100
+			}
+		}
+		p.Connections, p.Requests = connections, requests{Ended: 100, Times: times}
+		return p
+	}
+	for peerWait, wantIdle := range map[time.Duration]bool{800 * time.Millisecond: true, 100 * time.Millisecond: false} {
+		var s Service
+		full := busyFor(2*time.Second, 21)
+		for _, add := range []func(Pod){s.Add, s.AddShare} {
+			for _, p := range []Pod{full, busyFor(peerWait, 11), idle, idle} {
+				add(p)
+			}
+		}
+		first := s.NextSlowness(time.Unix(0, 0), Slowness{}, &full, false)
+		if got := s.NextSlowness(time.Unix(0, 0).Add(minSlowTime), first, &full, false); !got.IsSlow || got.ArePeersIdle != wantIdle {
+			t.Errorf("beside a peer with waits of %v: got %+v, want a slow pod, and ArePeersIdle=%t", peerWait, got, wantIdle)
+		}
+	}
+}

@@ -139,6 +139,8 @@ func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitCompa
 	isOverloaded := func(quicker Traffic) bool {
 		return c.Load > 0 && quicker.wouldBeBusyWith(a.Count) && mayPeersHaveRoom
 	}
+	isBesideIdlePeers := s.underused.isIdleBeside(a) && a.Typical >= slowWaitFactor*s.waitBeforeRollout && mayPeersHaveRoom &&
+		!s.areEmptierPeersAsSlow(a, peers)
 	switch {
 	case peers.isQuickerThan(a) && (hasSlowedDown || isOverloaded(peers)):
 		c.Peers, c.CanPeersTakeAll = peers.wait(), hasSlowedDown && s.canPeersTakeAll(p, c.NeedsExperiment)
@@ -146,11 +148,14 @@ func (s *Service) compareWaits(p *Pod, peers Traffic, past OwnHistory) WaitCompa
 		if hasSlowedDown && !mayLoadExplain && (c.CanPeersTakeAll || p.Requests.HasOneClient) {
 			c.Load, c.AnswersMost = 0, false
 		}
+		// A peer that is busy too must not delay what the idle ones would show sooner, even with a sample.
+		if c.AnswersMost && isBesideIdlePeers && c.confirmationTime() > minSlowTime+SessionSampleTime {
+			c.Peers, c.ArePeersIdle = 0, true
+		}
 	case peers.isUnused() && past.showsSlowdown(a, peers) && !past.traffic().wouldBeBusyWith(a.Count) && (p.AreClientsMovable || c.NeedsExperiment):
 		return WaitComparison{Own: a.Typical, ArePeersIdle: true, CanPeersTakeAll: s.canPeersTakeAll(p, true), NeedsExperiment: true}
 	case c.AnswersMost && s.underused.isQuickerThan(a) && (hasSlowedDown || isOverloaded(s.underused)):
-	case c.AnswersMost && s.underused.isIdleBeside(a) && a.Typical >= slowWaitFactor*s.waitBeforeRollout && mayPeersHaveRoom &&
-		!s.areEmptierPeersAsSlow(a, peers):
+	case c.AnswersMost && isBesideIdlePeers:
 		c.Peers, c.ArePeersIdle = 0, true
 	default:
 		return WaitComparison{}
