@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -147,6 +148,6 @@ func speechOf(p handover.Protocol) routes.Speech {
 }
 
 func describePinned(conns int) string {
-	return fmt.Sprintf("%d connections stay, because their callers have picked the pod by its address, or their nodes can't tell. "+
-		"If any pod can serve any caller, set servers.interchangeable in the Presence.", conns)
+	return fmt.Sprintf("The severer leaves %s open. The callers have picked the pod by its address, or their nodes can't tell. "+
+		"If any pod can serve any caller, set servers.interchangeable in the Presence.", english.Plural(conns, "connection", ""))
 }
