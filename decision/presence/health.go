@@ -35,7 +35,7 @@ func (s statusEditor) setHealth(group *assess.MemberGroup) {
 		}
 		if c.Orphaned > 0 {
 			s.set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOrphaned,
-				fmt.Sprintf("Clients of a failed server that haven't reached another server yet: %d.", c.Orphaned))
+				fmt.Sprintf("%d clients were connected to a server that has failed, and haven't reached another server yet.", c.Orphaned))
 			return
 		}
 		s.set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "Every client is connected to a server that answers.")
