@@ -63,7 +63,7 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 		}
 	}
 	if run.pendingStep != nil && input.Now.Sub(run.stepPendingSince) < directiveWriteTimeout {
-		return []effect.Effect{run.pendingStep.directiveEffect(fo)}, run.stepPendingSince.Add(directiveWriteTimeout)
+		return run.pendingEffects(fo), run.stepPendingSince.Add(directiveWriteTimeout)
 	}
 	if run.receivers != nil {
 		input.Receivers = *run.receivers
@@ -71,7 +71,7 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 	step := NextStep(withStatus(fo, run.status), run.progress, input)
 	if step.PutDirective != nil || step.DeleteDirective {
 		run.pendingStep, run.stepPendingSince = &step, input.Now
-		return []effect.Effect{step.directiveEffect(fo)}, input.Now.Add(directiveWriteTimeout)
+		return run.pendingEffects(fo), input.Now.Add(directiveWriteTimeout)
 	}
 	run.commitStep(step)
 	if step.RequeueAfter > 0 {
@@ -90,6 +90,17 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 		next = writeAt
 	}
 	return effects, next
+}
+
+// pendingEffects returns the effects that are wanted while a step waits for its directive. A new pace must not cancel the
+// status write that is in progress. The pace changes every second, so a slow API server would get to store no renewal of the
+// severer's order, and the order would expire.
+func (run *failoverRunState) pendingEffects(fo *v1alpha1.Failover) []effect.Effect {
+	effects := []effect.Effect{run.pendingStep.directiveEffect(fo)}
+	if write := run.inflightWrite(fo); write != nil && run.pendingStep.OnlyRateOrTargetsChanged {
+		effects = append(effects, *write)
+	}
+	return effects
 }
 
 // withStatus returns a Failover with another status. It shares all other fields with the original.
@@ -207,11 +218,18 @@ func (run *failoverRunState) statusWriteEffectEvery(interval time.Duration, fo *
 		status := run.status
 		run.inflightStatus, run.inflightStatusIsUrgent, run.lastStatusWriteAt = &status, urgent, now
 	}
+	return run.inflightWrite(fo), time.Time{}
+}
+
+// inflightWrite returns the effect that writes inflightStatus, or nil if there is none.
+func (run *failoverRunState) inflightWrite(fo *v1alpha1.Failover) *effect.WriteFailoverStatus {
 	if run.inflightStatus == nil {
-		return nil, time.Time{}
+		return nil
 	}
-	object := withStatus(fo, *run.inflightStatus).DeepCopy()
-	return &effect.WriteFailoverStatus{Failover: object, IsUrgentChange: run.inflightStatusIsUrgent, FailoverAlreadyEnded: meta.IsStatusConditionFalse(run.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
+	return &effect.WriteFailoverStatus{
+		Failover: withStatus(fo, *run.inflightStatus).DeepCopy(), IsUrgentChange: run.inflightStatusIsUrgent,
+		FailoverAlreadyEnded: meta.IsStatusConditionFalse(run.writtenStatus.Conditions, v1alpha1.ConditionProcessing),
+	}
 }
 
 // FinalStatusWrites returns the status writes that end a Failover and are still waiting for their result. The

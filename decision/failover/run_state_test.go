@@ -1,10 +1,15 @@
 package failover
 
 import (
+	"reflect"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/decision/cluster"
+	"github.com/rollcall-dev/rollcall/decision/effect"
+	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
 func TestOnlyUrgentChangesOfStatusAreWrittenAtOnce(t *testing.T) {
@@ -35,5 +40,27 @@ func TestOnlyUrgentChangesOfStatusAreWrittenAtOnce(t *testing.T) {
 				t.Errorf("written after %v: %t, want that after a second", writeAt.Sub(lastWriteAt), write != nil)
 			}
 		})
+	}
+}
+
+func TestANewPaceDoesNotCancelTheWriteOfAnOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		pending   Step
+		wantWrite bool
+	}{
+		"a new pace":        {Step{PutDirective: &record.Directive{}, OnlyRateOrTargetsChanged: true}, true},
+		"the Failover ends": {Step{DeleteDirective: true}, false},
+	} {
+		fo, tracker := &v1alpha1.Failover{Namespace: "im", Name: "fo"}, New(v1alpha1.Installation{}, nil)
+		tracker.Put(start, fo)
+		run := &tracker.entries[cluster.KeyOf(fo)].runState
+		run.leaderTerm, run.status.Sever = 1, &v1alpha1.SeverOrder{ClientsPerSecond: 500}
+		write, _ := run.statusWriteEffect(fo, start)
+		run.pendingStep, run.stepPendingSince = &c.pending, start
+
+		effects, _ := tracker.Step(fo, 1, StepInput{Now: start})
+		if got := slices.ContainsFunc(effects, func(e effect.Effect) bool { return reflect.DeepEqual(e, *write) }); got != c.wantWrite {
+			t.Errorf("%s: the write goes on: %t, want %t", name, got, c.wantWrite)
+		}
 	}
 }
