@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -27,12 +28,13 @@ func (sc scoring) addVisits(visits map[string]visit, all []event) {
 	}
 	first, stays := map[int]string{}, map[stay]time.Time{}
 	for _, e := range all {
+		pod, _, _ := strings.Cut(e.text, "/") // an answer may go on with the caller's address
 		switch {
 		case e.kind != "gets" || e.at.After(sc.until):
 		case e.at.After(sc.from):
-			stays[stay{e.client, e.text}] = e.at
+			stays[stay{e.client, pod}] = e.at
 		default:
-			first[e.client] = e.text
+			first[e.client] = pod
 		}
 	}
 	for client, pod := range first {
